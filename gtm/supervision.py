@@ -14,6 +14,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import FatalError
+from gtm.model.ids import MonotonicTime
 from gtm.retry import Backoff
 from gtm.waiting import stop_tasks
 
@@ -46,7 +47,7 @@ class ContainedResult:
 
 @dataclass(frozen=True, slots=True)
 class _TaskFailure:
-    at_s: float
+    at_s: MonotonicTime
     recent_count: int
     error_summary: str
     restarted: bool

@@ -10,6 +10,7 @@ from gtm.checks.settings import CheckSettings
 from gtm.model.document.drill_plan import AgentFault
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document_base import Label, Port, raise_validation_errors
+from gtm.model.ids import GrpcServiceName, HttpPath
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
@@ -348,11 +349,11 @@ class QuerySettings(SettingsPart):
 class ProbeSettings(SettingsPart):
     """Health check for a service's endpoints. Set exactly one of `http`, `tcp`, `grpc` and `prometheus`."""
 
-    http: str | None = Field(default=None, pattern=r"^/[^\s#]*$")
+    http: HttpPath | None = Field(default=None, pattern=r"^/[^\s#]*$")
     """HTTP path that must return a status from 200 to 399."""
     tcp: bool = False
     """Check only that a TCP connection succeeds."""
-    grpc: str | None = None
+    grpc: GrpcServiceName | None = None
     """Service name for grpc.health.v1.Health/Check. An empty string checks the whole server."""
     prometheus: QuerySettings | None = None
     """Query that the agent sends to its `prometheus` server, once for the whole service. For a query, the

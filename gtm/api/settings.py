@@ -17,6 +17,9 @@ from gtm.settings.sections import FilePath, ListenSettings
 
 _DIGEST = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
+ClaimValue = str
+"""A value of the token claim that `role_claim` names."""
+
 
 def _validate_https_url(url: str) -> str:
     parts = urlsplit(url)
@@ -53,7 +56,7 @@ class OidcSettings(SettingsPart):
     """The claim that names the caller in the audit log."""
     role_claim: str = Field(default="groups", min_length=1)
     """The claim, a string or a list, whose values are looked up in `roles`. Use dots for nested claims."""
-    roles: dict[str, Role] = Field(min_length=1)
+    roles: dict[ClaimValue, Role] = Field(min_length=1)
     """Maps claim values to roles. The highest matching role applies. A token with no match is rejected."""
 
 

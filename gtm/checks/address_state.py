@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from gtm.checks.target import AddressHealth
 from gtm.health.hysteresis import ProbeState, Thresholds, next_probe_state
+from gtm.model.ids import MonotonicTime
 
 
 @dataclass(slots=True, eq=False)
@@ -24,9 +25,9 @@ class AddressState:
     """The number of consecutive results that contradict `confirmed_healthy`."""
     latest_failure_reason: str = ""
     """The reason for the latest failed check."""
-    failure_streak_started_at: float = 0.0
+    failure_streak_started_at: MonotonicTime = 0.0
     """When the current streak of failures began."""
-    last_failed_at: float = float("-inf")
+    last_failed_at: MonotonicTime = float("-inf")
 
     def confirm(self, *, healthy: bool) -> None:
         self.confirmed_healthy = healthy

@@ -14,6 +14,7 @@ import msgspec
 from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.responder.response_rate_limit import RateLimits
 from gtm.model.errors import ConfigError
+from gtm.model.ids import Cidr, DirectoryPath, FilePath
 
 HostAndPort = tuple[str, int]
 """The host and port of a listen address."""
@@ -51,7 +52,7 @@ class DnssecOptions(msgspec.Struct, frozen=True, kw_only=True):
     worker's signatures per second for nonexistent names, for UDP and for TCP; 0 means no limit.
     """
 
-    keys: str = ""
+    keys: DirectoryPath = ""
     denials_per_s: int = 4000
 
 
@@ -63,9 +64,9 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
     listen: tuple[HostAndPort, ...] = ()
     quic: tuple[HostAndPort, ...] = ()
     https: tuple[HostAndPort, ...] = ()
-    certificate: str = ""
+    certificate: FilePath = ""
     """The path of the PEM certificate chain."""
-    key: str = ""
+    key: FilePath = ""
     """The path of the PEM private key."""
 
 
@@ -73,7 +74,7 @@ class ProxiedOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Listen addresses for PROXY protocol version 2, and the networks of trusted load balancers."""
 
     listen: tuple[HostAndPort, ...] = ()
-    trusted: tuple[str, ...] = ()
+    trusted: tuple[Cidr, ...] = ()
     """The networks of the trusted load balancers, in CIDR notation."""
 
 

@@ -20,6 +20,7 @@ from gtm.dns.zones.validation import RecordSet, record_message, served_ttl, zone
 from gtm.dns.zones.zonefile import Include, ZoneRecord, ZoneTooLarge, read_records
 from gtm.model.document import DnsZone, SoaPart, TransferPart
 from gtm.model.errors import ConfigError
+from gtm.model.ids import RecordTypeCode
 
 _SOA_TIMES = struct.Struct("!IIIII")
 _MAX_RECORD_WARNINGS = 100
@@ -44,7 +45,7 @@ class Zone:
     """
 
     origin: bytes
-    records: Mapping[bytes, Mapping[int, RecordSet]]
+    records: Mapping[bytes, Mapping[RecordTypeCode, RecordSet]]
     namespaces: tuple[str, ...] = ()
     serial_derived: bool = False
     warnings: tuple[str, ...] = ()

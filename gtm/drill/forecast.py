@@ -19,7 +19,7 @@ from gtm.model.document.drill_plan import (
     ProcessFault,
     WithdrawFault,
 )
-from gtm.model.ids import Side
+from gtm.model.ids import Percent, Side
 from gtm.model.impact import Impact
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
@@ -43,7 +43,7 @@ class Forecast(Impact, frozen=True, kw_only=True):
     """What differs between the plans."""
     shares: PercentSharesBySource
     """Percent by `service from source` and cluster."""
-    returning: float = 0.0
+    returning: Percent = 0.0
     """The percentage of all traffic that has yet to fail back, or that of the calls if it is higher."""
 
 

@@ -13,6 +13,7 @@ import msgspec
 from gtm.drill.records import Event, State
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, ProcessFault
+from gtm.model.ids import Digest, Sentence
 from gtm.model.incident import Incident
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
 
@@ -37,14 +38,14 @@ class ReportedGateway(msgspec.Struct, frozen=True, kw_only=True):
     """The gateway's name."""
     state: str
     """The gateway's sync state, such as `SYNCED`."""
-    applied: str
+    applied: Digest
     """Identifies the configuration that the gateway has accepted."""
 
 
 class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a manager's status that a drill uses."""
 
-    alarms: tuple[str, ...] = ()
+    alarms: tuple[Sentence, ...] = ()
     """The text of each active alert."""
     settled: bool = False
     """Whether the managers have converged."""

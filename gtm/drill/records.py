@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from gtm.model.ids import PlanTime
+from gtm.model.ids import Digest, DrillId, FailedSafetyCheck, PlanTime, Sentence, UnixTime, UserName
 from gtm.store import keys
 
 LOCK = keys.drill("_lock")
@@ -19,11 +19,14 @@ HEAD = keys.drill("_head")
 DRILL_TTL_S = 30.0
 """A drill expires this long after its runner's last heartbeat."""
 
+SecondsSinceDrillStart = float
+"""The time that has passed since the drill began."""
+
 
 class DrillLock(msgspec.Struct, frozen=True, kw_only=True):
     """`drills/_lock`: identifies the running drill. Valid until `expires_at`."""
 
-    drill: str
+    drill: DrillId
     """The ID of the running drill."""
     owner: str
     """The user who started the drill."""
@@ -44,9 +47,9 @@ class DrillKillSwitch(msgspec.Struct, frozen=True, kw_only=True):
 class Event(msgspec.Struct, frozen=True):
     """Something that happened during a drill."""
 
-    at_s: float
+    at_s: SecondsSinceDrillStart
     """Seconds after the drill began."""
-    what: str
+    what: Sentence
     """A description of the event."""
 
 
@@ -63,7 +66,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     """The reason given for the drill."""
     began_at: PlanTime
     """Plan time at which it began."""
-    wall_time_s: float
+    wall_time_s: UnixTime
     """Unix time at which it began."""
     plan: str = ""
     """The name of the DrillPlan, if there is one."""
@@ -79,9 +82,9 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     """How it ended; empty until it is over."""
     abort: str = ""
     """Who requested an abort, and why. Empty if there is no request."""
-    approved_by: str = ""
+    approved_by: UserName = ""
     """The approver. Empty if approval is pending or not required."""
-    overruled: tuple[str, ...] = ()
+    overruled: tuple[FailedSafetyCheck, ...] = ()
     """Failed safety checks that were overridden with `--force`."""
     events: tuple[Event, ...] = ()
     """The events so far."""
@@ -97,7 +100,7 @@ class ReportChainHead(msgspec.Struct, frozen=True):
     """`drills/_head`: the number of reports, and the last report's drill ID and hash."""
 
     count: int = 0
-    drill: str = ""
+    drill: DrillId = ""
     digest: str = ""
 
 
@@ -122,7 +125,7 @@ class ReportChainLink(msgspec.Struct, frozen=True):
 
     sequence: int
     """The report's number in the chain, from 1."""
-    previous: str
+    previous: Digest
     """The SHA-256 of the previous report."""
     digest: str = ""
     """The SHA-256 of this report."""

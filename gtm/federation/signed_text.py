@@ -27,17 +27,21 @@ from gtm.federation.svid import (
     load_pem_chain,
 )
 from gtm.model.errors import WireError
+from gtm.model.ids import PemText
 
 _MAX_CHAIN_LENGTH = 5
 _PSS = padding.PSS(padding.MGF1(SHA256()), padding.PSS.DIGEST_LENGTH)
+
+Base64Text = str
+"""Bytes in base64 encoding."""
 
 
 class SignedText(msgspec.Struct, frozen=True, kw_only=True):
     """Signed text, with the signer's certificate `chain` (PEM, leaf first) and a base64 `signature`."""
 
     text: str
-    chain: str
-    signature: str
+    chain: PemText
+    signature: Base64Text
 
 
 class SigningIdentity(Protocol):

@@ -5,7 +5,7 @@ from typing import Literal
 
 import msgspec
 
-from gtm.model.ids import ServiceName, UnixTime
+from gtm.model.ids import RequestsPerSecond, ServiceName, UnixTime
 
 
 class ForecastPoint(msgspec.Struct, frozen=True):
@@ -13,11 +13,11 @@ class ForecastPoint(msgspec.Struct, frozen=True):
 
     at: UnixTime
     """The start of the five minutes, as Unix time."""
-    expected: float
+    expected: RequestsPerSecond
     """The expected demand."""
-    low: float | None
+    low: RequestsPerSecond | None
     """The lower end of the interval, or null if the history is too short for this horizon."""
-    high: float | None
+    high: RequestsPerSecond | None
     """The upper end of the interval, or null if the history is too short for this horizon."""
     model: str
     """The model with the most weight at this horizon."""
@@ -30,7 +30,7 @@ class PredictedOverload(msgspec.Struct, frozen=True):
     """One cluster with today's traffic split, all clusters but the largest, or all clusters."""
     cluster: str
     """The cluster, or the largest cluster. Empty for the whole fleet."""
-    limit: float
+    limit: RequestsPerSecond
     """The capacity times the target utilisation, in requests per second."""
     expected_at: UnixTime | None
     """When the expected demand exceeds the limit, as Unix time, or null if it does not."""
@@ -43,7 +43,7 @@ class DemandForecast(msgspec.Struct, frozen=True):
 
     service: ServiceName
     """The service, as `namespace/name`."""
-    history_from: float
+    history_from: UnixTime
     """The start of the history, as Unix time."""
     history_until: UnixTime
     """The start of the last five minutes that have data."""

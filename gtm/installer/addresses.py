@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from gtm.installer.cluster import ClusterClient, Manifest, Progress
 from gtm.installer.polling import wait_until_clear
+from gtm.model.ids import HostOrIp
 
 _SERVICE_FIELDS = {"gtm-etcd": "etcd", "gtm-manager": "manager", "gtm-dns": "dns", "edge-gateway": "gateway"}
 
@@ -14,10 +15,10 @@ _SERVICE_FIELDS = {"gtm-etcd": "etcd", "gtm-manager": "manager", "gtm-dns": "dns
 class ClusterAddresses:
     """The IP address or host name of each Service, or '' if the cluster has none."""
 
-    etcd: str = ""
-    manager: str = ""
-    dns: str = ""
-    gateway: str = ""
+    etcd: HostOrIp = ""
+    manager: HostOrIp = ""
+    dns: HostOrIp = ""
+    gateway: HostOrIp = ""
 
 
 FleetAddresses = Mapping[str, ClusterAddresses]

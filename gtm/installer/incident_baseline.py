@@ -5,14 +5,15 @@ from collections.abc import Iterable
 
 import msgspec
 
+from gtm.model.ids import PlanTime, Sentence
 from gtm.model.incident import Incident
 
 
 class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a status response that an upgrade reads. Older managers send no `incidents`."""
 
-    plan_time: float
-    alarms: tuple[str, ...]
+    plan_time: PlanTime
+    alarms: tuple[Sentence, ...]
     """The text of each active alert."""
     incidents: tuple[Incident, ...] | None = None
 
@@ -22,7 +23,7 @@ class IncidentBaseline(msgspec.Struct, frozen=True, kw_only=True):
 
     incident_ids: frozenset[str] = frozenset()
     """For an older manager, the texts of its alerts."""
-    unreported_until_s: float = 0.0
+    unreported_until_s: PlanTime = 0.0
     """The plan time at which an older manager was asked. It reported only some kinds of incident."""
 
 

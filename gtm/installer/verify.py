@@ -22,7 +22,11 @@ from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import AGENT
 from gtm.installer.values import agent_values
 from gtm.model.errors import GtmError
+from gtm.model.ids import PemText
 from gtm.witness.http_probe import READY_PATH
+
+HexDnsMessage = str
+"""A DNS message in wire format, as hexadecimal text."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,7 +40,7 @@ class GatewayProbe:
     server_name: str
     spiffe_id: str
     """The SPIFFE ID that the receiving gateway must present."""
-    trust_bundle: str
+    trust_bundle: PemText
     """The receiving cluster's root certificates, as PEM text."""
     path: str = READY_PATH
     identity_dir: str = "/identity/gateway"
@@ -56,7 +60,7 @@ class DnsProbe:
     """The cluster whose name server receives the query."""
     host: str
     """The name server's IP address or host name."""
-    query: str
+    query: HexDnsMessage
     """The DNS message, in hexadecimal."""
     port: int = 53
 

@@ -19,6 +19,8 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
+from gtm.model.ids import FractionOfOne, RequestCount
+
 HEALTH_PATH = "/healthz"
 MAX_COUNTED_PATHS = 1000
 _SHUTDOWN_S = 0.1
@@ -30,7 +32,7 @@ class BackendBehavior(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     service_time_s: float = 0.0
     concurrency: int = 0
     """Requests served at once, or 0 for no limit. Other requests queue in order of arrival."""
-    error_rate: float = 0.0
+    error_rate: FractionOfOne = 0.0
     error_status: int = 503
     path: str = ""
     """Applies to this URL path only. If empty, applies to every path without a behavior of its own."""
@@ -71,8 +73,8 @@ class RequestCounters(msgspec.Struct):
     completed: int = 0
     """Includes failed requests, and requests whose caller had left."""
     failed: int = 0
-    by_method: dict[str, int] = msgspec.field(default_factory=Counter)
-    by_path: dict[str, int] = msgspec.field(default_factory=Counter)
+    by_method: dict[str, RequestCount] = msgspec.field(default_factory=Counter)
+    by_path: dict[str, RequestCount] = msgspec.field(default_factory=Counter)
     """Only the first MAX_COUNTED_PATHS distinct paths."""
 
 

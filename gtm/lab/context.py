@@ -7,6 +7,15 @@ from pathlib import Path
 
 import msgspec
 
+from gtm.model.ids import DirectoryPath, FilePath
+
+ClockTicksSinceBoot = str
+"""The start time of a process, as `/proc/<pid>/stat` gives it."""
+SocketPath = str
+"""The path of a Unix socket."""
+UrlWithToken = str
+"""A URL that includes the lab's token."""
+
 
 class LabContext(msgspec.Struct, frozen=True):
     """The contents of `context.json` in the lab's directory.
@@ -19,13 +28,13 @@ class LabContext(msgspec.Struct, frozen=True):
     """The API address of each manager."""
     dns: tuple[str, ...]
     """The address of each DNS server."""
-    identity: str
+    identity: DirectoryPath
     """The directory of the operator's identity."""
     owner_pid: int
-    owner_started: str
+    owner_started: ClockTicksSinceBoot
     """The start time of the process `owner_pid`, in clock ticks since boot."""
-    faults: str = ""
-    dashboard: str = ""
+    faults: SocketPath = ""
+    dashboard: UrlWithToken = ""
 
 
 def process_start_time(pid: int) -> str:
@@ -46,7 +55,7 @@ class ExitRecord(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     returncode: int
     summary: str
-    log: str
+    log: FilePath
     """The path of the process's log file."""
 
 

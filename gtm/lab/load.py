@@ -22,6 +22,16 @@ import aiohttp
 import msgspec
 
 from gtm.lab.stub_resolver import StubResolver
+from gtm.model.ids import (
+    ClusterName,
+    DnsName,
+    FilePath,
+    HostPortText,
+    IpAddressText,
+    LocalityName,
+    MonotonicTime,
+    PortNumber,
+)
 
 FIRST_ATTEMPT_TIMEOUT_S = 0.3
 LAST_ATTEMPT_TIMEOUT_S = 5.0
@@ -32,14 +42,14 @@ MAX_PENDING = 200
 class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
     """An in-cluster caller that uses its gateways' egress listeners. It pauses while `paused` exists."""
 
-    source: str
+    source: ClusterName
     """The caller's cluster."""
-    gateways: tuple[str, ...]
+    gateways: tuple[HostPortText, ...]
     """The `address:port` of the egress listener of each gateway."""
     authorities: tuple[str, ...]
     """The Host header values that the caller requests."""
     per_second: float
-    paused: str
+    paused: FilePath
     """The path of a marker file."""
     path: str = "/"
     timeout_s: float | None = None
@@ -50,16 +60,16 @@ class EgressCaller(msgspec.Struct, frozen=True, kw_only=True):
 class ExternalClient(msgspec.Struct, frozen=True, kw_only=True):
     """An external client: queries DNS from `address`, then connects to an address in the answer."""
 
-    source: str
+    source: LocalityName
     """The client's locality."""
     address: str
     """The client's own source IP address."""
     host: str
     """The host name that the client resolves and requests."""
-    ports: dict[str, int]
+    ports: dict[IpAddressText, PortNumber]
     """The public port of each gateway, by the gateway's address."""
     per_second: float
-    pinned: str = ""
+    pinned: IpAddressText = ""
     """The gateway address that the client always uses, or an empty string."""
 
 
@@ -72,7 +82,7 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
     dns_hosts: tuple[str, ...]
     dns_per_second: float
     ca_file: str
-    records: str
+    records: FilePath
     """The path of the request log."""
     max_pending: int = MAX_PENDING
 
@@ -80,13 +90,13 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
 class LoggedRequest(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The record of one request or DNS query. Times are CLOCK_MONOTONIC."""
 
-    at: float
+    at: MonotonicTime
     """The time at which the request started."""
     kind: str
     """One of `egress`, `public`, `pinned`, `dns` and `dropped`."""
     source: str
     """The caller's cluster, or the client's locality."""
-    target: str
+    target: DnsName
     """The requested host name."""
     ok: bool = False
     took_ms: float = 0.0

@@ -15,6 +15,7 @@ from gtm.checks.settings import CheckSettings
 from gtm.dns.config import CookieOptions, DnssecOptions, ProxiedOptions, ServerOptions, TcpLimits, TlsOptions
 from gtm.dns.responder.response_rate_limit import RateLimits
 from gtm.model.document_base import Label
+from gtm.model.ids import Cidr
 from gtm.model.syntax.quantity import Duration
 from gtm.notify.settings import NotificationSettings
 from gtm.settings.address import ListenAddress
@@ -132,7 +133,7 @@ class DnsProxiedSettings(SettingsPart):
 
     listen: tuple[ListenAddress, ...] = Field(min_length=1)
     """Listen addresses for UDP and TCP, separate from those in `dns.listen`."""
-    trusted: tuple[str, ...] = Field(min_length=1)
+    trusted: tuple[Cidr, ...] = Field(min_length=1)
     """Networks of the load balancers. Other sources get no response on these listeners."""
 
     @field_validator("trusted")

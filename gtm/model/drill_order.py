@@ -3,6 +3,8 @@
 
 import msgspec
 
+from gtm.model.ids import DrillId, ErrorText, OneBasedIndex, Sentence, SpiffeIdText, UnixTime
+
 PURPOSE = "drill order"
 """The purpose string included in the signature of an order."""
 ORDER_LIFETIME_S = 30.0
@@ -19,14 +21,14 @@ class FaultOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     from `signed_s` to `until_s` (Unix times). A running drill keeps renewing the signature.
     """
 
-    drill: str
+    drill: DrillId
     """The ID of the drill."""
-    number: int
+    number: OneBasedIndex
     cluster: str
     fault: dict[str, object]
-    signed_s: float
-    until_s: float
-    callers: tuple[str, ...] = ()
+    signed_s: UnixTime
+    until_s: UnixTime
+    callers: tuple[SpiffeIdText, ...] = ()
     """For a cut link, the SPIFFE IDs at the other end, which the cluster's gateways reject."""
 
     @property
@@ -42,11 +44,11 @@ class FaultOrderResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     have expired anyway.
     """
 
-    done: str = ""
+    done: Sentence = ""
     """A description of the injected fault."""
-    refused: str = ""
+    refused: ErrorText = ""
     ended: bool = False
-    until_s: float = 0.0
+    until_s: UnixTime = 0.0
 
 
 class DrillReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -3,6 +3,11 @@
 
 import msgspec
 
+from gtm.model.ids import Percent, Sentence
+
+CostPerHour = float
+"""An hourly cost, in the currency of the RegionTable's prices."""
+
 
 class StaleAnswers(msgspec.Struct, frozen=True):
     """Outdated DNS answers that resolvers still cache after a change."""
@@ -26,18 +31,18 @@ class Impact(msgspec.Struct, frozen=True, kw_only=True):
     """The effect of a change on callers. Percentages refer to reported requests or, if there are none, to
     equally weighted sources."""
 
-    over_limit: tuple[str, ...] = ()
+    over_limit: tuple[Sentence, ...] = ()
     """Clusters that would exceed their limit, one sentence each."""
     added_ms: float | None = None
     """Change of the mean round-trip time in milliseconds, or None if unknown."""
-    crossing_before: float = 0.0
+    crossing_before: Percent = 0.0
     """Percent of calls that cross clusters before the change."""
-    crossing_after: float = 0.0
+    crossing_after: Percent = 0.0
     """Percent of calls that cross clusters after the change."""
-    egress_before: float | None = None
+    egress_before: CostPerHour | None = None
     """Hourly egress cost before the change, at RegionTable prices, for services with `kilobytesPerRequest`.
     None if unknown."""
-    egress_after: float | None = None
+    egress_after: CostPerHour | None = None
     """Hourly egress cost after the change."""
     moved: Moved
     stale: tuple[StaleAnswers, ...] = ()

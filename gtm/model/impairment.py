@@ -8,6 +8,8 @@ from enum import StrEnum
 
 import msgspec
 
+from gtm.model.ids import PlanTime, WholePercent
+
 PlanTimeAndPenalty = tuple[float, float]
 """A plan time, and the flap damping penalty at that time."""
 
@@ -92,19 +94,19 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     """`baseline`: the usual numbers of a healthy cluster. `suspect`: not confirmed yet.
     `comparing`: idle clusters get some of its traffic, so that they can be compared with it. `impaired`:
     confirmed. `recovering`: healthy again, and waiting or ramping up. `recovered`: remembered for damping."""
-    since: float = 0.0
+    since: PlanTime = 0.0
     """Plan time at which the state began."""
     evidence: ImpairmentEvidence = ImpairmentEvidence()
     """The numbers at the time of the decision."""
     percent: int = 100
     """Percentage of its usual share that the cluster keeps."""
-    stepped_at: float = 0.0
+    stepped_at: PlanTime = 0.0
     """Plan time at which `percent` or `blocker` last changed."""
-    trickle: int = 100
+    trickle: WholePercent = 100
     """The percentage at which the shift ends."""
     blocker: ShiftBlocker | None = None
     """Why traffic does not shift, or null if nothing prevents it."""
-    unsure_since: float | None = None
+    unsure_since: PlanTime | None = None
     """Plan time since which the cluster's sample has been too small for a decision, or null. In a
     `baseline`, the time since which the cluster has been slower than usual."""
     relapses: int = 0
@@ -113,7 +115,7 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     """The plan time of the last shift and the flap damping penalty at that time, or null."""
     undos: int = 0
     """How often a shift or a comparison was undone because the receiving clusters were no better."""
-    retry_at: float | None = None
+    retry_at: PlanTime | None = None
     """Plan time from which an undone shift or comparison may be tried again, or null."""
     usual_latency_ms: float | None = None
     """The cluster's usual 90th percentile of latency, or null if it is unknown."""

@@ -5,7 +5,7 @@ from enum import StrEnum
 
 import msgspec
 
-from gtm.model.ids import ServiceName
+from gtm.model.ids import Sentence, ServiceName, UnixTime
 
 
 class IncidentSeverity(StrEnum):
@@ -26,7 +26,7 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     """The kind of incident, such as `cluster-lost`."""
     severity: IncidentSeverity
     """How urgent the incident is."""
-    started_s: float | None = None
+    started_s: UnixTime | None = None
     """The Unix time at which the incident began, if that is known."""
     summary: str
     """What is wrong, as one sentence."""
@@ -34,11 +34,11 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     """The affected services, as `namespace/name`."""
     clusters: tuple[str, ...] = ()
     """The affected clusters."""
-    effect: str = ""
+    effect: Sentence = ""
     """The effect on traffic."""
-    reaction: str = ""
+    reaction: Sentence = ""
     """What gtm did: where the traffic went, or why nothing moved."""
-    next_step: str = ""
+    next_step: Sentence = ""
     """What to do, with a command or a link to a runbook."""
     may_be_intended: bool = False
     """Whether the cause may be a choice: a service that is scaled to zero, or a witness that does not run."""
@@ -49,7 +49,7 @@ class Activity(msgspec.Struct, frozen=True, kw_only=True):
 
     kind: str
     """`rollout`, `drain`, `drill`, `return` (a ramp-up), or the action of another override."""
-    started_s: float | None = None
+    started_s: UnixTime | None = None
     """The Unix time at which the activity began, if that is known."""
     summary: str
     """What is happening, as one sentence."""

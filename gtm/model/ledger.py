@@ -3,35 +3,48 @@
 
 import msgspec
 
+from gtm.model.ids import (
+    ClusterName,
+    PlanTime,
+    ProbeRound,
+    SideName,
+    SourceName,
+    StoreKey,
+    StoreRevision,
+    WholePercent,
+    WitnessName,
+)
 from gtm.model.impairment import Impairment, PlanTimeAndPenalty
 
-WitnessRounds = dict[str, int]
+WitnessRounds = dict[WitnessName, ProbeRound]
 """The last completed probe round, by witness name."""
-SideName = str
-"""An inbound gateway listener: `ingress` or `public`."""
 GatewayAndSide = str
 """One listener of one gateway, as `<gateway>/<side>`."""
 SourceClusterName = str
 """The name of a cluster that sends traffic to this one."""
 ClusterAndSide = str
 """`<cluster>/<side>`, where the side is `ingress`, `public` or `local`."""
-PercentHundredthsBySourceAndCluster = dict[str, dict[str, int]]
+PercentHundredthsBySourceAndCluster = dict[SourceName, dict[ClusterName, int]]
 """Shares in hundredths of a percent, by source (`cluster:eu`) and then by cluster."""
-PlanTimeByCluster = dict[str, float]
+PlanTimeByCluster = dict[ClusterName, PlanTime]
 """A plan time in seconds, by cluster name."""
 DrainStartStepAndInterval = tuple[float, float, float]
 """A drain's start in plan time, the fraction that each step removes, and the seconds between steps."""
-KeyAndModRevision = tuple[str, int]
+KeyAndModRevision = tuple[StoreKey, StoreRevision]
 """A store key and its mod revision, or 0 if the key is absent."""
-ImpairmentByCluster = dict[str, Impairment]
+ImpairmentByCluster = dict[ClusterName, Impairment]
 """The state of a gray failure, by cluster name."""
+ReasonCode = str
+"""The value of a `Reason`."""
+TargetAddress = str
+"""The address of a target or of an external gateway."""
 
 
 class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
     """The agent's heartbeat stopped. `rounds` holds each witness's last completed probe round at that time.
     Only votes from rounds that started later (at least two higher) count against the cluster."""
 
-    at: float
+    at: PlanTime
     """The plan time at which the loss was recorded."""
     rounds: WitnessRounds = {}
 
@@ -39,9 +52,9 @@ class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     """A removal from rotation based on witness votes, and the witnesses that voted for it."""
 
-    at: float
+    at: PlanTime
     """The plan time of the removal."""
-    voters: tuple[str, ...] = ()
+    voters: tuple[WitnessName, ...] = ()
 
 
 class ClusterLedger(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,17 +79,17 @@ class OutOfRotation(msgspec.Struct, frozen=True, kw_only=True):
     `shared` means that all clusters failed together, and `replaced_at` is when the first other one returned.
     """
 
-    at: float
-    reason: str
+    at: PlanTime
+    reason: ReasonCode
     shared: bool | msgspec.UnsetType = msgspec.UNSET
-    replaced_at: float | msgspec.UnsetType = msgspec.UNSET
+    replaced_at: PlanTime | msgspec.UnsetType = msgspec.UNSET
 
 
 class BudgetedShares(msgspec.Struct, frozen=True, kw_only=True):
     """The current shares of a service with a change budget, by source (`cluster:eu`) and cluster, in
     hundredths of a percent. `at` is the plan time of the last step."""
 
-    at: float
+    at: PlanTime
     shares: PercentHundredthsBySourceAndCluster = {}
 
 
@@ -95,13 +108,13 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     out: dict[ClusterAndSide, OutOfRotation] = {}
-    returned: dict[ClusterAndSide, float] = {}
+    returned: dict[ClusterAndSide, PlanTime] = {}
     penalty: dict[ClusterAndSide, PlanTimeAndPenalty] = {}
-    held: dict[ClusterAndSide, int] = {}
+    held: dict[ClusterAndSide, WholePercent] = {}
     declined: PlanTimeByCluster = {}
     drains: dict[ClusterAndSide, DrainStartStepAndInterval] = {}
     settled: BudgetedShares | msgspec.UnsetType = msgspec.UNSET
-    failed: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    failed: tuple[TargetAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -112,7 +125,7 @@ class LedgerWrite(msgspec.Struct, frozen=True, kw_only=True):
     The write happens only if none of them has changed.
     """
 
-    key: str
+    key: StoreKey
     record: ClusterLedger | ServiceLedger | None
     compares: tuple[KeyAndModRevision, ...]
     reason: str

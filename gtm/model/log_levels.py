@@ -5,6 +5,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from gtm.model.ids import StoreRevision, UnixTime
+
 ALL_LOGGERS = "*"
 DEFAULT_DURATION_S = 300.0
 MAX_DURATION_S = 3600.0
@@ -16,6 +18,8 @@ Duration = Annotated[float, msgspec.Meta(ge=1, le=MAX_DURATION_S)]
 
 NodeId = str
 """The node ID of an Envoy."""
+ReportedLoggerName = str
+"""The name of a logger as an Envoy reported it. Unlike `LoggerName`, it is not validated."""
 
 
 class LogOverride(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,13 +27,13 @@ class LogOverride(msgspec.Struct, frozen=True, kw_only=True):
 
     levels: Levels
     for_s: Duration
-    until_s: float
+    until_s: UnixTime
 
 
 class EnvoyLogLevels(msgspec.Struct, frozen=True, kw_only=True):
     """The log levels of one Envoy."""
 
-    levels: dict[str, str] = {}
+    levels: dict[ReportedLoggerName, str] = {}
     """The level of each logger, as the Envoy reported it."""
     error: str = ""
     """Why the levels are unknown. Otherwise empty."""
@@ -38,9 +42,9 @@ class EnvoyLogLevels(msgspec.Struct, frozen=True, kw_only=True):
 class GatewayLogLevels(msgspec.Struct, frozen=True, kw_only=True):
     """The log levels of a gateway's replicas."""
 
-    revision: int
+    revision: StoreRevision
     """The store revision of the request that this responds to."""
     replicas: dict[NodeId, EnvoyLogLevels]
     """The connected Envoys, by node ID."""
-    until_s: float | None = None
+    until_s: UnixTime | None = None
     """The Unix time at which the override expires. Null if there is none."""

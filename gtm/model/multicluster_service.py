@@ -6,12 +6,16 @@ gtm.policy.multicluster.service_export merges exports into imports.
 
 import msgspec
 
+from gtm.model.ids import PortNumber, Rfc3339Time
+
 HostnameAndAddress = tuple[str, str]
 """An endpoint's host name and IP address."""
 PortName = str
 """The name of a Service port."""
 ExportingClusterName = str
 """The name of a cluster that exports the service."""
+GatewayPortOrZero = int
+"""A dedicated gateway port, or 0 for routing by host."""
 
 
 class ExportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -25,7 +29,7 @@ class ExportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """`TCP` or `UDP`."""
     app_protocol: str = ""
     """Application protocol, if the Service declares one."""
-    target: int = 0
+    target: PortNumber = 0
     """Port on the endpoints, or 0 if it is the same or unknown."""
 
 
@@ -33,7 +37,7 @@ class Export(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A service as one cluster exports it. The last three fields are copied from the Service, and the
     consumer of the import interprets them."""
 
-    since: str = ""
+    since: Rfc3339Time = ""
     """Creation time of the export, in Kubernetes format. The older export wins a conflict."""
     ports: tuple[ExportedPort, ...] = ()
     headless: bool = False
@@ -60,7 +64,7 @@ class ImportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     name: str = ""
     transport: str = "TCP"
     app_protocol: str = ""
-    at: int | None = None
+    at: GatewayPortOrZero | None = None
     """The dedicated gateway port, 0 for routing by host, or None if gateways do not serve the port."""
 
 
@@ -75,7 +79,7 @@ class DirectEndpoints(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's endpoints that clients reach without a gateway, as sorted (name, address) pairs. `ports`
     maps port names to numbers."""
 
-    ports: dict[PortName, int]
+    ports: dict[PortName, PortNumber]
     endpoints: tuple[HostnameAndAddress, ...]
 
 

@@ -5,7 +5,7 @@ from enum import StrEnum
 
 import msgspec
 
-from gtm.model.ids import PlanTime, ServiceName, Side
+from gtm.model.ids import FractionOfOne, PlanTime, ServiceName, Side
 
 DRILL_PREFIX = "drill-"
 """Prefix of drill IDs and of the overrides that drills set."""
@@ -39,7 +39,7 @@ class Override(msgspec.Struct, frozen=True, kw_only=True):
     """The service (`namespace/name`) that it applies to. Empty means all services of the cluster."""
     weight: int | None = None
     """With action `weight` only."""
-    step: float = 0.1
+    step: FractionOfOne = 0.1
     """Fraction of its share that a drained cluster loses per step, from 0 to 1. 1 drains it at once."""
     every_s: float = 5.0
     """Seconds between two steps."""

@@ -13,7 +13,17 @@ from operator import attrgetter
 
 import msgspec
 
-from gtm.model.ids import ClusterName, PlanTime, Position, ServiceName, SubsetName
+from gtm.model.ids import (
+    ClusterName,
+    EndpointCount,
+    GatewayName,
+    PlanTime,
+    Position,
+    ServiceName,
+    SideName,
+    SubsetName,
+    WholePercent,
+)
 from gtm.model.impairment import Impairment
 from gtm.model.reason import Because, Reason
 from gtm.model.report import Gateway
@@ -107,22 +117,22 @@ class SubsetSplit(msgspec.Struct, frozen=True, kw_only=True):
     """The subset that loses traffic."""
     new: SubsetName
     """The subset that gains traffic."""
-    weights: dict[ClusterName, int] = {}
+    weights: dict[ClusterName, WholePercent] = {}
     """The new subset's percentage, by calling cluster. A cluster that reaches neither subset is omitted."""
 
 
 class ServiceCluster(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's endpoints and gateways for a service."""
 
-    total: int
+    total: EndpointCount
     """Total number of endpoints."""
-    healthy: int
+    healthy: EndpointCount
     """Number of healthy endpoints."""
-    degraded: int = 0
+    degraded: EndpointCount = 0
     """Number of degraded endpoints, which are used only when too few are healthy."""
-    ingress_gateways: tuple[str, ...] = ()
+    ingress_gateways: tuple[GatewayName, ...] = ()
     """Gateways that other clusters may address."""
-    public_gateways: tuple[str, ...] = ()
+    public_gateways: tuple[GatewayName, ...] = ()
     """Gateways that clients may address."""
     addresses: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """IP addresses that DNS returns instead of the gateways': the healthy ones, or all if none is healthy."""
@@ -191,15 +201,15 @@ class ClusterVerdict(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the Cluster resource has `state: active`."""
     silent_since: PlanTime | None = None
     """Plan time at which the agent's heartbeat stopped, or None if it has not."""
-    sides_out: tuple[str, ...] = ()
+    sides_out: tuple[SideName, ...] = ()
     """Listeners that a witness quorum took out of rotation."""
     links_down: tuple[ClusterName, ...] = ()
     """Source clusters that cannot reach this cluster."""
     gateways: tuple[Gateway, ...] = ()
     """All gateways of the cluster."""
-    ingress_gateways: tuple[str, ...] = ()
+    ingress_gateways: tuple[GatewayName, ...] = ()
     """Gateways in rotation for other clusters."""
-    public_gateways: tuple[str, ...] = ()
+    public_gateways: tuple[GatewayName, ...] = ()
     """Gateways in rotation for external clients."""
     agentless: bool | msgspec.UnsetType = msgspec.UNSET
     """True for a cluster that has targets and no agent. It always counts as FRESH."""
@@ -209,7 +219,7 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The whole plan at one position, as returned by `compute_plan`."""
 
     position: Position
-    plan_time: float
+    plan_time: PlanTime
     """The clock for ramps and expiries, in seconds."""
     services: dict[ServiceName, ServicePlan] = {}
     """By `namespace/name`."""

@@ -7,6 +7,7 @@ gtm.policy.translate.rate_limit builds it, and gtm.xds.resources.http_filters.lo
 from dataclasses import dataclass
 from typing import Literal
 
+from gtm.model.ids import HeaderName
 from gtm.model.traffic import FieldMatch
 
 Side = Literal["egress", "public", "ingress"]
@@ -41,4 +42,4 @@ class ServiceLimits:
 
     limits: tuple[RateLimitRule, ...] = ()
     response_status: int = 429
-    response_headers: tuple[tuple[str, str], ...] = ()
+    response_headers: tuple[tuple[HeaderName, str], ...] = ()

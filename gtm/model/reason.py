@@ -5,6 +5,9 @@ from enum import StrEnum
 
 import msgspec
 
+PlaceholderName = str
+"""The name of a placeholder in a reason's sentence."""
+
 
 class Reason(StrEnum):
     """The reason for a share, fallback or exclusion."""
@@ -118,7 +121,7 @@ class Because(msgspec.Struct, frozen=True, gc=False):
     """A reason and the values for its sentence."""
 
     reason: Reason
-    values: dict[str, str] = {}
+    values: dict[PlaceholderName, str] = {}
     """The values for the placeholders in the reason's sentence."""
 
     def __str__(self) -> str:

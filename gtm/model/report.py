@@ -3,7 +3,18 @@
 
 import msgspec
 
-from gtm.model.ids import ServiceName, SourceName, UnixTime
+from gtm.model.ids import (
+    Digest,
+    DocumentName,
+    EndpointCount,
+    GatewayName,
+    PortNumber,
+    Rfc3339Time,
+    Sentence,
+    ServiceName,
+    SourceName,
+    UnixTime,
+)
 from gtm.model.locality import Coordinates, Locality
 from gtm.model.multicluster_service import Export
 
@@ -17,9 +28,9 @@ XdsTypeName = str
 class GatewayPorts(msgspec.Struct, frozen=True):
     """TCP ports of a gateway's two inbound listeners. 0 means that the listener is not offered."""
 
-    ingress: int = 0
+    ingress: PortNumber = 0
     """For other clusters."""
-    public: int = 0
+    public: PortNumber = 0
     """For clients."""
 
 
@@ -64,13 +75,13 @@ class LocalityHealth(msgspec.Struct, frozen=True, kw_only=True):
     locality: Locality = Locality()
     subset: str = ""
     """Subset name, or empty for the whole service. An endpoint can be in any number of subsets."""
-    total: int
+    total: EndpointCount
     """Total number of endpoints."""
-    healthy: int
+    healthy: EndpointCount
     """Number of healthy endpoints."""
-    degraded: int = 0
+    degraded: EndpointCount = 0
     """Number of degraded endpoints, which are used only when too few are healthy."""
-    draining: int = 0
+    draining: EndpointCount = 0
     """Number of endpoints that are shutting down and take no new requests."""
 
 
@@ -99,16 +110,16 @@ class FailingEndpoint(msgspec.Struct, frozen=True, kw_only=True):
 class Served(msgspec.Struct, frozen=True, kw_only=True):
     """Gateways that have acknowledged routes for the service, by listener."""
 
-    ingress: tuple[str, ...] = ()
+    ingress: tuple[GatewayName, ...] = ()
     """For other clusters."""
-    public: tuple[str, ...] = ()
+    public: tuple[GatewayName, ...] = ()
     """For clients."""
 
 
 class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How clients reach a service at the cluster's own ingress controllers."""
 
-    since: str = ""
+    since: Rfc3339Time = ""
     """Creation time of the oldest object that exposes the service, in Kubernetes format."""
     hosts: tuple[str, ...] = ()
     """Hosts that the controllers serve, sorted. A wildcard matches one or more labels."""
@@ -127,7 +138,7 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     """How the service is exported, if it is a Kubernetes Service."""
     exposure: Exposure | msgspec.UnsetType = msgspec.UNSET
     """The service's hosts in this cluster, if a Kubernetes Ingress or route exposes it."""
-    doubt: str | msgspec.UnsetType = msgspec.UNSET
+    doubt: Sentence | msgspec.UnsetType = msgspec.UNSET
     """Why the health check is currently inconclusive. Its last result stays in effect."""
 
     @property
@@ -191,9 +202,9 @@ class Nack(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     type_url: str
     message: str
-    since_s: float
+    since_s: UnixTime
     """The agent's Unix time at which the gateway first rejected the resources for this reason."""
-    documents: tuple[str, ...] = ()
+    documents: tuple[DocumentName, ...] = ()
 
 
 class SideTraffic(msgspec.Struct, frozen=True, kw_only=True):
@@ -224,9 +235,9 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The agent's wall time at which the gateway became disconnected, rejecting, lagging or synced."""
     remaining: TrafficByListener = {}
     """The traffic per listener, reported only while the cluster is drained."""
-    assignment: str = ""
+    assignment: Digest = ""
     """The version of the agent's current assignment, or empty if not reported."""
-    ejected: dict[ServiceName, int] = {}
+    ejected: dict[ServiceName, EndpointCount] = {}
     """By service, the endpoints and peer gateways that outlier detection has ejected (up to 100 services)."""
     old_bootstrap: bool = False
     """The Envoy has no internal listeners, so it lacks peer pools and adaptive concurrency limits."""

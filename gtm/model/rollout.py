@@ -9,6 +9,18 @@ from enum import StrEnum
 
 import msgspec
 
+from gtm.model.ids import (
+    ClusterName,
+    CountPerLatencyBucket,
+    FractionOfOne,
+    HttpStatus,
+    OneBasedIndex,
+    PlanTime,
+    UserName,
+    WholePercent,
+    ZeroBasedIndex,
+)
+
 MAX_EVENTS = 50
 
 
@@ -38,7 +50,7 @@ class PauseCause(StrEnum):
 class RolloutStep(msgspec.Struct, frozen=True, kw_only=True):
     """One traffic split."""
 
-    weight: int
+    weight: WholePercent
     """Percent of the traffic that the new version gets."""
     bake_s: float = 0.0
     """Minimum duration of the step."""
@@ -60,7 +72,7 @@ class RolloutLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     min_requests: int = 100
     """Requests that the new version must serve in each step."""
-    max_success_rate_drop: float = 0.01
+    max_success_rate_drop: FractionOfOne = 0.01
     """How far the success rate may be below the old version's, as a fraction."""
     latency_percentile: int = 95
     """The percentile at which latency is compared."""
@@ -68,7 +80,7 @@ class RolloutLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Latency may be this many times the old version's."""
     latency_tolerance_s: float = 0.025
     """An increase in latency up to this much always passes."""
-    ignore_statuses: tuple[int, ...] | msgspec.UnsetType = msgspec.UNSET
+    ignore_statuses: tuple[HttpStatus, ...] | msgspec.UnsetType = msgspec.UNSET
     """Statuses that do not count as failures."""
 
 
@@ -79,7 +91,7 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Number of requests."""
     errors: int = 0
     """Number of failed requests."""
-    latency: tuple[int, ...] = ()
+    latency: tuple[CountPerLatencyBucket, ...] = ()
     """Number of requests in each latency bucket of the signals. Empty if unknown."""
     client_errors: int | None = None
     """Number of 4xx responses, which are not part of `errors`. None if the signal does not count them."""
@@ -97,22 +109,22 @@ class EndpointOutages(msgspec.Struct, frozen=True, kw_only=True):
     """Number of times that none of them was healthy."""
     is_failing: bool
     """Whether none is healthy now."""
-    changed_at: float
+    changed_at: PlanTime
     """When they last failed or recovered."""
 
 
 class RolloutEvent(msgspec.Struct, frozen=True, kw_only=True):
     """A change of phase or step."""
 
-    number: int
+    number: OneBasedIndex
     """Position among the run's events, from 1."""
-    at: float
+    at: PlanTime
     """Plan time of the change."""
     phase: RolloutPhase
     """The phase after the change."""
     message: str
     """What happened, as a sentence."""
-    by: str = ""
+    by: UserName = ""
     """The operator, or empty for an automatic change."""
 
 
@@ -148,19 +160,19 @@ class RolloutRecord(msgspec.Struct, frozen=True, kw_only=True):
     pause_cause: PauseCause | None = None
     message: str = ""
     """The reason for the phase, as a sentence."""
-    wave: int = 0
+    wave: ZeroBasedIndex = 0
     """Index of the current wave."""
-    step: int = 0
+    step: ZeroBasedIndex = 0
     """Index of the current step."""
-    started_at: float = 0.0
+    started_at: PlanTime = 0.0
     """When the run started."""
-    finished_at: float | None = None
+    finished_at: PlanTime | None = None
     """When the run ended, or None while it is active."""
-    observed_at: float = 0.0
+    observed_at: PlanTime = 0.0
     """The time up to which signals are counted."""
-    data_at: float = 0.0
+    data_at: PlanTime = 0.0
     """When the new version last had data, or when the step began."""
-    previous_run_ended_at: float | None = None
+    previous_run_ended_at: PlanTime | None = None
     """When the service's previous run was rolled back or aborted. Signals from before then are ignored."""
     baked_s: float = 0.0
     """How long the current step has been observed."""
@@ -170,9 +182,9 @@ class RolloutRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The new version's requests in the latest window. After a rollback, those that failed the check."""
     old: RequestSample = RequestSample()
     """The old version's requests that `new` is compared with."""
-    baselines: dict[str, RequestSample] = {}
+    baselines: dict[ClusterName, RequestSample] = {}
     """The old version's last requests by cluster, for when it has no traffic."""
-    endpoint_failures: dict[str, EndpointOutages] | msgspec.UnsetType = msgspec.UNSET
+    endpoint_failures: dict[ClusterName, EndpointOutages] | msgspec.UnsetType = msgspec.UNSET
     """Recent failures of the new version's endpoints, by cluster."""
     events: tuple[RolloutEvent, ...] = ()
     """The last 50 events, oldest first."""

@@ -10,9 +10,12 @@ from enum import Enum, auto
 from typing import Literal
 
 from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
+from gtm.model.ids import HeaderName
 
 HeaderNameAndPrefix = tuple[str, str]
 """The name of a header, and the prefix that precedes the token in its value."""
+ClaimName = str
+"""The name of a JWT claim."""
 
 
 class RequestAttribute(Enum):
@@ -181,7 +184,7 @@ class JwtIssuer:
     from_cookies: tuple[str, ...] = ()
     forward_token: bool = False
     payload_header: str = ""
-    header_claim_pairs: tuple[tuple[str, str], ...] = ()
+    header_claim_pairs: tuple[tuple[HeaderName, ClaimName], ...] = ()
     """The (header, claim) pairs that are forwarded to endpoints."""
     space_delimited_claims: tuple[str, ...] = ()
     is_required: bool = False

@@ -4,6 +4,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from gtm.model.ids import HostOrIp, PortNumber
 from gtm.model.security import ServiceSecurity
 
 InboundProtocol = Literal["http1", "http2", "tcp", "tls"]
@@ -17,7 +18,7 @@ class InboundPort:
 
     port: int
     protocol: InboundProtocol
-    application_address: tuple[str, int] | None
+    application_address: tuple[HostOrIp, PortNumber] | None
     """None means the address that the client dialled."""
     security: ServiceSecurity
     accepts_plaintext: bool

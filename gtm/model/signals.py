@@ -17,7 +17,7 @@ from itertools import zip_longest
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.ids import ServiceKey, ServiceName, SubsetName
+from gtm.model.ids import CountPerLatencyBucket, HttpStatus, RequestCount, ServiceKey, ServiceName, SubsetName
 
 LATENCY_BOUNDS_MS = tuple(math.exp2(power) for power in range(16))
 """The inclusive upper bounds of the latency buckets, from 1 ms to 33 s. One more bucket holds the rest."""
@@ -65,14 +65,14 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     attempts: int
     window_s: float
     errors: int = 0
-    latency: tuple[int, ...] = ()
+    latency: tuple[CountPerLatencyBucket, ...] = ()
     callers: dict[CallerClassName, AttemptsAndErrors] = {}
     subsets: dict[SubsetName, "Signal"] = {}
     errors_subsided: bool = False
     after_recovery: bool = False
     by_outcome: bool = False
-    statuses: dict[int, int] = {}
-    answered_late: int = 0
+    statuses: dict[HttpStatus, RequestCount] = {}
+    answered_late: RequestCount = 0
     usual_latency_ms: float | None = None
 
     @property

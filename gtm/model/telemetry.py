@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal
 
+from gtm.model.ids import HeaderName
+
 LABELS = ("service", "side", "source_cluster", "cluster", "reason", "response_class")
 """Labels of the gateways' request metrics."""
 ISTIO_LABELS = (
@@ -38,6 +40,10 @@ FieldNameAndFormat = tuple[str, str]
 """The name and format string of a field of a JSON log line."""
 LabelAndExpression = tuple[str, str]
 """A metric label and the expression for its value."""
+FilePathOrLogName = str
+"""The path of a file, or the name of a log at a collector."""
+CelExpression = str
+"""An expression in the Common Expression Language."""
 
 
 class WorkloadMode(StrEnum):
@@ -72,12 +78,12 @@ class Log:
     """An access log. The `repr` of a record is hashed into its Envoy name, so field names must not change."""
 
     provider: str
-    target: str
+    target: FilePathOrLogName
     """The path of a file, or the log name at the collector."""
     collector: Collector | None = None
     form: Format = Format()
     """The log format."""
-    when: str = ""
+    when: CelExpression = ""
     """A CEL expression that selects the requests to log. Empty means all."""
 
 
@@ -116,7 +122,7 @@ class Tracer:
     collector: Collector
     path: str = ""
     timeout_s: float = 1.0
-    headers: tuple[tuple[str, str], ...] = ()
+    headers: tuple[tuple[HeaderName, str], ...] = ()
     max_tag_length: int = 256
     use_64bit_trace_ids: bool = False
     sample_by_request_id: bool = True

@@ -8,7 +8,7 @@ gtm.xds.resources.route.route_actions renders it.
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import HeaderName, ServiceKey
 
 MILLION = 1_000_000
 """The denominator of fractions, which are in parts per million."""
@@ -68,7 +68,7 @@ class HeaderChange:
 
     add: tuple[HeaderNameAndValue, ...] = ()
     set: tuple[HeaderNameAndValue, ...] = ()
-    remove: tuple[str, ...] = ()
+    remove: tuple[HeaderName, ...] = ()
 
     def __bool__(self) -> bool:
         return bool(self.add or self.set or self.remove)

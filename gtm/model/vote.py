@@ -3,7 +3,18 @@
 
 import msgspec
 
-from gtm.model.ids import ClusterName, GatewayName, ServiceName, Side, UnixTime
+from gtm.model.ids import (
+    ClusterName,
+    DnsName,
+    ErrorText,
+    GatewayName,
+    ProbeRound,
+    ProcessInstanceId,
+    Sentence,
+    ServiceName,
+    Side,
+    UnixTime,
+)
 
 SecondaryAddress = str
 """The address of a secondary DNS server."""
@@ -11,6 +22,8 @@ TargetKey = str
 """A target's `key`, or an external gateway's address."""
 IpAddress = str
 """An IP address, or `UNRESOLVED`."""
+QueryCount = int
+"""A number of DNS queries."""
 
 
 class DroppedDnsAddresses(msgspec.Struct, frozen=True, kw_only=True):
@@ -25,15 +38,15 @@ class DroppedDnsAddresses(msgspec.Struct, frozen=True, kw_only=True):
 class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease."""
 
-    instance: str
+    instance: ProcessInstanceId
     """Identifies the running process. It changes when the witness restarts."""
     sequence: int
-    round: int = 0
+    round: ProbeRound = 0
     """The last completed probe round."""
-    connected_round: int = 0
+    connected_round: ProbeRound = 0
     """The last completed round in which the witness reached a gateway, manager or DNS node at another site.
     The witness votes only while this equals `round`."""
-    wall_time_s: float = 0.0
+    wall_time_s: UnixTime = 0.0
     version: str = ""
     roles: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The process's other roles (`manager`, `dns`). An agent has none."""
@@ -41,7 +54,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix time from which its certificate is valid."""
     identity_until_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time at which its certificate expires."""
-    identity_fault: str | msgspec.UnsetType = msgspec.UNSET
+    identity_fault: ErrorText | msgspec.UnsetType = msgspec.UNSET
     """Why changed identity files are unusable. The previous ones stay in use."""
     unserved_since_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time since which no manager has served the agent."""
@@ -53,15 +66,15 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Why the witness cannot run some health checks of targets."""
     withheld_assignments: tuple[ClusterName, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 clusters whose assignments a manager cannot build."""
-    secondary_alerts: dict[SecondaryAddress, str] | msgspec.UnsetType = msgspec.UNSET
+    secondary_alerts: dict[SecondaryAddress, Sentence] | msgspec.UnsetType = msgspec.UNSET
     """A DNS node's alert for each failing secondary, by address."""
     pods_without_sidecar: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 20 pods in an agent's cluster that are labelled for injection but have no sidecar."""
     task_alerts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 background tasks that failed in the last minute or have unusable input."""
-    empty_signals: dict[ServiceName, str] | msgspec.UnsetType = msgspec.UNSET
+    empty_signals: dict[ServiceName, Sentence] | msgspec.UnsetType = msgspec.UNSET
     """Why an agent's signal queries keep giving no data, for up to 50 services."""
-    removed_names: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
+    removed_names: dict[DnsName, QueryCount] | msgspec.UnsetType = msgspec.UNSET
     """Query counts of the names that a DNS node has stopped answering and that are still in use."""
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from gtm.model.document import Cluster, WorkloadIdentity
+from gtm.model.ids import TrustDomainName
 from gtm.model.security import (
     NEVER,
     AccessPolicy,
@@ -38,7 +39,7 @@ class WorkloadTrust:
     """The fleet's WorkloadIdentity settings. Each alias is listed with the trust domains that it names."""
 
     enforce: bool = False
-    trust_domains_by_alias: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    trust_domains_by_alias: tuple[tuple[str, tuple[TrustDomainName, ...]], ...] = ()
 
     def with_aliases(self, check: AttributeMatch) -> AttributeMatch:
         """Widen a check whose trust domain is an alias to the trust domains of that alias."""

@@ -30,10 +30,15 @@ from gtm.model.document.target import ServiceTargetPart
 from gtm.model.ids import (
     ClusterName,
     DocumentKey,
+    ErrorText,
+    HostPortText,
+    OverrideId,
     PlanTime,
     Position,
     ServiceKey,
+    SpiffeBundleJson,
     StoreKey,
+    StoreRevision,
     TrustDomainName,
     WitnessName,
 )
@@ -69,8 +74,8 @@ ClusterAndShard = tuple[ClusterName, ShardName]
 """The cluster that reports a shard, and the shard's name."""
 NodeId = str
 """The node ID of a gateway's Envoy."""
-OverrideId = str
-"""The ID of an override, as in its store key `overrides/<id>`."""
+StoredBundleJson = str
+"""A SPIFFE bundle, with its source and fetch time if it is federated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,7 +85,7 @@ class RegisteredWitness:
     name: str
     site: str
     region: str
-    ready: str | None = None
+    ready: HostPortText | None = None
     """The `host:port` at which a manager or DNS node serves `/.gtm/ready`."""
 
 
@@ -94,7 +99,7 @@ class World:
     clock: PlanTime = 0.0
     """Plan time, in seconds."""
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
-    created: Map[DocumentKey, int] = field(default_factory=Map)
+    created: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
     """Each resource's creation revision. The older resource wins a conflict."""
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
     services: Map[ServiceKey, Map[ClusterName, ServiceReport]] = field(default_factory=Map)
@@ -108,7 +113,7 @@ class World:
     """The content of `signal_reports` by service, then cluster. Decisions use `current_signals`."""
     gateways: Map[ClusterName, Map[NodeId, GatewayStatus]] = field(default_factory=Map)
     """The gateway statuses, by cluster and then by node."""
-    bundles: Map[ClusterName, str] = field(default_factory=Map)
+    bundles: Map[ClusterName, SpiffeBundleJson] = field(default_factory=Map)
     """Each cluster's trust bundle."""
     heartbeats: Map[WitnessName, WitnessHeartbeat] = field(default_factory=Map)
     vantages: Map[WitnessName, Map[ClusterName, Vantage]] = field(default_factory=Map)
@@ -121,13 +126,13 @@ class World:
     cluster_ledgers: Map[WitnessName, ClusterLedger] = field(default_factory=Map)
     service_ledgers: Map[ServiceKey, ServiceLedger] = field(default_factory=Map)
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
-    trust: Map[TrustDomainName, str] = field(default_factory=Map)
+    trust: Map[TrustDomainName, StoredBundleJson] = field(default_factory=Map)
     """Trust bundles by trust domain."""
-    revisions: Map[StoreKey, int] = field(default_factory=Map)
+    revisions: Map[StoreKey, StoreRevision] = field(default_factory=Map)
     """The mod revision of every live key (relative to the prefix), for compare-and-swap."""
-    rejected: Map[StoreKey, str] = field(default_factory=Map)
+    rejected: Map[StoreKey, ErrorText] = field(default_factory=Map)
     """The keys whose current value is unreadable, with the reason. Their last good record stays in effect."""
-    held: Map[StoreKey, int] = field(default_factory=Map)
+    held: Map[StoreKey, StoreRevision] = field(default_factory=Map)
     """The bulk-deleted keys that await confirmation, with the revision of the deletion."""
     _by_kind: dict[type[Document | RegisteredWitness | ServiceTargetPart], list[Any]] = field(
         default_factory=dict, init=False, repr=False, compare=False

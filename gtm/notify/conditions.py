@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from gtm.model.document import GlobalService
-from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.ids import DocumentKey, PlanTime, ServiceKey
 from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
@@ -67,7 +67,7 @@ _WORDING = {
 class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     """The conditions at `plan_time`, and those that began or ended but are in no message yet."""
 
-    plan_time: float
+    plan_time: PlanTime
     active: Conditions = {}
     unreported_began: Conditions = {}
     unreported_ended: Conditions = {}

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from gtm.model.ids import UnixTime
 from gtm.model.incident import Incident
 
 MAX_TEXT = 500
@@ -54,7 +55,7 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
     """`notifications/log/<sequence>`: a message with the ID and Unix time that every attempt repeats."""
 
     id: str
-    at_s: float
+    at_s: UnixTime
     message: Message
 
 

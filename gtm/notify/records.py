@@ -6,8 +6,9 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
-from gtm.model.ids import Position, ServiceName, WitnessName
+from gtm.model.ids import DrillId, PlanTime, Position, ProcessInstanceId, ServiceName, UnixTime, WitnessName
 from gtm.model.incident import Incident
+from gtm.model.vote import SecondaryAddress
 from gtm.notify.conditions import AlertCondition, ConditionChanges, Conditions
 from gtm.store import keys
 from gtm.store.protocol import Entry
@@ -29,7 +30,7 @@ class StoredConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     Lists of names would exceed etcd's request size when many clusters fail together.
     """
 
-    clock: float
+    clock: PlanTime
     """The plan time at which the conditions were evaluated."""
     services: tuple[str, ...] = ()
     active: _Rows = ()
@@ -50,9 +51,9 @@ class LogHead(msgspec.Struct, frozen=True, kw_only=True):
     """By service, the run and the number of its last recorded event."""
     drills_revision: int = 0
     """Drills that ended up to this revision are recorded."""
-    lost_drill: str = ""
+    lost_drill: DrillId = ""
     """The last drill that was recorded as having lost its runner."""
-    secondaries: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    secondaries: tuple[SecondaryAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     """The secondary DNS servers that were recorded as failing."""
 
 
@@ -62,7 +63,7 @@ class OpenIncident(msgspec.Struct, frozen=True, kw_only=True):
     incident: Incident
     announced: bool = False
     """Whether its start is in a message."""
-    seen_by: dict[WitnessName, str] = {}
+    seen_by: dict[WitnessName, ProcessInstanceId] = {}
     """The managers that have it in their list, each with the `instance` of its heartbeat."""
 
 
@@ -82,7 +83,7 @@ class SkippedNotifications(msgspec.Struct, frozen=True, kw_only=True):
     type: str
     """The type of the first message, which got the response in `error`."""
     error: str
-    at_s: float
+    at_s: UnixTime
 
 
 class DeliveryCursor(msgspec.Struct, frozen=True, kw_only=True):

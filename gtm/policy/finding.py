@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from gtm.model.ids import RuleId
+
 if TYPE_CHECKING:
     from gtm.model.document import Document
 
@@ -33,7 +35,7 @@ class Finding:
     message: str
     hint: str = ""
     line: int | None = None
-    rule: str = ""
+    rule: RuleId = ""
     dead_end: bool = False
 
     def __str__(self) -> str:

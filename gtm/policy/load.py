@@ -99,18 +99,20 @@ class LoadedManifest:
     documents: list[Document]
     findings: list[Finding]
     parsed_yaml_by_document: Mapping[str, TextDocument]
-    _lines: dict[str, dict[str, int]] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _line_by_document_and_path: dict[str, dict[str, int]] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     def locate(self, finding: Finding) -> Finding:
         """Return the finding with the line number of its field, or of the nearest parent that is present."""
         source = self.parsed_yaml_by_document.get(finding.document)
         if finding.line is not None or source is None:
             return finding
-        if finding.document not in self._lines:
-            self._lines[finding.document] = {
+        if finding.document not in self._line_by_document_and_path:
+            self._line_by_document_and_path[finding.document] = {
                 render_path(path): line for path, line in source.line_by_path.items()
             }
-        lines = self._lines[finding.document]
+        lines = self._line_by_document_and_path[finding.document]
         path = finding.path
         while path and path not in lines:
             path = path[: max(path.rfind("."), path.rfind("["), 0)]

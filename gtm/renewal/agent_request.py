@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from gtm.federation.spiffe_id import AGENT
 from gtm.federation.svid import chains_to_anchor, check_leaf, load_pem_chain
 from gtm.model.errors import WireError
+from gtm.model.ids import PemText
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 
@@ -25,8 +26,8 @@ from gtm.renewal.identity_secret import IdentitySecret
 class CertificateExchange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The stored value: a signing request or the resulting certificate, in PEM. Neither is secret."""
 
-    request: str = ""
-    certificate: str = ""
+    request: PemText = ""
+    certificate: PemText = ""
 
 
 def exchange_key(cluster: str) -> str:

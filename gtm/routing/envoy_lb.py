@@ -10,6 +10,8 @@ tests/integration/gateways/test_envoy_lb.py checks the model against a live Envo
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from gtm.model.ids import WholePercent
+
 
 @dataclass(frozen=True, slots=True)
 class PriorityLevel:
@@ -39,8 +41,8 @@ class LocalityHosts:
 class PriorityLoads:
     """Integer percents and panic, one per level. Healthy and degraded loads together sum to 100."""
 
-    healthy: tuple[int, ...]
-    degraded: tuple[int, ...]
+    healthy: tuple[WholePercent, ...]
+    degraded: tuple[WholePercent, ...]
     panic: tuple[bool, ...]
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from gtm.health.rotation_status import Access
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, PlanTime, ServiceKey
 from gtm.model.impairment import Impairment
 from gtm.model.ledger import BudgetedShares, LedgerWrite, OutOfRotation, ServiceLedger
 from gtm.model.override import Override
@@ -65,10 +65,10 @@ MAX_VOTES_PER_WRITE = 30
 class _LedgerBuilder:
     service: ServiceInputs
     absence_by_cluster_access: dict[str, OutOfRotation]
-    recovered_at_by_cluster_access: dict[str, float]
+    recovered_at_by_cluster_access: dict[str, PlanTime]
     flap_penalty_by_cluster_access: dict[str, Penalty]
     paused_percent_by_cluster_access: dict[str, int]
-    below_half_healthy_since: dict[str, float]
+    below_half_healthy_since: dict[ClusterName, PlanTime]
     drain_ramp_by_cluster_access: dict[str, tuple[float, float, float]]
     settled_shares: BudgetedShares | msgspec.UnsetType
     change_reasons: list[str] = field(default_factory=list)

@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from gtm.model.errors import ConfigError
+from gtm.model.ids import HostPortText
 
 _PREFIX = "gtm-up/"
 _TIMEOUT_S = 30.0
@@ -33,9 +34,9 @@ class StandaloneInstance(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     """The path of the resource file that the instance serves."""
     state_dir: str
-    api: str
+    api: HostPortText
     """The `host:port` of the HTTP API."""
-    dns: tuple[str, ...]
+    dns: tuple[HostPortText, ...]
     """The `host:port` of each DNS listener."""
     token: str
     """The token that authenticates API requests."""

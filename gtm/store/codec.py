@@ -19,7 +19,7 @@ import pydantic
 from gtm.model.document import KINDS, Document
 from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ProcessInstanceId, Sentence, ServiceKey, StoreRevision
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
@@ -43,7 +43,7 @@ class DeletionApproval(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     """The user who approved the deletions."""
     reason: str
-    at: int
+    at: StoreRevision
     """The etcd revision up to which deletions are approved."""
 
 
@@ -52,9 +52,9 @@ class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     """The name of the leading process."""
-    instance: str
+    instance: ProcessInstanceId
     """A random ID that distinguishes the leader from an earlier process with the same name."""
-    notes: tuple[str, ...] = ()
+    notes: tuple[Sentence, ...] = ()
 
 
 Record = (

@@ -14,7 +14,7 @@ from immutables import Map
 
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError
-from gtm.model.ids import DocumentKey, Position, ServiceKey, StoreKey
+from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey, StoreKey, StoreRevision
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import Record
@@ -25,22 +25,25 @@ _VERSION = 1
 _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
 
+EncodedRecord = str
+"""A record in the encoding that the store uses."""
+
 
 class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
-    revision: int
+    revision: StoreRevision
     epoch_cluster_id: int
     """The ID of the etcd cluster that the `epoch` record names."""
-    clock: float
-    records: dict[StoreKey, str]
+    clock: PlanTime
+    records: dict[StoreKey, EncodedRecord]
     """The store encoding of each record, by store key."""
-    revisions: dict[StoreKey, int]
+    revisions: dict[StoreKey, StoreRevision]
     """The mod revision of each store key."""
-    rejected: dict[StoreKey, str]
+    rejected: dict[StoreKey, ErrorText]
     """The keys whose current value is unreadable, each with the reason."""
-    held: dict[StoreKey, int]
+    held: dict[StoreKey, StoreRevision]
     """The keys that are pending deletion, each with the revision of its deletion."""
-    created: dict[StoreKey, int] = {}
+    created: dict[StoreKey, StoreRevision] = {}
     """The creation revision of each resource, by store key."""
 
 

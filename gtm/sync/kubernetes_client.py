@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 GroupVersionPlural = tuple[str, str, str]
 """Group, version and plural of a kind."""
+KubernetesResourceVersion = str
+"""The opaque `resourceVersion` of a Kubernetes object or list."""
 
 
 class ClusterRefused(GtmError):
@@ -34,7 +36,7 @@ class ObjectListing:
     """A list of objects, and the revision from which to watch them."""
 
     items: list[JsonObject]
-    revision: str
+    revision: KubernetesResourceVersion
     """The list's Kubernetes `resourceVersion`."""
 
 

@@ -18,6 +18,7 @@ from gtm.xds.resource import (
     ENDPOINT,
     LISTENER,
     Resource,
+    ResourceName,
     UpdatedResources,
     XdsSnapshot,
     changed_resources,
@@ -60,8 +61,8 @@ class InternalHops:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
     _source_clusters: ResourcesByName | None = None
-    _clusters: dict[str, _RewrittenResource] = field(default_factory=dict)
-    _endpoints: dict[str, _RewrittenResource] = field(default_factory=dict)
+    _clusters: dict[ResourceName, _RewrittenResource] = field(default_factory=dict)
+    _endpoints: dict[ResourceName, _RewrittenResource] = field(default_factory=dict)
     _all_clusters: ResourcesByName = field(default_factory=dict)
     _source_endpoints: ResourcesByName = field(default_factory=dict)
     _all_endpoints: ResourcesByName = field(default_factory=dict)

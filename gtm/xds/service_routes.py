@@ -14,7 +14,7 @@ from gtm.model.document import (
     VirtualService,
 )
 from gtm.model.document.index import Rank, TrackedTables, sort_by_rank
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import PortNumber, ServiceKey
 from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
@@ -37,7 +37,7 @@ class TranslatedRoutes(TrackedTables):
 
     http_routes: Mapping[ServiceKey, tuple[HostRules, ...]]
     lacks_backend_by_attached_host: Mapping[ServiceKey, Mapping[str, bool]]
-    tcp_routes: Mapping[tuple[ServiceKey, int], tuple[ConnectionRule, ...]]
+    tcp_routes: Mapping[tuple[ServiceKey, PortNumber], tuple[ConnectionRule, ...]]
     longest_route_timeout_s: Mapping[ServiceKey, float]
 
 

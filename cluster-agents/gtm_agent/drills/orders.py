@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.drill_order import ORDER_LIFETIME_S, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.model.ids import UnixTime
 from gtm.store import keys
 from gtm.store.protocol import Listing, Put, Store
 from gtm.witness.heartbeat_lease import HeartbeatLease
@@ -37,7 +38,7 @@ _RESULT_RETENTION_S = 2 * ORDER_LIFETIME_S
 class _ActiveFault:
     """An active fault. `signed_at_s` is from the newest order seen."""
 
-    signed_at_s: float
+    signed_at_s: UnixTime
     expires_at_loop_time_s: float
     stop_fault: Callable[[], None]
 

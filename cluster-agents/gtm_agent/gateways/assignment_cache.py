@@ -11,7 +11,7 @@ import msgspec
 import structlog
 
 from gtm.files.atomic import replace_file
-from gtm.model.ids import Position
+from gtm.model.ids import Position, PositionText
 from gtm.xds.resource import Resource, XdsSnapshot, make_snapshot
 
 _log = structlog.get_logger()
@@ -27,7 +27,7 @@ class _CachedResource(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _CachedAssignment(msgspec.Struct, frozen=True, kw_only=True):
-    position: str
+    position: PositionText
     """The assignment's `Position`, as text."""
     region: str
     resources: tuple[_CachedResource, ...]

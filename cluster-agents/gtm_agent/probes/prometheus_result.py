@@ -13,6 +13,7 @@ import math
 import msgspec
 
 from gtm.model.errors import GtmError
+from gtm.model.ids import UnixTime
 from gtm_agent.services import Bounds
 
 _MAX_SHOWN = 80
@@ -33,7 +34,7 @@ class _PrometheusSample(msgspec.Struct):
 
     metric: dict[str, str] = {}
     """The labels of the series."""
-    value: tuple[float, str] | None = None
+    value: tuple[UnixTime, str] | None = None
     """The Unix time of the sample, and its value as text."""
 
 

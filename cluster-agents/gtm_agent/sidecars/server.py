@@ -19,6 +19,7 @@ from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
+from gtm.model.ids import UnixTime
 from gtm.model.interception import ClusterService
 from gtm.xds.gateway.grpc_clients import GatewaySockets
 from gtm.xds.protocol.client_status import ClientStatus
@@ -47,7 +48,7 @@ _REAUTHENTICATE_S = 1800.0
 @dataclass(slots=True)
 class _Certificate:
     sds_secret: Resource | None = None
-    renew_at_s: float = 0.0
+    renew_at_s: UnixTime = 0.0
 
 
 @dataclass(slots=True)

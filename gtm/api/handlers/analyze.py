@@ -15,14 +15,12 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes.findings import findings_of
 from gtm.control.writes.plan_change import with_changes_applied
 from gtm.dns.zones.size_limits import check_zone_sizes
+from gtm.model.ids import DocumentName, RuleId, Sentence
 from gtm.model.world import World
 from gtm.policy.analysis.rules import RULES
 from gtm.policy.finding import Severity, describe_rules, rule_of, sort_by_severity, with_dead_ends_as_errors
 from gtm.policy.load import LoadedManifest, load_text
 from gtm.policy.multicluster.implicit_services import is_implied
-
-RuleId = str
-"""The ID of an analysis rule."""
 
 
 class Analyze(Struct, forbid_unknown_fields=True):
@@ -35,10 +33,10 @@ class Analyze(Struct, forbid_unknown_fields=True):
 class FindingRow(Struct):
     """An error, warning or note about resources."""
 
-    rule: str
+    rule: RuleId
     """The id of the rule that found it."""
     severity: Severity
-    document: str
+    document: DocumentName
     """The resource, as `Kind/namespace/name` or `Kind/name`. Empty if the finding is about all resources."""
     path: str
     """The field path. Empty if the finding is about the whole resource."""
@@ -55,7 +53,7 @@ class Analysis(Struct):
 
     documents: int
     """The number of resources analyzed."""
-    rules: dict[RuleId, str]
+    rules: dict[RuleId, Sentence]
     """The description of each rule that ran, by rule id."""
     findings: list[FindingRow]
     """The findings, errors first."""

@@ -24,7 +24,7 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import PlannedChange, prepare
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
-from gtm.model.ids import DocumentKey, UnixTime
+from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
 from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
@@ -47,13 +47,13 @@ class Backup(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     format: int
     """The version of the backup format."""
-    position: str
+    position: PositionText
     """The etcd position of the backup, as `epoch.revision`."""
     taken_at: UnixTime
     """Unix time."""
-    plan_time: float
+    plan_time: PlanTime
     """The plan time of the backup, in seconds."""
-    records: dict[str, msgspec.Raw]
+    records: dict[StoreKey, msgspec.Raw]
     """The resources, overrides and trust bundles, by etcd key."""
 
 

@@ -31,7 +31,7 @@ from gtm.health.fleet import view_fleet
 from gtm.health.liveness import caught_up_plan_time
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
-from gtm.model.ids import DocumentKey, ServiceName, Side
+from gtm.model.ids import DocumentKey, FractionOfOne, OverrideId, ServiceName, Side
 from gtm.model.override import Action, Override, is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_address
 from gtm.model.world import World
@@ -94,7 +94,7 @@ class NewOverride(DryRunRequest):
     """The weight, from 0 to 1000000. Only for the action `weight`."""
     for_s: float | None = None
     """Seconds until the override expires. By default it lasts until it is removed."""
-    step: float = DEFAULT_STEP
+    step: FractionOfOne = DEFAULT_STEP
     """The fraction of its share that a drained cluster loses in each step, from 0 to 1. 1 is all at once."""
     every_s: float = 5.0
     """Seconds between two steps."""
@@ -105,7 +105,7 @@ class NewOverride(DryRunRequest):
 class Removal(DryRunRequest):
     """Body of `DELETE overrides`."""
 
-    ids: list[str] = []
+    ids: list[OverrideId] = []
     """The ids of the overrides to remove. Give either `ids` or `cluster`."""
     cluster: str = ""
     """Remove the overrides of this cluster or address. Used only if `ids` is empty."""

@@ -21,8 +21,11 @@ from gtm.drill.records import Event
 from gtm.drill.scenarios.parser import ParsedScenario, read_scenario
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
-from gtm.model.ids import DocumentKey
+from gtm.model.ids import DocumentKey, OneBasedIndex
 from gtm.model.world import World
+
+DrillPlanName = str
+"""The name of a DrillPlan resource."""
 
 
 class Wanted(ReasonedRequest):
@@ -30,7 +33,7 @@ class Wanted(ReasonedRequest):
 
     text: str = ""
     """The scenario, as YAML or JSON. Give either `text` or `plan`."""
-    plan: str = ""
+    plan: DrillPlanName = ""
     """Name of a DrillPlan."""
     approval: bool = False
     """Whether a second person must approve the drill before it starts."""
@@ -41,7 +44,7 @@ class Wanted(ReasonedRequest):
 class Entering(ReasonedRequest):
     """Body of `POST drills/<id>/phase`."""
 
-    number: int
+    number: OneBasedIndex
     """The phase number, starting at 1."""
 
 

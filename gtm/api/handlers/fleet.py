@@ -31,7 +31,7 @@ from gtm.control.writes.transactions import overrides_lock_text
 from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
 from gtm.model.errors import ConfigError
-from gtm.model.ids import ClusterName, ServiceKey, ServiceName, SourceName, UnixTime
+from gtm.model.ids import ClusterName, RequestsPerSecond, ServiceKey, ServiceName, SourceName, UnixTime
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.routing import explain
@@ -50,13 +50,13 @@ UNPREFIXED_SOURCE_KINDS = (SourceKind.CLUSTER, SourceKind.CLIENTS)
 class WhatIf(msgspec.Struct, forbid_unknown_fields=True):
     """Body of `POST whatif`."""
 
-    without: list[str] = []
+    without: list[ClusterName] = []
     """Clusters to treat as lost."""
-    drain: list[str] = []
+    drain: list[ClusterName] = []
     """Clusters to treat as drained."""
     cut: list[tuple[ClusterName, ClusterName]] = []
     """Pairs of clusters to treat as unable to reach each other."""
-    demand: dict[ServiceName, dict[SourceName, float]] = {}
+    demand: dict[ServiceName, dict[SourceName, RequestsPerSecond]] = {}
     """Request rates to assume, per second, by service and then by source. Other rates stay as reported."""
     each: bool = False
     """Forecast the loss of each cluster in turn. Cannot be combined with `without`, `drain` or `cut`."""

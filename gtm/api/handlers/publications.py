@@ -18,6 +18,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.dns.publish.report import Proposal
 from gtm.model.errors import ConfigError, GtmError
+from gtm.model.ids import ErrorText
 
 
 class Publish(Protocol):
@@ -44,7 +45,7 @@ class PublicationView(msgspec.Struct, frozen=True, kw_only=True):
     state: str
     """`published`, `held`, `failing`, `waiting` (not tried yet), `elsewhere` (another manager publishes) or
     `refused` (another publication came first)."""
-    fault: str = ""
+    fault: ErrorText = ""
     """Why it is failing, held or refused. Otherwise empty."""
     age_s: float | None = None
     """Seconds since the records were last up to date or held."""

@@ -22,7 +22,15 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import prepare
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, RecordError, StaleWrite
-from gtm.model.ids import DocumentKey
+from gtm.model.ids import (
+    AuditSequenceNumber,
+    AuthMethodName,
+    DocumentKey,
+    DocumentName,
+    StoreKey,
+    UnixTime,
+    UserName,
+)
 from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.bulk import staging
@@ -37,7 +45,7 @@ BULK_CATCH_UP_S = 120.0
 class Rollback(DryRunRequest):
     """Body of `POST rollback`."""
 
-    record: int
+    record: AuditSequenceNumber
     """The number of the audit record to undo, from `GET audit`."""
 
 
@@ -46,19 +54,19 @@ class _Record(msgspec.Struct):
 
     sequence: int = 0
     """The record's number in the audit log."""
-    who: str = ""
+    who: UserName = ""
     """The caller's name."""
-    proof: str = ""
+    proof: AuthMethodName = ""
     """The authentication method."""
     why: str = ""
     """The reason that the caller gave."""
     action: str = ""
     forced: bool = False
     """Whether safety checks were overridden."""
-    wall_time_s: float = 0.0
-    documents: list[str] = []
+    wall_time_s: UnixTime = 0.0
+    documents: list[DocumentName] = []
     """The names of the written and deleted resources."""
-    deleted: list[str] = []
+    deleted: list[StoreKey] = []
     """The store keys of the deleted resources."""
     before: str = ""
     """The previous values of the resources, as `audit_log.pack_previous_values` encodes them."""
@@ -75,7 +83,7 @@ class RollbackPlan:
 
     documents_to_write: list[Document] = field(default_factory=list)
     keys_to_delete: list[DocumentKey] = field(default_factory=list)
-    resources_changed_since: list[str] = field(default_factory=list)
+    resources_changed_since: list[DocumentName] = field(default_factory=list)
     """The resources that were changed again after the audit record."""
 
 

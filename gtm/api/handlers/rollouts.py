@@ -15,6 +15,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.rollouts.repository import RolloutRepository
 from gtm.control.views.rollouts import rollout_rows
 from gtm.model.errors import ConfigError
+from gtm.model.ids import OneBasedIndex
 
 MAX_TRIGGER_LENGTH = 253
 
@@ -38,9 +39,9 @@ class RolloutPromotion(RolloutCommand):
 
     full: bool = False
     """Skip all remaining steps. Requires `force`."""
-    wave: int = 0
+    wave: OneBasedIndex = 0
     """With `step`, reject the promotion unless the run is in this wave, counted from 1."""
-    step: int = 0
+    step: OneBasedIndex = 0
     """With `wave`, reject the promotion unless the run is at this step, counted from 1."""
 
 

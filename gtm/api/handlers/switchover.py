@@ -18,6 +18,7 @@ from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.model.errors import ConfigError
+from gtm.model.ids import ClusterName, FractionOfOne
 from gtm.model.override import Action, Override
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_switch
@@ -30,11 +31,11 @@ _OFF_ACTIONS = (Action.DRAIN, Action.FORCE_DOWN)
 class Switch(DryRunRequest):
     """Body of `POST overrides/switch`."""
 
-    on: tuple[str, ...] = ()
+    on: tuple[ClusterName, ...] = ()
     """Clusters whose drains and force-downs are removed."""
-    off: tuple[str, ...] = ()
+    off: tuple[ClusterName, ...] = ()
     """Clusters to drain."""
-    step: float = 1.0
+    step: FractionOfOne = 1.0
     """The fraction of its share that a drained cluster loses in each step, from 0 to 1. 1 is all at once."""
     every_s: float = 5.0
     """Seconds between two steps."""

@@ -3,13 +3,40 @@
 
 from msgspec import Struct
 
-from gtm.model.ids import ClusterName, PlanTime, ServiceName, SourceName, StoreKey, UnixTime
+from gtm.model.ids import (
+    BundleUrlOrOrigin,
+    ClusterName,
+    Digest,
+    DocumentName,
+    EndpointCount,
+    ErrorText,
+    FractionOfOne,
+    GatewayName,
+    Percent,
+    PlanTime,
+    PositionText,
+    ProbeRound,
+    Rfc3339Time,
+    RuleId,
+    Sentence,
+    ServiceName,
+    SideName,
+    SourceName,
+    StoreKey,
+    StoreRevision,
+    UnixTime,
+    WholePercent,
+)
 from gtm.model.incident import Activity, Incident
+from gtm.model.ledger import ClusterAndSide, SourceClusterName
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
 from gtm.model.report import ServiceReport, TrafficByListener
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
+
+FlapPenalty = int
+"""A flap damping penalty, which decays exponentially."""
 
 
 class ClusterRow(Struct):
@@ -29,25 +56,25 @@ class ClusterRow(Struct):
     """
     silent_since: PlanTime | None
     """The plan time at which the agent went silent, or null if it is reporting."""
-    sides_out: list[str]
+    sides_out: list[SideName]
     """The listeners that a witness quorum took out of rotation: `ingress`, `public`."""
-    links_down: list[str]
+    links_down: list[SourceClusterName]
     """The clusters that cannot reach this cluster."""
-    gateways: list[str]
+    gateways: list[GatewayName]
     """The names of the cluster's gateways."""
-    gateways_in: list[str]
+    gateways_in: list[GatewayName]
     """The gateways that are in rotation on at least one listener."""
     services: int
     """The number of services that the cluster reports."""
     endpoints: int
     """The total number of endpoints of those services."""
-    healthy: int
+    healthy: EndpointCount
     """The number of healthy endpoints."""
     why: str
     """What the liveness means for traffic."""
     has_agent: bool = True
     """False if the cluster has only targets. `liveness` then says nothing about its health."""
-    services_out: list[str] = []
+    services_out: list[ServiceName] = []
     """The services for which the cluster is out of rotation, because of a failure or an override."""
     data_age_s: float | None = None
     """Seconds since the agent was found silent, or null if it is reporting. While it is not null, the counts
@@ -68,13 +95,13 @@ class WitnessRow(Struct):
     """Whether etcd has a live heartbeat from the witness."""
     silent: bool
     """Whether the witness has been silent for too long."""
-    round: int | None
+    round: ProbeRound | None
     """The latest probe round, or null before the first."""
     may_vote: bool
     """Whether the witness reached another site in that round. Its votes count only if it did."""
     version: str
     """The gtm version, or empty if unknown."""
-    unreachable: list[str]
+    unreachable: list[ClusterAndSide]
     """The listeners that the witness cannot reach, as `cluster/side`."""
 
 
@@ -85,7 +112,7 @@ class Refusal(Struct):
     """The xDS resource type, such as `Listener`."""
     message: str
     """The gateway's error message."""
-    documents: list[str]
+    documents: list[DocumentName]
     """The resources that caused the NACK, such as EnvoyFilters. Empty if none did."""
 
 
@@ -102,11 +129,11 @@ class GatewayRow(Struct):
     """
     why: str
     """Why the state is not `SYNCED` although the agent last reported it so. Otherwise empty."""
-    applied: str
+    applied: Digest
     """The digest of the configuration that the gateway applied."""
-    wanted: str
+    wanted: Digest
     """The digest of the configuration that its agent wants applied."""
-    assignment: str
+    assignment: Digest
     """The digest of this manager's assignment for the cluster, or empty if this manager builds none."""
     since_s: UnixTime
     """The Unix time at which this state began, by the agent's clock, or 0 if unknown."""
@@ -125,9 +152,9 @@ class ServiceRow(Struct):
     """The service's DNS host names."""
     source: SourceName
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
-    targets: dict[ClusterName, int]
+    targets: dict[ClusterName, WholePercent]
     """The percentage of the source's traffic, by cluster."""
-    fallbacks: list[str]
+    fallbacks: list[ClusterName]
     """Clusters that take over when all targets fail, in order."""
     because: str
     """The reason for this split."""
@@ -138,15 +165,15 @@ class ServiceRow(Struct):
 class Part(Struct):
     """One cluster's share of a service."""
 
-    share: float
+    share: FractionOfOne
     """The planned share of the service's demand, from 0 to 1."""
     reason: str
     """The reason for this share."""
-    healthy: int
+    healthy: EndpointCount
     """The number of healthy endpoints."""
-    total: int
+    total: EndpointCount
     """The total number of endpoints."""
-    unweighted_share: float = 0.0
+    unweighted_share: FractionOfOne = 0.0
     """The share with all client localities counted equally. A change of demand alone does not move it."""
 
 
@@ -164,7 +191,7 @@ class ReturnRow(Struct):
 
     cluster: str
     """The cluster."""
-    side: str
+    side: SideName
     """The listener: `ingress` or `public`."""
     out_s: float | None
     """Seconds since it left rotation, or null if it is in rotation."""
@@ -172,7 +199,7 @@ class ReturnRow(Struct):
     """Why it is out of rotation, or empty if it is in rotation."""
     returned_s: float | None
     """Seconds since it returned to rotation, or null if it has not returned recently."""
-    penalty: int
+    penalty: FlapPenalty
     """The flap damping penalty, which decays exponentially."""
     out_above: float
     """The penalty above which it stays out of rotation."""
@@ -214,16 +241,16 @@ class Series(Struct):
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The destination cluster."""
-    planned: list[float | None]
+    planned: list[Percent | None]
     """The planned percentages. Null means unknown at that time."""
-    measured: list[float | None]
+    measured: list[Percent | None]
     """The measured percentages. Null means unknown at that time."""
 
 
 class Past(Struct):
     """The traffic shares of the last hour."""
 
-    at_s: list[float]
+    at_s: list[UnixTime]
     """Unix times of this process's samples."""
     series: list[Series]
     """One entry for each source and cluster."""
@@ -241,11 +268,11 @@ class OverrideRow(Override, frozen=True, kw_only=True):
 class Digests(Struct):
     """Digests of the served state. They are equal on all settled replicas at the same position."""
 
-    plan: str
+    plan: Digest
     """The digest of the plan."""
-    table: str | None
+    table: Digest | None
     """The digest of the DNS answer table, or null without the DNS role."""
-    assignments: dict[ClusterName, str]
+    assignments: dict[ClusterName, Digest]
     """The digests of the assignments that this manager builds, by cluster. Empty without the xDS role."""
 
 
@@ -256,9 +283,9 @@ class Status(Struct):
     """The name of the responding process."""
     version: str
     """The gtm version of the responding process."""
-    position: str
+    position: PositionText
     """The etcd position of this response, as `epoch.revision`."""
-    plan_time: float
+    plan_time: PlanTime
     """The plan time in seconds. Ramps and expiries use this clock."""
     ready: bool
     """Whether any state has been loaded, however old."""
@@ -270,7 +297,7 @@ class Status(Struct):
     """Whether the state is fully planned and distributed, with no ledger write pending."""
     digests: Digests
     """Digests of the served state."""
-    alarms: list[str]
+    alarms: list[Sentence]
     """One line for each of `incidents`, with its fix."""
     findings: list[str]
     """Settings in resources that cannot be honoured."""
@@ -284,11 +311,11 @@ class Status(Struct):
     """The same rows as `GET overrides`."""
     services: int
     """The number of services in the plan."""
-    held: dict[StoreKey, int]
+    held: dict[StoreKey, StoreRevision]
     """Keys pending deletion, each with the revision of its bulk deletion. They stay in effect until the
     deletion is confirmed.
     """
-    rejected: dict[StoreKey, str]
+    rejected: dict[StoreKey, ErrorText]
     """Keys with invalid values, each with the reason. Their last known good values stay in effect."""
     next_change_at: PlanTime | None
     """The plan time of the next scheduled change, or null if none is scheduled."""
@@ -305,11 +332,11 @@ class Status(Struct):
 class Risk(Struct):
     """A failure that the fleet would not survive."""
 
-    rule: str
+    rule: RuleId
     """The id of the rule that found it."""
-    what: str
+    what: Sentence
     """What would happen."""
-    remedy: str
+    remedy: Sentence
     """How to fix it."""
 
 
@@ -318,9 +345,9 @@ class Examination(Struct):
 
     name: str
     """The name of the responding process."""
-    position: str
+    position: PositionText
     """The etcd position of this response, as `epoch.revision`."""
-    checked: list[str]
+    checked: list[RuleId]
     """The ids of the rules that ran."""
     risks: list[Risk]
     """The findings of those rules."""
@@ -337,7 +364,7 @@ class TrustRow(Struct):
     """`good`, `stale` (not refreshed recently), `expiring`, `expired`, `revoked` or `missing`."""
     federation: str
     """The name of the Federation resource, or empty for the local trust domain."""
-    source: str
+    source: BundleUrlOrOrigin
     """Where the bundle comes from: a URL, `document`, or `published here`."""
     age_s: float | None
     """Seconds since the bundle was last confirmed, or null for the local trust domain."""
@@ -347,9 +374,9 @@ class TrustRow(Struct):
     """The bundle's sequence number, which grows with each change, or null if it has none."""
     refresh_s: int
     """The refresh interval, in seconds."""
-    first_end: str | None
+    first_end: Rfc3339Time | None
     """When the first CA expires (ISO 8601)."""
-    last_end: str | None
+    last_end: Rfc3339Time | None
     """When the last CA expires (ISO 8601)."""
-    alarm: str
+    alarm: Sentence
     """The active alert for this bundle, or empty if there is none."""

@@ -10,20 +10,35 @@ from msgspec import Struct
 
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import State
-from gtm.model.ids import UnixTime
+from gtm.model.ids import (
+    AuditSequenceNumber,
+    AuthMethodName,
+    DocumentName,
+    DrillId,
+    ErrorText,
+    FailedSafetyCheck,
+    OverrideId,
+    Sentence,
+    SpiffeBundleJson,
+    UnixTime,
+    UserName,
+)
 from gtm.routing.simulation.impact import Outlook
+
+ReasonOrEmpty = str
+"""Why the field's condition applies, or empty if it does not apply."""
 
 
 class AuditRow(Struct):
     """One change in the audit log."""
 
-    record: int
+    record: AuditSequenceNumber
     """The record number. Pass it to `POST rollback`."""
     at: UnixTime
     """Unix time."""
-    who: str
+    who: UserName
     """Who made the change."""
-    proof: str
+    proof: AuthMethodName
     """The authentication method: `certificate`, `token`, `oidc` or `break-glass`."""
     why: str
     """The reason given for the change. May be empty."""
@@ -31,7 +46,7 @@ class AuditRow(Struct):
     """What was done, such as `apply`, `delete` or `drain`."""
     forced: bool
     """Whether safety checks were overridden."""
-    documents: list[str]
+    documents: list[DocumentName]
     """The changed resources, as `Kind/namespace/name` or `Kind/name`."""
     details: dict[str, object]
     """Further details, which depend on the action."""
@@ -46,7 +61,7 @@ class SessionState(Struct):
     """The caller's name, as it appears in the audit log."""
     role: str
     """`viewer`, `operator` or `admin`."""
-    proof: str
+    proof: AuthMethodName
     """The authentication method: `certificate`, `token` or `oidc`."""
     csrf: str
     """The `X-GTM-CSRF` header value that cookie-authenticated writes need. Empty without a cookie."""
@@ -63,7 +78,7 @@ class DrillRow(Struct):
     """Who started the drill."""
     reason: str
     """The reason given for the drill."""
-    wall_time_s: float
+    wall_time_s: UnixTime
     """The start time, as Unix time."""
     plan: str
     """The name of the drill's DrillPlan, or empty if it has none."""
@@ -84,13 +99,13 @@ class DrillRow(Struct):
 class Drills(Struct):
     """All drills."""
 
-    stopped: str
+    stopped: ReasonOrEmpty
     """Why drills are stopped, or empty if they are allowed."""
-    running: str
+    running: DrillId
     """The id of the running drill, or empty if there is none."""
     drills: list[DrillRow]
     """The drills, newest first."""
-    faults: list[str]
+    faults: list[ErrorText]
     """Breaks in the hash chain of drill reports. Empty if the chain is intact."""
 
 
@@ -111,9 +126,9 @@ class DrillForecast(Struct):
     clusters: list[str]
     """Clusters that would fail."""
     forecast: Forecast
-    refusals: list[str]
+    refusals: list[FailedSafetyCheck]
     """The failed safety checks. Empty if the drill can start."""
-    final: list[str]
+    final: list[FailedSafetyCheck]
     """The failed checks that `force` cannot override."""
     left_out: list[str]
     """The parts of the scenario that are ignored."""
@@ -122,15 +137,15 @@ class DrillForecast(Struct):
 class Written(Struct):
     """The result of a resource change or of its dry run."""
 
-    changes: list[str]
+    changes: list[Sentence]
     """The changes, one sentence each."""
     findings: list[str]
     """Analysis findings for the resources."""
-    refused: list[str]
+    refused: list[FailedSafetyCheck]
     """The failed safety checks. Empty if the change is allowed."""
-    written: list[str]
+    written: list[DocumentName]
     """The resources that were written. Empty with `dry_run` or if nothing changed."""
-    changed_since: list[str] = []
+    changed_since: list[DocumentName] = []
     """For a rollback, the resources that have changed again since the record."""
     diff: list[str] = []
     """For the dry run of an apply or a rollback, the lines that `gtm diff` prints."""
@@ -139,11 +154,11 @@ class Written(Struct):
 class Deleted(Struct):
     """The result of a deletion or of its dry run."""
 
-    deleted: list[str]
+    deleted: list[DocumentName]
     """The resources that were deleted. Empty with `dry_run`."""
     changes: list[str] = []
     """With `dry_run`, the resources that would be deleted."""
-    refused: list[str] = []
+    refused: list[FailedSafetyCheck] = []
     """With `dry_run`, the failed safety checks. Empty if the deletion is allowed."""
     findings: list[str] = []
     """Warnings about the connections that the deletion closes."""
@@ -152,7 +167,7 @@ class Deleted(Struct):
 class Foreseen(Struct):
     """The result of a dry run of an override change."""
 
-    refused: list[str]
+    refused: list[FailedSafetyCheck]
     """The failed safety checks. Empty if the change is allowed."""
     forecast: Outlook
     """The effect on traffic once the change is complete."""
@@ -168,23 +183,23 @@ class OverrideSet(Struct):
 class Removed(Struct):
     """The overrides that were removed."""
 
-    removed: list[str]
+    removed: list[OverrideId]
     """Their ids."""
 
 
 class Switched(Struct):
     """The overrides that a switchover set and removed."""
 
-    set: list[str]
+    set: list[OverrideId]
     """The ids of the new overrides."""
-    removed: list[str]
+    removed: list[OverrideId]
     """The ids of the removed overrides."""
 
 
 class Locked(Struct):
     """Whether overrides are locked."""
 
-    locked: str
+    locked: ReasonOrEmpty
     """Who locked overrides and why, or empty if they are unlocked."""
 
 
@@ -200,14 +215,14 @@ class TrustBundle(Struct):
 
     trust_domain: str
     """The trust domain."""
-    bundle: str
+    bundle: SpiffeBundleJson
     """Its SPIFFE bundle document, as text."""
 
 
 class Answered(Struct):
     """The response to a drill heartbeat."""
 
-    end: str
+    end: ReasonOrEmpty
     """Why the drill must end now, or empty if it can continue."""
 
 
@@ -230,7 +245,7 @@ class Fault(Struct):
         "unavailable",
     ]
     """The error code. docs/reference/api.md lists each code with its HTTP status."""
-    faults: list[str]
+    faults: list[ErrorText]
     """All error messages, each with its fix."""
 
 
@@ -244,7 +259,7 @@ class Failure(Struct):
 class Entered(Struct):
     """The result of entering a drill phase."""
 
-    overrides: list[str]
+    overrides: list[OverrideId]
     """Ids of the overrides that were set."""
-    done: list[str]
+    done: list[Sentence]
     """What each agent did. Set for the first phase only."""

@@ -56,7 +56,7 @@ class _DemandAssessment:
     overload_alerts: list[str] = field(default_factory=list)
     requests_per_s_after_loss: dict[tuple[ServiceName, ClusterName], float] = field(default_factory=dict)
     """The load after the worst loss of another cluster, by service and cluster."""
-    overload_in_s_by_service_scope: dict[tuple[str, str], float] = field(default_factory=dict)
+    overload_in_s_by_service_scope: dict[tuple[ServiceName, str], float] = field(default_factory=dict)
     """Seconds until the expected overload, by service and scope."""
     growth_ratio_by_service: dict[str, float] = field(default_factory=dict)
 

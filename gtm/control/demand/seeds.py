@@ -12,6 +12,7 @@ from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.series import Series
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
+from gtm.model.ids import RequestsPerSecond, UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
 from gtm.routing.arrays import np
 from gtm.store import keys
@@ -23,10 +24,10 @@ _log = structlog.get_logger()
 class Seed(msgspec.Struct):
     """Imported history of one service's total demand."""
 
-    start: Annotated[float, msgspec.Meta(ge=0, le=1e11)]
+    start: Annotated[UnixTime, msgspec.Meta(ge=0, le=1e11)]
     """The Unix time of the first rate."""
     rates: Annotated[
-        list[Annotated[float, msgspec.Meta(ge=0, le=MAX_REQUEST_RATE)] | None],
+        list[Annotated[RequestsPerSecond, msgspec.Meta(ge=0, le=MAX_REQUEST_RATE)] | None],
         msgspec.Meta(max_length=HISTORY_STEPS),
     ]
     """Mean requests per second for every five minutes, or null for a gap. An empty list removes the seed."""

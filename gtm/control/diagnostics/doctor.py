@@ -26,6 +26,7 @@ from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tall
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
 from gtm.model.document import Cluster
+from gtm.model.ids import RuleId, Sentence, UnixTime
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.plan_diff import compare_with_baseline, comparison_baseline
@@ -41,10 +42,10 @@ RENEWAL_LIFETIME_DIVISOR = 6
 class Risk(msgspec.Struct, frozen=True, kw_only=True):
     """One finding: the rule id, the problem and the fix."""
 
-    rule: str
-    what: str
+    rule: RuleId
+    what: Sentence
     """The problem."""
-    remedy: str
+    remedy: Sentence
     """How to fix the problem."""
 
 
@@ -53,7 +54,7 @@ class DoctorInput:
     """The input of the rules."""
 
     world: World
-    now_s: float
+    now_s: UnixTime
     """This process's Unix time."""
     heartbeat_s: float
     """The interval between the heartbeats of each process."""

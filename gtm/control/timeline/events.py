@@ -9,7 +9,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.ids import ServiceName
+from gtm.model.ids import ServiceName, UnixTime
 from gtm.notify.message import distinct_lines, one_line
 
 MAX_EVENTS = 500
@@ -38,7 +38,7 @@ class EventKind(StrEnum):
 class TimelineStep(msgspec.Struct, frozen=True):
     """One step of a timeline event."""
 
-    at_s: float
+    at_s: UnixTime
     """Unix time."""
     text: str
     """What happened, as a sentence."""
@@ -50,9 +50,9 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     """Identifies the event on every manager."""
     kind: EventKind
-    started_s: float
+    started_s: UnixTime
     """Unix time of the first step."""
-    updated_s: float
+    updated_s: UnixTime
     """Unix time of the latest step."""
     summary: str
     """What happened, as a sentence."""

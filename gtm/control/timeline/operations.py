@@ -7,6 +7,7 @@ import msgspec
 
 from gtm.control.timeline.events import EventKind, StoredEvent, TimelineUpdate
 from gtm.drill.records import State
+from gtm.model.ids import DocumentName, DrillId, OverrideId, StoreKey, UnixTime, UserName
 from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.rollout import RolloutPhase
 from gtm.model.syntax.quantity import render_duration
@@ -44,24 +45,24 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     sequence: int
     """The record's number in the audit log."""
     action: str
-    wall_time_s: float
-    who: str = ""
+    wall_time_s: UnixTime
+    who: UserName = ""
     """The caller's name."""
     why: str = ""
     """The reason that the caller gave."""
-    documents: tuple[str, ...] = ()
+    documents: tuple[DocumentName, ...] = ()
     """The names of the changed resources: first the written, then the deleted."""
-    deleted: tuple[str, ...] = ()
+    deleted: tuple[StoreKey, ...] = ()
     """The store keys of the deleted resources."""
     resources: int = 0
     """The size of a bulk change, whose `documents` may be incomplete."""
-    override: str = ""
+    override: OverrideId = ""
     """The ID of the override that was set."""
-    overrides: tuple[str, ...] = ()
+    overrides: tuple[OverrideId, ...] = ()
     """The IDs of the overrides that were set, or removed if the action removes them."""
-    removed: tuple[str, ...] = ()
+    removed: tuple[OverrideId, ...] = ()
     """The IDs of the overrides that a switchover removed."""
-    drill: str = ""
+    drill: DrillId = ""
     """The drill's ID."""
     phase: int = 0
     """The number of the drill phase that began, from 1."""

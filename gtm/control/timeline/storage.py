@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import msgspec
 
 from gtm.control.timeline.events import StoredEvent
-from gtm.model.ids import Position, ServiceName
+from gtm.model.ids import Position, Sentence, ServiceName
 from gtm.notify.records import StoredConditionChanges, decode
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
@@ -31,7 +31,7 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the last audit record that the timeline has processed."""
     changes: StoredConditionChanges
     """The packed state of the condition changes that have been recorded so far."""
-    stages: dict[StageAndCluster, str] = {}
+    stages: dict[StageAndCluster, Sentence] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
     """The overrides whose end is not recorded yet."""

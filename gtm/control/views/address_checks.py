@@ -10,7 +10,7 @@ import msgspec
 from gtm.health.fleet import view_fleet
 from gtm.health.quorum import electorate
 from gtm.health.target_quorum import target_voters
-from gtm.model.ids import ServiceKey, ServiceName, Side
+from gtm.model.ids import ServiceKey, ServiceName, Side, UnixTime
 from gtm.model.plan import ClusterVerdict, RoutingPlan
 from gtm.model.vote import Vantage
 from gtm.model.world import World
@@ -24,7 +24,7 @@ MAX_CHANGES = 20
 class CheckChange(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """An address entered a state."""
 
-    at_s: float
+    at_s: UnixTime
     """The Unix time at which this process saw it."""
     state: CheckState
     """The new state."""

@@ -15,6 +15,7 @@ import structlog
 
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.decision_log import Decision, decisions_between, may_have_decisions
+from gtm.model.ids import PlanTime, PositionText, UnixTime
 from gtm.model.plan import RoutingPlan
 
 _log = structlog.get_logger()
@@ -26,11 +27,11 @@ class Entry(Decision, frozen=True, kw_only=True):
 
     id: str
     """`<process>.<number>`. Use it in `Last-Event-ID`."""
-    at_s: float
+    at_s: UnixTime
     """Unix time."""
-    plan_time: float
+    plan_time: PlanTime
     """The plan time in seconds. Ramps and expiries use this clock."""
-    position: str
+    position: PositionText
     """The etcd position of the decision, as `epoch.revision`."""
 
 

@@ -10,7 +10,7 @@ from enum import StrEnum
 import msgspec
 
 from gtm.model.changes import changed_keys
-from gtm.model.ids import ClusterName, SourceName
+from gtm.model.ids import ClusterName, SourceName, WholePercent
 from gtm.model.override import Override
 from gtm.model.plan import ClusterVerdict, Exclusion, Fallback, Route, RoutingPlan, ServicePlan, Target
 from gtm.model.world import World
@@ -36,9 +36,9 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
     """A service (`namespace/name`), or a cluster."""
     sources: tuple[SourceName, ...] = ()
     """The affected sources, as `clients:<locality>` or `cluster:<name>`."""
-    before: dict[ClusterName, int | str] = {}
+    before: dict[ClusterName, WholePercent | str] = {}
     """The previous values by cluster: percentages for `shares`, text for the other kinds."""
-    after: dict[ClusterName, int | str] = {}
+    after: dict[ClusterName, WholePercent | str] = {}
     """The new values, in the same format as `before`."""
     reason: str = ""
     """The reason for the change."""

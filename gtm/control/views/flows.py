@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 import msgspec
 
 from gtm.incidents import figures
-from gtm.model.ids import SourceName
+from gtm.model.ids import Percent, SourceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
@@ -23,13 +23,13 @@ class Flow(msgspec.Struct, frozen=True, kw_only=True):
     """The traffic source: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The destination cluster."""
-    share: float
+    share: Percent
     """The planned percentage of the source's traffic."""
     requests_per_s: float | None
     """The smoothed demand that clusters report now, split as planned. Null if demand is unknown."""
     stale_requests_per_s: float = 0.0
     """Further demand that STALE clusters last reported. It is old, so leave it out of totals."""
-    measured: float | None
+    measured: Percent | None
     """The smoothed percentage of the source's requests that arrive at the cluster. Null unless the source is
     clients, for a silent cluster, and while some of the clients use a STALE cluster."""
     services: int

@@ -4,7 +4,7 @@
 import msgspec
 
 from gtm.model.document import Rollout
-from gtm.model.ids import ClusterName, ServiceKey, ServiceName
+from gtm.model.ids import ClusterName, FractionOfOne, OneBasedIndex, ServiceKey, ServiceName, WholePercent
 from gtm.model.plan import SubsetSplit
 from gtm.model.rollout import PauseCause, RequestSample, RolloutLimits, RolloutRecord, RolloutStep
 from gtm.model.signals import latency_quantile_ms
@@ -20,7 +20,7 @@ class VersionRow(msgspec.Struct, frozen=True, kw_only=True):
     """The subset, or the clusters."""
     requests: int = 0
     """Estimated number of requests."""
-    success_rate: float | None = None
+    success_rate: FractionOfOne | None = None
     """The fraction of requests that succeeded. Null without requests."""
     latency_ms: float | None = None
     """Latency at `checks.latency_percentile`. Null if it is unknown."""
@@ -40,7 +40,7 @@ class WaveRow(msgspec.Struct, frozen=True, kw_only=True):
 class RolloutEventRow(msgspec.Struct, frozen=True, kw_only=True):
     """A change of phase or step."""
 
-    number: int = 0
+    number: OneBasedIndex = 0
     """Position among the run's events, from 1."""
     after_s: float = 0.0
     """Seconds since the run started."""
@@ -71,9 +71,9 @@ class RolloutRow(msgspec.Struct, frozen=True, kw_only=True):
     """Who started the run."""
     reason: str = ""
     """Why the run was started."""
-    wave: int = 0
+    wave: OneBasedIndex = 0
     """The current wave, from 1."""
-    step: int = 0
+    step: OneBasedIndex = 0
     """The current step of the wave, from 1."""
     weight: int = 0
     """The percentage of the current wave's traffic that the rollout assigns to the new version."""
@@ -81,7 +81,7 @@ class RolloutRow(msgspec.Struct, frozen=True, kw_only=True):
     """How long the current step has been observed."""
     step_requests: int = 0
     """Estimated number of requests that the new version has served in the current step."""
-    actual_weights: dict[ClusterName, int] = {}
+    actual_weights: dict[ClusterName, WholePercent] = {}
     """The new subset's percentage in each cluster where failed endpoints change it. Lists omit this."""
     elapsed_s: float = 0.0
     """Seconds from the start to the end of the run, or to the present."""

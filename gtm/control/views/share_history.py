@@ -14,7 +14,7 @@ import msgspec
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.sampling import sampling
 from gtm.incidents import figures
-from gtm.model.ids import SourceName
+from gtm.model.ids import SourceName, UnixTime, WholePercent
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
@@ -37,14 +37,14 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
 
     source: SourceName
     cluster: str
-    planned: list[int | None]
-    measured: list[int | None]
+    planned: list[WholePercent | None]
+    measured: list[WholePercent | None]
 
 
 class Past(msgspec.Struct, frozen=True, kw_only=True):
     """The history of one service. `at_s` has the Unix time of each sample, oldest first."""
 
-    at_s: list[float]
+    at_s: list[UnixTime]
     series: list[Series]
 
 

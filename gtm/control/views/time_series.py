@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from gtm.model.ids import UnixTime
+
 RETENTION_S = 86_400
 MAX_POINTS = 500_000
 STEPS = 180
@@ -34,7 +36,7 @@ class NamedSeries(msgspec.Struct, frozen=True, kw_only=True):
 class TimeSeries(msgspec.Struct, frozen=True, kw_only=True):
     """Several series over the same times."""
 
-    at_s: list[float]
+    at_s: list[UnixTime]
     """Unix times, oldest first. The last one is the time of the response."""
     series: list[NamedSeries]
     """The series that have data in the time range."""

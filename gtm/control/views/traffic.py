@@ -13,7 +13,7 @@ import msgspec
 
 from gtm.control.views.time_series import SeriesStore, TimeSeries
 from gtm.incidents import figures
-from gtm.model.ids import ServiceKey, ServiceName
+from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.report import LocalityHealth
@@ -62,11 +62,11 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     """The first that applies. `down`: no endpoint is healthy. `impaired`: a cluster has a gray failure.
     `failing`: a cluster fails 5 % of its requests. `recovering`: a cluster is returning from a gray failure.
     `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints."""
-    affected: list[str]
+    affected: list[ClusterName]
     """The clusters that cause this health."""
-    healthy: int
+    healthy: EndpointCount
     """The number of healthy endpoints outside silent clusters."""
-    total: int
+    total: EndpointCount
     """The number of endpoints outside silent clusters."""
 
 
@@ -77,9 +77,9 @@ class ClusterTraffic(MeasuredTraffic, frozen=True, kw_only=True):
     """The cluster."""
     impaired: bool
     """Whether the cluster has a gray failure, or has not fully returned from one."""
-    planned_share: float
+    planned_share: FractionOfOne
     """The planned fraction of the traffic. Sources are weighted by demand, or clients equally without it."""
-    measured_share: float | None
+    measured_share: FractionOfOne | None
     """The cluster's fraction of the measured attempts, or null without data."""
 
 
@@ -88,11 +88,11 @@ class SubsetTraffic(MeasuredTraffic, frozen=True, kw_only=True):
 
     subset: str
     """The subset."""
-    healthy: int
+    healthy: EndpointCount
     """The number of healthy endpoints."""
-    total: int
+    total: EndpointCount
     """The number of endpoints."""
-    measured_share: float | None
+    measured_share: FractionOfOne | None
     """The subset's fraction of the service's attempts, or null without data. Subsets can overlap."""
 
 

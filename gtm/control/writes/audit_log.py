@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from gtm.model.ids import Digest
 from gtm.store import keys
 from gtm.store.protocol import Put
 
@@ -182,7 +183,7 @@ def link_of(encoded_record: bytes) -> Link:
 
 
 class _AuditChainLink(msgspec.Struct):
-    previous: str
+    previous: Digest
     """The digest of the previous audit record."""
 
 

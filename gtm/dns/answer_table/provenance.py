@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.zone import Zone
 from gtm.model.changes import changed_keys
-from gtm.model.ids import ServiceName
+from gtm.model.ids import RecordTypeCode, ServiceName
 from gtm.model.plan import ServicePlan
 
 GatewayAddresses = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
@@ -32,7 +32,7 @@ class ServiceSteeredSets(NamedTuple):
     """
 
     clusters: frozenset[str]
-    encoded_sets: dict[int, bytes]
+    encoded_sets: dict[RecordTypeCode, bytes]
     cnames: tuple[bytes, ...] = ()
     warnings: tuple[str, ...] = ()
 
@@ -53,7 +53,7 @@ class NameLayout:
     names_by_service: Mapping[str, tuple[bytes, ...]]
     external_addresses: Mapping[bytes, Outside]
     findings: tuple[str, ...] = ()
-    cname_services: frozenset[str] = frozenset()
+    cname_services: frozenset[ServiceName] = frozenset()
     external_names: frozenset[bytes] = frozenset()
     unresolved_targets: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict)
 

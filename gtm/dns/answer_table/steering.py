@@ -26,6 +26,12 @@ Shares = tuple[tuple[int, int], ...]
 
 Ipv4AndIpv6PrefixLengths = tuple[int, int]
 """The IPv4 and IPv6 prefix lengths whose clients share an answer."""
+IndexIntoShares = int
+"""An index into `SteeredSet.shares`, or -1 for none."""
+CaveatCode = int
+"""The value of a `Caveat`."""
+ReasonName = str
+"""The name of a reason for a cluster's share."""
 
 
 class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
@@ -49,11 +55,11 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
     clusters: tuple[str, ...]
     addresses: tuple[tuple[bytes, ...], ...]
     shares: tuple[Shares, ...]
-    by_locality: tuple[int, ...]
+    by_locality: tuple[IndexIntoShares, ...]
     affinity: Ipv4AndIpv6PrefixLengths | None = None
-    caveats: tuple[int, ...] = ()
+    caveats: tuple[CaveatCode, ...] = ()
     reasons: tuple[bytes, ...] = ()
-    words: tuple[str, ...] = ()
+    words: tuple[ReasonName, ...] = ()
     """The distinct reason names, which `reasons` refers to by index."""
     address_weights: tuple[tuple[int, ...], ...] = ()
 

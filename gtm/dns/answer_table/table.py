@@ -20,6 +20,7 @@ from gtm.dns.protocol.key_set import Signing
 from gtm.dns.protocol.message import Rrset, Type, name_end
 from gtm.dns.zones.transfer_acl import TransferRules
 from gtm.model.errors import GtmError
+from gtm.model.ids import RecordTypeCode
 
 if TYPE_CHECKING:
     from gtm.dns.answer_table.provenance import TableInputs
@@ -54,9 +55,9 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     loads a table of thousands of services in a few milliseconds.
     """
 
-    sets: dict[int, Records] = {}
+    sets: dict[RecordTypeCode, Records] = {}
     """The static RRsets by record type."""
-    steered: dict[int, bytes] = {}
+    steered: dict[RecordTypeCode, bytes] = {}
     steered_ttl: int | None = None
     cut: bool = False
 

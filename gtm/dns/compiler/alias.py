@@ -19,6 +19,7 @@ from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import ROOT, WILDCARD, ancestors, name_to_text
 from gtm.dns.rdata.parser import MAX_TTL
 from gtm.dns.zone import Zone
+from gtm.model.ids import ServiceName
 
 _MAX_CHAIN = 16
 _RETRY_S = 5
@@ -111,7 +112,7 @@ class AliasFlattener:
     service_by_steered_name: Mapping[bytes, str]
     locality_count: int
     external_addresses: Mapping[bytes, Outside]
-    service_by_alias: dict[bytes, str] = field(default_factory=dict)
+    service_by_alias: dict[bytes, ServiceName] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
 
     def flatten(self) -> tuple[str, ...]:

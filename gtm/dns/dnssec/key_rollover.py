@@ -13,6 +13,7 @@ from enum import StrEnum
 from gtm.dns.dnssec.key_timing import KeyPhase, KeyTimes, ZoneKey, phase_of
 from gtm.dns.dnssec.records import ds_rdata
 from gtm.model.errors import ConfigError
+from gtm.model.ids import UnixTimeWholeSeconds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +77,7 @@ class RolloverState:
 
     is_ksk: bool
     stage: RolloverStage
-    stage_ends_at: int | None = None
+    stage_ends_at: UnixTimeWholeSeconds | None = None
 
     @property
     def transition(self) -> RolloverTransition | None:

@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from gtm.dns.dnssec.records import dnskey_rdata, ds_rdata, key_tag
 from gtm.dns.protocol.key_set import SigningKey
+from gtm.model.ids import UnixTimeWholeSeconds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,13 +23,13 @@ class KeyTimes:
     other fields have BIND's names.
     """
 
-    created: int = 0
-    publish: int | None = None
-    activate: int | None = None
-    inactive: int | None = None
-    delete: int | None = None
-    sync_publish: int | None = None
-    sync_delete: int | None = None
+    created: UnixTimeWholeSeconds = 0
+    publish: UnixTimeWholeSeconds | None = None
+    activate: UnixTimeWholeSeconds | None = None
+    inactive: UnixTimeWholeSeconds | None = None
+    delete: UnixTimeWholeSeconds | None = None
+    sync_publish: UnixTimeWholeSeconds | None = None
+    sync_delete: UnixTimeWholeSeconds | None = None
 
     def all(self) -> tuple[int, ...]:
         times = (self.publish, self.activate, self.inactive, self.delete, self.sync_publish, self.sync_delete)

@@ -3,6 +3,8 @@
 
 import msgspec
 
+from gtm.model.ids import ErrorText
+
 PROTOCOL = 3
 """The control protocol version. The supervisor replaces workers that use another version."""
 
@@ -19,6 +21,10 @@ CreatedAndReusedCounts = tuple[int, int]
 """The numbers of created and reused DNSSEC signatures."""
 NameAndQueryCount = tuple[bytes, int]
 """A DNS name and the number of queries for it."""
+ServerOptionsJson = str
+"""A `ServerOptions`, encoded as JSON."""
+CompiledOrFallbackReason = str
+"""`COMPILED`, or the reason why the worker runs the Python loop."""
 
 
 class WorkerCommand(msgspec.Struct, frozen=True):
@@ -45,11 +51,11 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     digest: str
     """The digest of the answer table that the worker serves."""
     serial: int
-    fault: str = ""
+    fault: ErrorText = ""
     """The reason why the last table could not be loaded."""
-    options: str = ""
+    options: ServerOptionsJson = ""
     """The worker's ServerOptions as JSON."""
-    secrets_fault: str = ""
+    secrets_fault: ErrorText = ""
     """The reason why a cookie secret, TSIG key or certificate could not be loaded."""
     dropped: int = 0
     """The number of datagrams that got no response."""
@@ -61,7 +67,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of open TCP connections."""
     accepted: int = 0
     """The number of accepted TCP connections."""
-    loop: str = ""
+    loop: CompiledOrFallbackReason = ""
     """COMPILED, or the reason for the fallback to Python."""
     ended: tuple[ReasonAndCount, ...] = ()
     """TCP connections that the server closed, as rows of reason and count."""
@@ -71,7 +77,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The total time that the worker has spent creating DNSSEC signatures."""
     unsigned: int = 0
     """The number of denials that the signing rate limit rejected."""
-    signing_fault: str = ""
+    signing_fault: ErrorText = ""
     """An error message that lists the missing private keys."""
     removed: tuple[NameAndQueryCount, ...] | None = None
     """Each watched name and its queries since the last reply. A worker of release 0.2.0 sends None."""

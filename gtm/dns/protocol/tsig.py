@@ -15,6 +15,7 @@ from enum import IntEnum
 from gtm.dns.protocol.message import MalformedMessageError, Type, question_from_wire, records_from_wire
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.model.errors import ConfigError
+from gtm.model.ids import UnixTimeWholeSeconds
 
 FUDGE_S = 300
 _CLASS_ANY = 255
@@ -96,7 +97,7 @@ class SignedQuery:
     message_without_tsig: bytes
     key_name: bytes
     algorithm: bytes
-    time_signed: int
+    time_signed: UnixTimeWholeSeconds
     fudge: int
     mac: bytes
     error: int

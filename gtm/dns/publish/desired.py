@@ -23,7 +23,7 @@ from gtm.dns.table import compile_table
 from gtm.dns.zone import Zone
 from gtm.dns.zones.validation import RecordSet
 from gtm.model.document import ClientMapSpec, DnsPublicationSpec
-from gtm.model.ids import ServiceName
+from gtm.model.ids import RecordTypeCode, ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan
 
 _SERVER_APEX_TYPES = frozenset((Type.SOA, Type.NS))
@@ -65,8 +65,8 @@ class DesiredName:
     means that the name's addresses could not be determined, so the published ones stay.
     """
 
-    rrsets: Mapping[int, Records]
-    owned_types: tuple[int, ...]
+    rrsets: Mapping[RecordTypeCode, Records]
+    owned_types: tuple[RecordTypeCode, ...]
     service: ServiceName = ""
     is_unresolved: bool = False
 

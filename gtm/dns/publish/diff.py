@@ -25,6 +25,7 @@ from gtm.dns.publish.txt_registry import (
     render_claim,
 )
 from gtm.dns.rdata.parser import type_name
+from gtm.model.ids import RecordTypeCode
 
 MASS_DELETION_FRACTION, MASS_DELETION_COUNT = 0.3, 3
 _BESIDE_CNAME = frozenset((int(Type.CNAME), 46, 47))
@@ -51,9 +52,9 @@ class NameChange:
     registry_name: bytes
     expected_registry_rdatas: tuple[bytes, ...]
     new_claim: OwnerClaim | None
-    old_rrsets: Mapping[int, Records]
-    new_rrsets: Mapping[int, Records]
-    required_absent_types: tuple[int, ...] = ()
+    old_rrsets: Mapping[RecordTypeCode, Records]
+    new_rrsets: Mapping[RecordTypeCode, Records]
+    required_absent_types: tuple[RecordTypeCode, ...] = ()
 
     @property
     def name_text(self) -> str:

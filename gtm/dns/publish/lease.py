@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.txt_registry import character_strings
+from gtm.model.ids import MonotonicTime
 
 _FORMAT = re.compile(r"heritage=gtm,node=([\w.-]+),process=(\w+),seconds=(\d{1,6}),renewal=(\d{1,18})", re.A)
 
@@ -42,7 +43,7 @@ class LeaseObservation:
     """The lease as one node last read it."""
 
     lease: PublisherLease | None
-    unchanged_since: float
+    unchanged_since: MonotonicTime
     is_initial: bool
     """Whether the lease is still the first one that this node read."""
 

@@ -15,8 +15,12 @@ from gtm.dns.publish.diff import NameChange, PublicationDiff
 from gtm.dns.publish.txt_registry import character_strings
 from gtm.dns.rdata.parser import type_name
 from gtm.model.errors import GtmError
+from gtm.model.ids import DnsName
 
 _SRV = struct.Struct("!HHH")
+
+RecordLine = str
+"""A record as `TYPE TTL DATA`. Weighted data starts with `CLUSTER:WEIGHT`."""
 
 
 class PublishFault(GtmError):
@@ -33,9 +37,9 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     """The DNS name or object name."""
     action: str
     """`claim`, `change` or `withdraw`."""
-    before: tuple[str, ...] = ()
+    before: tuple[RecordLine, ...] = ()
     """The records before the change, as `TYPE TTL DATA`. Weighted data starts with `CLUSTER:WEIGHT`."""
-    after: tuple[str, ...] = ()
+    after: tuple[RecordLine, ...] = ()
     """The records after the change."""
 
 
@@ -46,7 +50,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Names that change."""
     held: tuple[Line, ...] = ()
     """Deletions that wait for an operator's confirmation."""
-    foreign: tuple[str, ...] = ()
+    foreign: tuple[DnsName, ...] = ()
     """Names that have another owner and are not changed."""
     findings: tuple[str, ...] = ()
     """Warnings and notes."""
@@ -56,7 +60,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """The number of names that the publication owned before the changes."""
     active_node: str = ""
     """The independent node that publishes instead of this one. Empty unless this node is a standby."""
-    stale: tuple[str, ...] = ()
+    stale: tuple[DnsName, ...] = ()
     """Names in `foreign` whose earlier records stay published and no longer follow the plan."""
 
 

@@ -13,7 +13,7 @@ from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import MAX_NAME
 from gtm.dns.rdata.parser import TYPE_NUMBERS, type_name
-from gtm.model.ids import ServiceName
+from gtm.model.ids import RecordTypeCode, ServiceName
 
 Contents = Mapping[bytes, Mapping[int, Records]]
 """A zone's records by lower-case owner and type."""
@@ -31,7 +31,7 @@ class OwnerClaim:
     """
 
     owner_id: str
-    owned_types: tuple[int, ...]
+    owned_types: tuple[RecordTypeCode, ...]
     write_counter: int
     service: ServiceName = ""
 

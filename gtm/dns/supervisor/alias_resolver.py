@@ -15,6 +15,7 @@ from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.model.errors import ConfigError
+from gtm.model.ids import MonotonicTime
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
 
@@ -26,7 +27,7 @@ _log = structlog.get_logger()
 
 @dataclass(slots=True)
 class _AliasTarget:
-    next_refresh_at: float = 0.0
+    next_refresh_at: MonotonicTime = 0.0
     addresses: Outside | None = None
     error: str = ""
     backoff: Backoff = field(default_factory=lambda: Backoff(MIN_REFRESH_S, RETRY_S))

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.message import Type
 from gtm.dns.protocol.name import name_to_text
-from gtm.model.ids import UnixTime
+from gtm.model.ids import MonotonicTime, UnixTime
 
 MAX_NAMES = 64
 """The most names that workers count queries for. `GTM_MAX_REMOVED` in loop.h is the same number."""
@@ -35,9 +35,9 @@ def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:
 
 @dataclass(slots=True)
 class _RemovedName:
-    removed_at: float
+    removed_at: MonotonicTime
     query_count: int = 0
-    last_queried_at: float = 0.0
+    last_queried_at: MonotonicTime = 0.0
 
 
 class SavedRemoval(NamedTuple):

@@ -22,6 +22,7 @@ from gtm.dns.tools.client import QueryFailed
 from gtm.dns.transfer.secondary_state import SecondaryPollResult, SecondaryState
 from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, later_serial, signature_hour_start
 from gtm.dns.zone import Zone
+from gtm.model.ids import MonotonicTime
 
 _TICK_S = 0.5
 _AFTER_CHANGE_S, _UNSYNCED_S, _SYNCED_S = 2.0, 5.0, 30.0
@@ -38,7 +39,7 @@ Server = tuple[str, int]
 class _SecondaryZoneWatch:
     """One zone on one secondary."""
 
-    next_poll_at: float
+    next_poll_at: MonotonicTime
     is_polling_enabled: bool = True
     name_sample_index: int = 0
     state: SecondaryState = field(default_factory=SecondaryState)

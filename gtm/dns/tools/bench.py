@@ -19,6 +19,7 @@ from itertools import cycle
 from gtm.dns.protocol.message import Rcode
 from gtm.dns.tools.client import QueryFailed, build_query
 from gtm.model.errors import ConfigError
+from gtm.model.ids import HostOrIp, PortNumber
 
 MAX_DURATION_S = 300.0
 _MAX_CLIENTS, _MAX_OUTSTANDING, _MAX_QUERIES = 64, 4096, 100_000
@@ -28,6 +29,8 @@ _READ_SIZE = 65536
 
 NameAndType = tuple[str, str]
 """The name and record type of a question."""
+RcodeName = str
+"""The name of a DNS response code, such as `NOERROR`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +41,7 @@ class BenchOptions:
     limits queries per second (None is unlimited). A query is lost after `timeout_s`.
     """
 
-    server: tuple[str, int]
+    server: tuple[HostOrIp, PortNumber]
     questions: Sequence[NameAndType]
     transport: str = "udp"
     duration_s: float = 5.0
@@ -76,7 +79,7 @@ class BenchResult:
     lost: int
     elapsed_s: float
     queries_per_s: float
-    rcodes: dict[str, int]
+    rcodes: dict[RcodeName, int]
     """The number of responses by response code."""
     truncated: int
     p50_s: float | None

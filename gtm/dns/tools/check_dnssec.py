@@ -18,6 +18,7 @@ import dns.rrset
 
 from gtm.dns.tools.check_zone import Level
 from gtm.dns.tools.parent_ds import ParentDsRecords, Server, answer_rrset, query_with_dnssec
+from gtm.model.ids import UnixTimeWholeSeconds
 
 with warnings.catch_warnings():
     # dnspython imports the DSA classes, which cryptography 51 deprecates. Users cannot act on that warning.
@@ -40,7 +41,7 @@ class _DnssecValidator:
     origin: dns.name.Name
     dnskeys: dns.rrset.RRset
     report_finding: ReportFinding
-    earliest_expiration: int
+    earliest_expiration: UnixTimeWholeSeconds
 
     def validate_message(self, message: dns.message.Message, finding_prefix: str) -> None:
         """Validate every RRset in the answer and authority sections."""

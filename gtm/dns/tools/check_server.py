@@ -12,6 +12,7 @@ from gtm.dns.tools.check_dnssec import check_signed
 from gtm.dns.tools.check_zone import Level, ZoneFinding
 from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.dns.tools.parent_ds import ParentDsRecords
+from gtm.model.ids import HostOrIp, PortNumber
 
 _SUBNET = ip_address("198.51.100.1")
 _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
@@ -32,7 +33,7 @@ class ServerCheckResult:
 class _ServerCheck:
     """Queries one server about one zone and collects findings."""
 
-    server: tuple[str, int]
+    server: tuple[HostOrIp, PortNumber]
     origin: str
     timeout_s: float
     findings: list[ZoneFinding] = field(default_factory=list)

@@ -25,6 +25,9 @@ Subnet = IPv4Address | IPv6Address | IPv4Network | IPv6Network
 
 _FLAGS = ((0x8000, "qr"), (0x0400, "aa"), (0x0200, "tc"), (0x0100, "rd"), (0x0080, "ra"), (0x0020, "ad"))
 
+EcsScopePrefixLength = int
+"""The scope prefix length of an EDNS Client Subnet option (RFC 7871)."""
+
 
 class QueryFailed(GtmError):
     """No usable response was received. The message names the server and the reason."""
@@ -49,7 +52,7 @@ class DnsReply:
     answer: tuple[ReplyRecord, ...]
     authority: tuple[ReplyRecord, ...]
     additional: tuple[ReplyRecord, ...]
-    scope: int | None = None
+    scope: EcsScopePrefixLength | None = None
     extended_errors: tuple[int, ...] = ()
     nsid: str | None = None
     size: int

@@ -23,6 +23,7 @@ from gtm.dns.protocol.rdatatype import RdataError
 from gtm.dns.rdata.parser import TYPE_NAMES, encode_rdata, type_name
 from gtm.dns.transfer.flatten import steered_families, steered_rrset
 from gtm.dns.zones.zonefile import split_fields
+from gtm.model.ids import DnsName
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,8 +47,8 @@ class ZoneText:
     locality: str
     """The client locality whose answers the steered names show."""
     records: tuple[TextRecord, ...]
-    left_out: tuple[str, ...]
-    unresolved: tuple[str, ...] = ()
+    left_out: tuple[DnsName, ...]
+    unresolved: tuple[DnsName, ...] = ()
 
     def to_text(self) -> str:
         """Return the zone file text (RFC 1035 section 5)."""

@@ -20,8 +20,9 @@ from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.rdata.parser import type_name, type_number
 from gtm.dns.responder.lookup import lookup
 from gtm.dns.responder.lookup_result import LookupResult, LookupStep, LookupStepKind
+from gtm.dns.tools.client import EcsScopePrefixLength
 from gtm.model.document import ClientMapSpec, TtlPart
-from gtm.model.ids import ServiceName
+from gtm.model.ids import Sentence, ServiceName
 from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind
 
 _SENTENCES: dict[LookupStepKind, str] = {
@@ -77,14 +78,14 @@ class QueryTrace:
     rule: str
     """The rule of the client map that assigned the locality."""
     zone: str | None
-    scope: int
+    scope: EcsScopePrefixLength
     rcode: str
     ttl_s: int | None
     ttl_reason: str
     service: ServiceName | None
     variants: int
     caveat: str
-    steps: tuple[str, ...]
+    steps: tuple[Sentence, ...]
     """One sentence for each step of the lookup."""
     shares: tuple[TracedShare, ...]
 

@@ -20,6 +20,9 @@ _MAX_RECORDS = 20_000
 _MAX_SERIALS = 1024
 _MAX_TRANSFERS = 1024
 
+SoaSerial = int
+"""The serial number of a zone's SOA record."""
+
 
 @dataclass(frozen=True, slots=True)
 class ZoneDelta:
@@ -42,7 +45,7 @@ class _JournalVersion:
 
     soa_by_serial: dict[int, Rrset] = field(default_factory=dict)
     delta_to_next: ZoneDelta | None = None
-    transferred_client_serials: set[tuple[IPAddress, int]] = field(default_factory=set)
+    transferred_client_serials: set[tuple[IPAddress, SoaSerial]] = field(default_factory=set)
 
     @property
     def latest_soa(self) -> Rrset:

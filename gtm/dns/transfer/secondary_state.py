@@ -5,6 +5,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from gtm.dns.transfer.serials import ZoneVersion, is_after, next_serial
+from gtm.model.ids import MonotonicTime
 
 GRACE_S = 30.0
 """How long a secondary may be out of sync before that is an alert."""
@@ -29,10 +30,10 @@ class SecondaryState:
 
     alert_text: str = ""
     is_synced: bool = False
-    _unsynced_at: float | None = None
+    _unsynced_at: MonotonicTime | None = None
     _awaited_serial: int = 0
     _compared_change_count: int | None = None
-    _conflict_times: deque[float] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
+    _conflict_times: deque[MonotonicTime] = field(default_factory=lambda: deque(maxlen=_CONFLICTS))
 
     def observe(
         self,

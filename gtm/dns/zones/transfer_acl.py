@@ -11,6 +11,8 @@ NetworkAndKeyName = tuple[str, bytes]
 """A network, and a TSIG key name in wire format."""
 HostPortAndKeyName = tuple[str, int, bytes]
 """A secondary's host and port, and a TSIG key name in wire format."""
+ClientLocalityIndex = int
+"""An index into the answer table's sorted client localities."""
 
 
 class TransferRules(msgspec.Struct, frozen=True, array_like=True):
@@ -22,7 +24,7 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
 
     allow: tuple[NetworkAndKeyName, ...] = ()
     notify: tuple[HostPortAndKeyName, ...] = ()
-    locality: int = 0
+    locality: ClientLocalityIndex = 0
     node_serials: bool = False
 
     def allows(self, client: IPAddress, tsig_key_name: bytes) -> bool:

@@ -13,6 +13,7 @@ from gtm.drill.report.measurements import GatewayCounts, RequestSample
 from gtm.drill.report.result import Outcome, Report, Times, evaluate_expectations, phase_marks
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, LoadFault, WithdrawFault
+from gtm.model.ids import MonotonicTime
 from gtm.model.impact import Impact
 
 
@@ -21,12 +22,12 @@ class DrillRunObservations(msgspec.Struct, frozen=True, kw_only=True):
 
     state: State
     spec: DrillPlanSpec
-    started_at: float
+    started_at: MonotonicTime
     """When the drill started."""
-    fault_at: float
-    fault_ended_at: float
+    fault_at: MonotonicTime
+    fault_ended_at: MonotonicTime
     """When the fault ended."""
-    ended_at: float
+    ended_at: MonotonicTime
     """When the drill ended."""
     shares_before: SharesBySource
     """The shares before the fault."""

@@ -12,6 +12,8 @@ from math import sqrt
 
 import msgspec
 
+from gtm.model.ids import MonotonicTime, Percent, RequestCount
+
 SLOW_MS = 1000.0
 SERVED_KINDS = frozenset({"call", "visit"})
 """Sample kinds for in-cluster callers and for clients routed by DNS."""
@@ -29,7 +31,7 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
     `clusters` served the request or appear in the DNS answer. `answered` is false if no response arrived.
     """
 
-    at: float
+    at: MonotonicTime
     """The monotonic time of the request, in seconds."""
     kind: str
     """`call` (in-cluster caller), `visit` (client routed by DNS), `probe` or `dns`."""
@@ -43,10 +45,10 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
 class Counts(msgspec.Struct, frozen=True, kw_only=True):
     """Request counts. `lost` got no response, `failed` a bad one, and `slow` a good one after over 1 s."""
 
-    total: int = 0
-    lost: int = 0
-    failed: int = 0
-    slow: int = 0
+    total: RequestCount = 0
+    lost: RequestCount = 0
+    failed: RequestCount = 0
+    slow: RequestCount = 0
 
     @property
     def failed_share(self) -> float:
@@ -68,11 +70,11 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     at_s: int
-    total: int
+    total: RequestCount
     """The number of requests in the interval."""
-    failed: int
+    failed: RequestCount
     """The number of requests that were lost or failed."""
-    on_target: float
+    on_target: Percent
     start_s: float | None = None
 
     @property

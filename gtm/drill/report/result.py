@@ -9,7 +9,16 @@ import msgspec
 
 from gtm.drill.records import Event
 from gtm.drill.report.measurements import Counts, GatewayCounts, Second
-from gtm.model.ids import ClusterName
+from gtm.model.ids import (
+    ClusterName,
+    FailedSafetyCheck,
+    GatewayName,
+    Percent,
+    RequestCount,
+    ServiceName,
+    UnixTime,
+    WholePercent,
+)
 from gtm.model.impact import Impact
 
 if TYPE_CHECKING:
@@ -19,6 +28,12 @@ SCHEMA = "gtm.drill-report/1"
 
 ServiceFromSource = str
 """The label of one source's calls to one service, as `service from source`."""
+SecondsAfterFault = float
+"""The time since the drill's last phase began."""
+SecondsAfterFaultEnded = float
+"""The time since the drill's fault was removed."""
+PercentagePoints = float
+"""The difference between two percentages."""
 
 
 class Outcome(StrEnum):
@@ -51,14 +66,14 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
     both the requests and the DNS answers have moved.
     """
 
-    detected: float | None = None
-    decided: float | None = None
-    dns: float | None = None
-    gateways: dict[str, float] = {}
-    moved_90: float | None = None
-    moved_99: float | None = None
-    restored: float | None = None
-    shifted: float | None = None
+    detected: SecondsAfterFault | None = None
+    decided: SecondsAfterFault | None = None
+    dns: SecondsAfterFault | None = None
+    gateways: dict[GatewayName, SecondsAfterFault] = {}
+    moved_90: SecondsAfterFault | None = None
+    moved_99: SecondsAfterFault | None = None
+    restored: SecondsAfterFaultEnded | None = None
+    shifted: SecondsAfterFault | None = None
 
 
 class Expectation(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,28 +102,28 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     title: str
     owner: str
     reason: str
-    wall_time_s: float
+    wall_time_s: UnixTime
     """The Unix time at which the drill began."""
     lasted_s: float
     outcome: Outcome
     why: str = ""
     """The reason for an outcome other than `passed`."""
     approved_by: str = ""
-    overruled: tuple[str, ...] = ()
+    overruled: tuple[FailedSafetyCheck, ...] = ()
     clusters: tuple[str, ...] = ()
     """The clusters that the drill moved traffic away from."""
-    services: tuple[str, ...] = ()
+    services: tuple[ServiceName, ...] = ()
     """If set, `times` and each `on_target` cover only these services."""
     forecast: Impact | None = None
     times: Times = Times()
     requests: Counts = Counts()
-    envoy: dict[str, GatewayCounts] = {}
-    shares: dict[ServiceFromSource, dict[ClusterName, float]] = {}
+    envoy: dict[GatewayName, GatewayCounts] = {}
+    shares: dict[ServiceFromSource, dict[ClusterName, Percent]] = {}
     """The measured percentage of calls, by `service from source` and cluster."""
-    calls: dict[ServiceFromSource, int] = {}
+    calls: dict[ServiceFromSource, RequestCount] = {}
     """The number of answered calls, by `service from source`."""
-    forecast_shares: dict[ServiceFromSource, dict[ClusterName, int]] = {}
-    forecast_error: float | None = None
+    forecast_shares: dict[ServiceFromSource, dict[ClusterName, WholePercent]] = {}
+    forecast_error: PercentagePoints | None = None
     expectations: tuple[Expectation, ...] = ()
     events: tuple[Event, ...] = ()
     seconds: tuple[Second, ...] = ()

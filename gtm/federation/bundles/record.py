@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from gtm.federation.bundle import Bundle, parse_bundle, render_bundle
-from gtm.model.ids import PlanTime
+from gtm.model.ids import BundleUrlOrOrigin, PlanTime
 
 _MEMBER = "gtm"
 SOURCE_MANUAL = "document"
@@ -26,7 +26,7 @@ class StoredBundle:
     """
 
     bundle: Bundle
-    source: str
+    source: BundleUrlOrOrigin
     fetched_at: PlanTime
     spec_bundle_digest: str = ""
 

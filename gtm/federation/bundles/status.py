@@ -16,6 +16,7 @@ from gtm.federation.bundles.record import parse_stored_bundle
 from gtm.federation.svid import load_certificate
 from gtm.model.document import Federation
 from gtm.model.errors import WireError
+from gtm.model.ids import BundleUrlOrOrigin
 from gtm.model.world import World
 
 STALE_INTERVALS = 3
@@ -45,7 +46,7 @@ class TrustBundleStatus:
     trust_domain: str
     state: TrustBundleState
     federation: str = ""
-    source: str = ""
+    source: BundleUrlOrOrigin = ""
     """The bundle's origin: a URL, `document` for `spec.bundle`, or `published here`."""
     age_s: float | None = None
     authorities: int = 0

@@ -22,6 +22,7 @@ from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.errors import GtmError
+from gtm.model.ids import MonotonicTime
 from gtm.store.etcd.channel import EtcdOptions, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Put, RevisionBatch
@@ -39,7 +40,7 @@ class ObservedEvent:
     The key is the etcd key or manager name.
     """
 
-    observed_at: float
+    observed_at: MonotonicTime
     etcd_key_or_manager: str
     payload: Any = None
 

@@ -9,6 +9,7 @@ from gtm.drill.records import Event
 from gtm.drill.report.html import html_document, step_chart, table_section
 from gtm.lab.demo.results import DemoResult
 from gtm.lab.load import LoggedRequest
+from gtm.model.ids import MonotonicTime
 
 FAILED = "failed"
 TABLE_HEADERS = ("step", "detect", "decide", "DNS", "xDS", "requests", "failed", "hop", "ok")
@@ -29,8 +30,8 @@ class DemoRequestTimeline:
 
     clusters: Sequence[str]
     requests: Sequence[LoggedRequest]
-    step_start_times: Sequence[float]
-    ended_at: float
+    step_start_times: Sequence[MonotonicTime]
+    ended_at: MonotonicTime
 
     @property
     def duration_s(self) -> float:

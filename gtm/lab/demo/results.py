@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from gtm.lab.load import LoggedRequest
+from gtm.model.ids import ErrorText, RequestCount
 
 SHARE_TOLERANCE = 3.0
 MIN_GATEWAY_REQUESTS = 1000
@@ -31,9 +32,9 @@ class StepResult(msgspec.Struct, kw_only=True):
     xds_ms: float | None = None
     """The time until the first gateway request that another cluster served."""
     requests: int = 0
-    failed: int = 0
+    failed: RequestCount = 0
     """The number of HTTP requests that failed."""
-    first_hop_failed: int = 0
+    first_hop_failed: RequestCount = 0
     dns_queries: int = 0
     dns_failed: int = 0
     predicted: Shares = {}
@@ -42,7 +43,7 @@ class StepResult(msgspec.Struct, kw_only=True):
     """The measured percentages, by `service from source` and cluster."""
     ok: bool = True
     stuck: bool = False
-    faults: list[str] = []
+    faults: list[ErrorText] = []
     """A message for each failed check."""
     notes: list[str] = []
 

@@ -28,6 +28,7 @@ from gtm.lab.setup.manifests import CHECKOUT, CHECKOUT_HOST, WEB, WEB_HOST
 from gtm.lab.stub_resolver import StubResolver
 from gtm.lab.topology import ClusterLayout
 from gtm.model.errors import GtmError
+from gtm.model.ids import MonotonicTime
 
 STALL_S = 1.0
 FOLLOW_WITHIN_MS = 1000.0
@@ -73,8 +74,8 @@ class MeasuredStep:
     """One step under measurement: begun by `DemoRunner.begin`, filled in by `DemoRunner.finish`."""
 
     result: StepResult
-    started_at: float
-    fault_at: float = 0.0
+    started_at: MonotonicTime
+    fault_at: MonotonicTime = 0.0
     killed_addresses: tuple[str, ...] = ()
     plan_digest_before: str = ""
     first_request_index: int = 0

@@ -48,6 +48,7 @@ from gtm.model.document.drill_plan import (
     agent_fault_name,
 )
 from gtm.model.errors import GtmError, GuardRefused
+from gtm.model.ids import GatewayName, Sentence
 from gtm.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
@@ -80,12 +81,12 @@ class LabFaultRequest(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class LabFaultResponse(msgspec.Struct):
-    done: str = ""
+    done: Sentence = ""
     """A description of the injected fault."""
     error: str = ""
-    left: str = ""
+    left: Sentence = ""
     """The faults that could not be undone, sent when the connection closes."""
-    counts: dict[str, GatewayCounts] = {}
+    counts: dict[GatewayName, GatewayCounts] = {}
     """The request counts of each gateway, by its name."""
 
 

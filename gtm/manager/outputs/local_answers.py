@@ -17,7 +17,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.files.atomic import replacing
 from gtm.health.target_quorum import target_voters
 from gtm.manager.planning.cycle import Cycle
-from gtm.model.ids import ClusterName, GatewayName, ServiceKey, ServiceName
+from gtm.model.ids import ClusterName, GatewayName, MonotonicTime, ServiceKey, ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.syntax.target_address import target_name
 from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes
@@ -128,8 +128,8 @@ class QuorumOutage:
     """
 
     max_recovery_grace_s: float
-    started_at: float | None = None
-    recovery_grace_until: float = float("-inf")
+    started_at: MonotonicTime | None = None
+    recovery_grace_until: MonotonicTime = float("-inf")
 
     def update(self, now: float, *, has_quorum: bool) -> bool:
         """Return whether the node's own results apply."""

@@ -33,6 +33,7 @@ from gtm.federation.bundles.status import TrustBundleStatus, trust_bundle_status
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.document import Federation
 from gtm.model.errors import StaleWrite, StoreUnavailable, WireError
+from gtm.model.ids import MonotonicTime
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.follower import Follower
@@ -52,7 +53,7 @@ _log = structlog.get_logger()
 @dataclass(slots=True)
 class _PollState:
     federation: Federation
-    next_poll_at: float
+    next_poll_at: MonotonicTime
     """The event loop time of the next poll."""
     failure_count: int = 0
     error: str = ""

@@ -16,6 +16,7 @@ from typing import Protocol
 
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.tracing.otlp import Exporter, TraceSpan, endpoint
+from gtm.model.ids import PositionText
 from gtm.model.world import World
 from gtm.waiting import wait_for_event
 
@@ -41,7 +42,7 @@ class TraceablePlanner(Protocol):
 class TracedChange:
     """One plan change. Times are Unix ns, or 0 if pending. The mappings are keyed by gateway."""
 
-    store_position: str
+    store_position: PositionText
     plan_digest: str
     received_ns: int
     planned_ns: int

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from pydantic import Field
 
 from gtm.model.document.global_service import GlobalService
+from gtm.model.ids import PortNumber
 
 
 class ExternalEndpoint(NamedTuple):
@@ -38,7 +39,7 @@ class ExternalEndpoints(NamedTuple):
 class ExternalHostService(GlobalService):
     """An external host. Its name is the host name, so it cannot collide with a GlobalService."""
 
-    sites: Mapping[int, ExternalEndpoints] = Field(default={})
+    sites: Mapping[PortNumber, ExternalEndpoints] = Field(default={})
     """Endpoints by port."""
 
     @property

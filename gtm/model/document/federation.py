@@ -17,7 +17,7 @@ from gtm.model.document_base import (
     TrustDomain,
     raise_validation_errors,
 )
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, SpiffeBundleJson
 from gtm.model.syntax.quantity import Duration
 
 CALLER_SUFFIX = "federated.gtm.internal"
@@ -151,7 +151,7 @@ class FederationSpec(Part):
     """The partner's trust domain. If the partner runs gtm, this is the trust domain of one cluster."""
     bundle_endpoint: BundleEndpointPart | None = None
     """Endpoint from which the trust bundle is fetched. Without it, `bundle` is used until you change it."""
-    bundle: str | None = Field(default=None, max_length=1 << 20)
+    bundle: SpiffeBundleJson | None = Field(default=None, max_length=1 << 20)
     """The partner's SPIFFE bundle, exchanged out of band. With `https_spiffe`, it authenticates the first
     fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored bundle."""
     inbound: tuple[InboundPart, ...] = ()

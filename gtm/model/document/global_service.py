@@ -23,7 +23,7 @@ from gtm.model.document_base import (
     Port,
     raise_validation_errors,
 )
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import FractionOfOne, ServiceKey, WholePercent
 from gtm.model.syntax.quantity import Duration, Fraction
 
 Region = Annotated[str, Field(min_length=1, max_length=253)]
@@ -33,6 +33,9 @@ LocalityPattern = Annotated[str, Field(pattern=r"^(\*|[^*/]+(/[^*/]+)?(/\*|/[^*/
 
 DEFAULT_TRY_S = 1.0
 """The default of `timeouts.perTry` in release 0.1.0. Setting this value restores that release's hedging."""
+
+RegionName = str
+"""The name of a region."""
 
 
 class ServicePortPart(Part):
@@ -166,7 +169,7 @@ class DistributePart(Part):
 
     source: LocalityPattern = Field(alias="from")
     """Locality of the callers. The first matching entry applies."""
-    to: dict[LocalityPattern, Annotated[int, Field(ge=1, le=100)]] = Field(min_length=1)
+    to: dict[LocalityPattern, Annotated[WholePercent, Field(ge=1, le=100)]] = Field(min_length=1)
     """Percentage of requests per locality, split among its clusters by endpoint count. The sum must be 100.
     """
 
@@ -204,7 +207,7 @@ class Routing(Part):
     `weighted`: by `weights`. `failover`: the first available cluster in `order`. `istioLocality`: Istio's
     locality failover by sub-zone, zone, region, then everywhere; the service's DestinationRule supplies the
     locality settings unless they are set here."""
-    locality_failover: dict[str, str] = Field(default={})
+    locality_failover: dict[RegionName, RegionName] = Field(default={})
     """For `istioLocality`: maps each region to its preferred failover region (DestinationRule `failover`)."""
     failover_priority: tuple[LabelKey, ...] = ()
     """For `istioLocality`: labels that caller and cluster should share, most important first, as `key` or
@@ -342,7 +345,7 @@ class CapacityPart(Part):
     requests_per_second: dict[Label, Annotated[float, Field(gt=0, le=1e9)]] | None = None
     """Requests per second of each cluster when all its endpoints are healthy. Unlisted clusters use
     `requestsPerSecondPerEndpoint`, or else the average per endpoint of the listed clusters."""
-    target_utilisation: float = Field(default=0.8, gt=0, le=1)
+    target_utilisation: FractionOfOne = Field(default=0.8, gt=0, le=1)
     """Fraction of capacity that is used before traffic spills over to the next cluster."""
     kilobytes_per_request: float | None = Field(default=None, gt=0, le=1e9)
     """Average size of a request plus its response, for clusters with a bandwidth limit."""

@@ -9,6 +9,7 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document_base import Part, Port, raise_validation_errors
+from gtm.model.ids import PemText
 from gtm.model.syntax.quantity import Duration, ShortSeconds
 
 MAX_BODY_BYTES = 64 * 1024
@@ -160,7 +161,7 @@ class HealthCheckTls(Part):
 
     insecure_skip_verify: bool = False
     """Accept any certificate. Only `minValidity` still applies."""
-    ca: Annotated[str, Field(max_length=65_536), AfterValidator(_require_inline_ca)] | None = None
+    ca: Annotated[PemText, Field(max_length=65_536), AfterValidator(_require_inline_ca)] | None = None
     """CA certificates (PEM) to trust instead of the system's CAs."""
     ca_file: SecretFile | None = None
     """File with those certificates, relative to `checks.secrets_dir` of the process that runs the check."""

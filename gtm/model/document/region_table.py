@@ -8,17 +8,22 @@ from pydantic import Field, model_validator
 from gtm.model.document_base import ClusterWideBase, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration
 
+RegionZoneOrWildcard = str
+"""A region, `region/zone`, or `*`."""
+PricePerGigabyte = float
+"""The price of one gigabyte of traffic, in the table's currency."""
+
 
 class RegionPairPart(Part):
     """Latency and price between two locations. They apply both ways unless the reverse pair sets its own."""
 
-    source: str = Field(min_length=1, max_length=253)
+    source: RegionZoneOrWildcard = Field(min_length=1, max_length=253)
     """Where requests come from: a region, `region/zone`, or `*` for any."""
-    destination: str = Field(min_length=1, max_length=253)
+    destination: RegionZoneOrWildcard = Field(min_length=1, max_length=253)
     """Where requests go: a region, `region/zone`, or `*` for any other region."""
     round_trip: Duration | None = Field(default=None, ge=0, le=60)
     """Round-trip time, used when the source's agent has no measurement."""
-    egress_price: float | None = Field(default=None, ge=0, le=1000)
+    egress_price: PricePerGigabyte | None = Field(default=None, ge=0, le=1000)
     """Price per gigabyte. Use the same currency throughout."""
 
 

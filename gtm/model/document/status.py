@@ -6,6 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from gtm.model.document_base import Part
+from gtm.model.ids import EndpointCount, Rfc3339Time
 
 
 class ConditionPart(Part):
@@ -19,7 +20,7 @@ class ConditionPart(Part):
     """Machine-readable reason, in one word."""
     message: str
     """Human-readable explanation."""
-    last_transition_time: str
+    last_transition_time: Rfc3339Time
     """When `status` last changed (RFC 3339)."""
     observed_generation: int = 0
     """The generation of the object that this condition describes."""
@@ -32,9 +33,9 @@ class ClusterSharePart(Part):
     """The cluster."""
     share: str
     """The cluster's share of traffic from all clients."""
-    healthy: int
+    healthy: EndpointCount
     """Number of healthy endpoints."""
-    total: int
+    total: EndpointCount
     """Total number of endpoints."""
     reason: str
     """Why the cluster has this share."""

@@ -7,6 +7,7 @@ from typing import Literal
 from pydantic import Field, field_validator
 
 from gtm.model.document_base import ClusterWideBase, Label, Part, TrustDomain
+from gtm.model.ids import PemText
 
 
 class MeshPart(Part):
@@ -14,7 +15,7 @@ class MeshPart(Part):
 
     trust_domain: TrustDomain
     """Trust domain in the mesh's certificates. In policies, it names the workloads of `clusters`."""
-    trust_bundle: str = Field(max_length=65536)
+    trust_bundle: PemText = Field(max_length=65536)
     """The mesh's root certificates, in PEM format."""
     clusters: tuple[Label, ...] = ()
     """Clusters whose gateways trust this CA. The default is all clusters."""

@@ -29,28 +29,28 @@ class _SeenPaths:
     location_by_exact_path: dict[str, str] = field(default_factory=dict)
     location_by_prefix: dict[str, str] = field(default_factory=dict)
     prefix_lengths: set[int] = field(default_factory=set)
-    location_by_other_match: dict[tuple[str, str], str] = field(default_factory=dict)
+    location_by_match_kind_and_value: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def add(self, path: TextMatch, manifest_location: str) -> None:
         kind, value = _under_approximate(path)
         if kind == "segments":
             value = value.rstrip("/")
-            self.location_by_other_match.setdefault((kind, value), manifest_location)
+            self.location_by_match_kind_and_value.setdefault((kind, value), manifest_location)
             self.location_by_exact_path.setdefault(value, manifest_location)
             kind, value = "prefix", f"{value}/"
         if kind == "prefix":
             self.location_by_prefix.setdefault(value, manifest_location)
             self.prefix_lengths.add(len(value))
         else:
-            self.location_by_other_match.setdefault((kind, value), manifest_location)
+            self.location_by_match_kind_and_value.setdefault((kind, value), manifest_location)
             if kind == "exact":
                 self.location_by_exact_path.setdefault(value, manifest_location)
 
     def covers(self, path: TextMatch) -> str:
         """Return the location of a path that covers `path`, or '' if there is none."""
         key = (path.kind, path.value.rstrip("/") if path.kind == "segments" else path.value)
-        if key in self.location_by_other_match:
-            return self.location_by_other_match[key]
+        if key in self.location_by_match_kind_and_value:
+            return self.location_by_match_kind_and_value[key]
         kind, value = _over_approximate(path)
         if kind == "exact" and value in self.location_by_exact_path:
             return self.location_by_exact_path[value]

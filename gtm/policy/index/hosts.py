@@ -22,7 +22,7 @@ from gtm.model.document.gateway import AcceptedHost
 from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, BackendRefPart
 from gtm.model.document.gateway_api.reference_grant import Grant
 from gtm.model.document.index import Rank, TrackedTables, key_by_rank, sort_by_rank
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import PortNumber, ServiceKey
 from gtm.model.traffic import PortChoice
 from gtm.policy.incremental.memo import Memo
 
@@ -67,7 +67,7 @@ class HostIndex(TrackedTables):
     """
 
     authorities_by_service: Mapping[ServiceKey, frozenset[str]]
-    ports: Mapping[ServiceKey, tuple[int, ...]]
+    ports: Mapping[ServiceKey, tuple[PortNumber, ...]]
     subsets: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)
     service_by_host: Mapping[str, ServiceKey] = field(default_factory=dict)
     internal_hosts: Mapping[ServiceKey, frozenset[str]] = field(default_factory=dict)

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 
 from gtm.model.changes import changed_keys
 from gtm.model.document import Document, GlobalService
-from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
+from gtm.model.ids import ClusterName, DocumentKey, ServiceKey, StoreRevision
 from gtm.model.multicluster_service import Export
 from gtm.model.report import Exposure, ServicePort, ServiceReport
 from gtm.model.world import World
@@ -55,12 +55,12 @@ class ImplicitServices:
     """The explicit and implicit resources together, with the inputs that they were built from."""
 
     stored_documents: Map[DocumentKey, Document] = field(default_factory=Map)
-    stored_create_revisions: Map[DocumentKey, int] = field(default_factory=Map)
+    stored_create_revisions: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
     reports_by_service: Map[ServiceKey, Reports] = field(default_factory=Map)
     exported: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
     implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
     all_documents: Map[DocumentKey, Document] = field(default_factory=Map)
-    create_revisions: Map[DocumentKey, int] = field(default_factory=Map)
+    create_revisions: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
 
 
 def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitServices:

@@ -18,7 +18,7 @@ from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, address_drains, 
 from gtm.health.rotation_status import Access, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations, ServiceVotes, TargetVoters, target_voters
 from gtm.model.document import GlobalService, GlobalServiceSpec
-from gtm.model.ids import ClusterName, PlanTime, ServiceKey, Side
+from gtm.model.ids import ClusterName, EndpointCount, PlanTime, ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.report import LocalityHealth, ServiceReport
@@ -36,9 +36,9 @@ class EndpointCounts(NamedTuple):
     """The totals of one report or of one cluster's targets, and the overprovisioning factor for them."""
 
     is_service_exported: bool
-    total: int
-    healthy: int
-    degraded: int
+    total: EndpointCount
+    healthy: EndpointCount
+    degraded: EndpointCount
     overprovisioning_percent: int = DEFAULT_FACTOR
     counts_dns_targets: bool = False
 

@@ -36,6 +36,9 @@ _MAX_PLAIN_COSTS = 100
 _Ranking = tuple[list[list[RoutingCandidate]], list[list[Fallback]]]
 """Each source's candidates as it would reach them remotely, nearest first, and each source's fallbacks."""
 
+SourceRowIndex = int
+"""A source's row in the cost matrix."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RankedCandidates:
@@ -43,7 +46,7 @@ class RankedCandidates:
 
     candidates_by_source_row: Mapping[int, tuple[RoutingCandidate, ...]]
     """Each source's candidates, nearest first, by row."""
-    fallback_chains: Mapping[int, tuple[Fallback, ...]]
+    fallback_chains: Mapping[SourceRowIndex, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
 

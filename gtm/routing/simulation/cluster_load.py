@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from gtm.health.fleet import view_fleet
-from gtm.model.ids import ServiceName
+from gtm.model.ids import RequestsPerSecond, ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.capacity import endpoint_rates
@@ -24,9 +24,9 @@ class ClusterLoad(msgspec.Struct, frozen=True, kw_only=True):
 
     service: ServiceName
     cluster: str
-    load: float
-    limit: float
-    capacity: float
+    load: RequestsPerSecond
+    limit: RequestsPerSecond
+    capacity: RequestsPerSecond
 
 
 class LoadChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,20 +36,20 @@ class LoadChange(msgspec.Struct, frozen=True, kw_only=True):
     """The service, as `namespace/name`."""
     cluster: str
     """The cluster."""
-    before: float
+    before: RequestsPerSecond
     """The current load."""
-    after: float
+    after: RequestsPerSecond
     """The load after the change."""
-    limit: float
+    limit: RequestsPerSecond
     """The highest load that the planner aims for in this cluster, after the change."""
 
 
 class ServiceLoads(msgspec.Struct, frozen=True, kw_only=True):
     """All loads of one service. `unserved` is the requests/s that exceed capacity or have no target."""
 
-    demand: float
+    demand: RequestsPerSecond
     """The service's total demand, in requests per second."""
-    unserved: float
+    unserved: RequestsPerSecond
     clusters: tuple[ClusterLoad, ...]
 
 

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from gtm.health.fleet import view_fleet
-from gtm.model.ids import ServiceName
+from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
 from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.world import World
@@ -53,7 +53,7 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     """The differences between the current and the forecast plan, and their impact."""
 
     impact: Impact
-    undetected: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
     addresses: tuple[AddressChange, ...] | msgspec.UnsetType = msgspec.UNSET
     """The changes to the answers of services with targets. Absent if there are none."""
@@ -62,13 +62,13 @@ class Outlook(Comparison, frozen=True, kw_only=True):
 class Loss(msgspec.Struct, frozen=True, kw_only=True):
     """The forecast for one of several simulated failures, without per-service details."""
 
-    outcomes: tuple[str, ...]
+    outcomes: tuple[Sentence, ...]
     """One sentence for each route that would be in panic or have no healthy cluster."""
     totals: tuple[ClusterTotal, ...]
-    unserved: dict[ServiceName, float]
+    unserved: dict[ServiceName, RequestsPerSecond]
     """Requests per second beyond all capacity after the change, by service."""
     impact: Impact
-    undetected: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.ids import ServiceName, SourceName
+from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName, SourceName, WholePercent
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.compute import replan
@@ -27,9 +27,9 @@ class ShareChange(msgspec.Struct, frozen=True, kw_only=True):
     """The source of the demand: `clients:<locality>` or `cluster:<name>`."""
     cluster: str
     """The cluster."""
-    before: int
+    before: WholePercent
     """The current percentage."""
-    after: int
+    after: WholePercent
     """The percentage after the change."""
 
 
@@ -38,11 +38,11 @@ class ClusterTotal(msgspec.Struct, frozen=True, kw_only=True):
 
     cluster: str
     """The cluster."""
-    before: float
+    before: RequestsPerSecond
     """The current load."""
-    after: float
+    after: RequestsPerSecond
     """The load after the change."""
-    limit: float
+    limit: RequestsPerSecond
     """The sum of its services' limits, after the change."""
 
 
@@ -51,13 +51,13 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
     shares: tuple[ShareChange, ...] = ()
     """Shares that change."""
-    outcomes: tuple[str, ...] = ()
+    outcomes: tuple[Sentence, ...] = ()
     """One sentence for each route that would be in panic or have no healthy cluster."""
     loads: tuple[LoadChange, ...] = ()
     """The load of each service in each cluster, including unchanged loads."""
     totals: tuple[ClusterTotal, ...] = ()
     """The total load of each cluster."""
-    unserved: dict[ServiceName, float] = {}
+    unserved: dict[ServiceName, RequestsPerSecond] = {}
     """Requests per second beyond all capacity after the change, by service."""
 
     @property

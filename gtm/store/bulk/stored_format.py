@@ -14,6 +14,7 @@ from typing import TypeVar
 import msgspec
 
 from gtm.model.errors import RecordError
+from gtm.model.ids import StoreKey
 from gtm.store.protocol import Put
 
 META = "bulk/meta/"
@@ -39,6 +40,8 @@ Write = tuple[str, bytes | None]
 
 OwnerAndReason = tuple[str, str]
 """The user who confirms a mass deletion, and the reason."""
+ChunkKeyPrefix = str
+"""The common prefix of the store keys that hold one resource's chunks."""
 
 
 class PendingBulkChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,7 +69,7 @@ class BulkChangeManifest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the change was committed. False while it is only staged."""
     undo_bytes: int = 0
     """The size of the change's rollback data, or 0 once that data has been deleted."""
-    chunked: dict[str, str] = {}
+    chunked: dict[StoreKey, ChunkKeyPrefix] = {}
     """The prefix of the chunks of each chunked resource, by the resource's key."""
 
 

@@ -22,7 +22,7 @@ from google.rpc import code_pb2, status_pb2
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import ConfigError, GtmError, WireError
-from gtm.model.ids import Position
+from gtm.model.ids import Position, UnixTime
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
 from gtm.xds.assignment.placement import CHECK_INTERVAL_S, ManagerConnection, Rebalancer
@@ -73,7 +73,7 @@ class ConnectionStatus:
 
     connected: bool
     manager_address: str = ""
-    changed_at: float = 0.0
+    changed_at: UnixTime = 0.0
 
 
 class AssignmentClient:

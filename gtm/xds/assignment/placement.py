@@ -31,12 +31,15 @@ _MAX_SLOWDOWN = 16
 _CONNECTIONS_PER_ADDRESS = 3
 _CALL_TIMEOUT_S = 5.0
 
+ManagerName = str
+"""The name of a manager."""
+
 
 class AgentPlacement(msgspec.Struct, frozen=True, kw_only=True):
     """The name of the manager that answered, and the live managers in the cluster's order of preference."""
 
     manager: str
-    ranking: tuple[str, ...]
+    ranking: tuple[ManagerName, ...]
 
 
 class ManagerConnection(NamedTuple):

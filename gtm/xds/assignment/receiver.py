@@ -13,7 +13,7 @@ from google.protobuf import wrappers_pb2
 from google.protobuf.message import DecodeError
 
 from gtm.model.errors import WireError
-from gtm.model.ids import Position, ServiceKey
+from gtm.model.ids import Position, PositionText, ServiceKey
 from gtm.model.multicluster_service import ImportedService
 from gtm.xds.resource import (
     ASSIGNMENT,
@@ -29,7 +29,7 @@ from gtm.xds.resources.names import MARKER
 
 
 class _MarkerDigests(msgspec.Struct, frozen=True, omit_defaults=True):
-    position: str
+    position: PositionText
     """The store position of the last content change, as `epoch.revision`."""
     digest: str
     """The digest of the resources that gateways need."""

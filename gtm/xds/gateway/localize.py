@@ -27,6 +27,7 @@ from gtm.xds.resource import (
     SECRET,
     SIDECAR,
     Resource,
+    ResourceName,
     UpdatedResources,
     XdsSnapshot,
     changed_resources,
@@ -133,7 +134,7 @@ class LocalizedAssignment:
     """
 
     manager_assignment: XdsSnapshot
-    load_assignments: Mapping[str, Resource]
+    load_assignments: Mapping[ResourceName, Resource]
     selectors_by_envoy_cluster: Mapping[str, EndpointSelector]
     eds_names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
     """The names of each service's load assignments."""

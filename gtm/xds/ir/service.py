@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import reduce
 
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName, DnsName, EnvoyClusterName, ServiceKey
 from gtm.model.rate_limit import ServiceLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
@@ -27,11 +27,11 @@ class Hosts:
 
     domains: tuple[str, ...]
     """All authorities that the service owns, internal hosts first."""
-    public: tuple[str, ...] = ()
+    public: tuple[DnsName, ...] = ()
     """The `domains` that the public listener serves."""
-    attached: tuple[str, ...] = ()
+    attached: tuple[DnsName, ...] = ()
     """Hosts and wildcards that no service owns, and whose public rules are attached to this service."""
-    without_backend: frozenset[str] = frozenset()
+    without_backend: frozenset[DnsName] = frozenset()
     """The `attached` hosts whose own rules route to no service. This service's policies skip them."""
 
 
@@ -53,11 +53,11 @@ class RouteDestinationSettings:
 
     security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     """The request policies of each other service that has any."""
-    security_by_cluster: tuple[tuple[str, ServiceSecurity], ...] = ()
+    security_by_cluster: tuple[tuple[EnvoyClusterName, ServiceSecurity], ...] = ()
     """The request policies by Envoy cluster, for services whose ports differ. These override `security`."""
     mirror_security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     """The request policies of the services that receive mirrored requests."""
-    consistent_hashes: tuple[tuple[str, ConsistentHashPart], ...] = ()
+    consistent_hashes: tuple[tuple[EnvoyClusterName, ConsistentHashPart], ...] = ()
     """The consistent hash settings of other services, by Envoy cluster."""
     timeouts: tuple[tuple[PortKey, ServiceTimeouts], ...] = ()
     """The timeouts of other services' ports, where they differ from this service's."""

@@ -17,6 +17,7 @@ from functools import lru_cache
 
 from envoy.config.listener.v3 import listener_pb2
 
+from gtm.model.ids import Digest, DocumentName
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.nack.blame import (
     MESSAGE_TYPES,
@@ -61,7 +62,7 @@ _MAX_CONFIRMED_HOSTS = 8
 class RevertSearch:
     """A search for the parts to fail closed in a resource whose previous content is unknown."""
 
-    initial_patch_hashes: frozenset[tuple[str, str]]
+    initial_patch_hashes: frozenset[tuple[DocumentName, Digest]]
     """The (document, patch hash) pairs at the start of the search."""
     remaining_trials: tuple[Blames, ...]
 

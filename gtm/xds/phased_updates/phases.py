@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from itertools import filterfalse
 
-from gtm.model.ids import ServiceKey, Side
+from gtm.model.ids import MonotonicTime, ServiceKey, Side
 from gtm.xds.phased_updates.listener_updates import select_listeners, tcp_proxy_clusters
 from gtm.xds.phased_updates.route_tables import (
     ParsedRouteConfig,
@@ -41,6 +41,7 @@ from gtm.xds.resource import (
     ROUTE,
     SECRET,
     Resource,
+    ResourceName,
     XdsSnapshot,
     removed_names,
 )
@@ -113,9 +114,9 @@ class PhaseState:
     """
 
     published: XdsSnapshot | None = None
-    route_states: Mapping[str, RouteState] = field(default_factory=dict)
-    waiting_since_s: Mapping[SwitchKey, float] = field(default_factory=dict)
-    withdrawn_at_s_by_host: Mapping[str, float] = field(default_factory=dict)
+    route_states: Mapping[ResourceName, RouteState] = field(default_factory=dict)
+    waiting_since_s: Mapping[SwitchKey, MonotonicTime] = field(default_factory=dict)
+    withdrawn_at_s_by_host: Mapping[str, MonotonicTime] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
 
 
@@ -126,7 +127,7 @@ class RolloutStep:
     next_state: PhaseState
     snapshot_to_publish: XdsSnapshot
     overdue_switches: tuple[SwitchKey, ...] = ()
-    next_step_at_s: float | None = None
+    next_step_at_s: MonotonicTime | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,6 +20,9 @@ from gtm.xds.resources.http_filters.jwt_authn_rbac import with_security_of
 from gtm.xds.resources.names import is_service_virtual_host
 from gtm.xds.resources.route.virtual_hosts import clusters_of
 
+VirtualHostName = str
+"""The `name` of an Envoy virtual host, which is not one of its domains."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VirtualHostSummary:
@@ -43,7 +46,7 @@ class ParsedRouteConfig:
     """A route configuration with its virtual hosts by name."""
 
     resource: Resource
-    hosts: Mapping[str, ParsedVirtualHost]
+    hosts: Mapping[VirtualHostName, ParsedVirtualHost]
 
     @cached_property
     def services(self) -> frozenset[ServiceKey]:
@@ -58,7 +61,7 @@ class ParsedRouteConfig:
 class ComposedVirtualHosts:
     """The virtual hosts to publish, and the names of those that cannot switch yet."""
 
-    hosts: Mapping[str, ParsedVirtualHost]
+    hosts: Mapping[VirtualHostName, ParsedVirtualHost]
     waiting_host_names: frozenset[str]
 
 

@@ -12,7 +12,15 @@ from functools import cached_property
 from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, changed_resources, digest_of, removed_names
+from gtm.xds.resource import (
+    CLUSTER,
+    Resource,
+    ResourceName,
+    XdsSnapshot,
+    changed_resources,
+    digest_of,
+    removed_names,
+)
 
 _HISTORY_LENGTH = 32
 NEVER = -1
@@ -26,7 +34,7 @@ class TypeIndex:
     The last entry of the history has the names that changed in `change_serial`.
     """
 
-    resources: Mapping[str, Resource] = field(default_factory=dict)
+    resources: Mapping[ResourceName, Resource] = field(default_factory=dict)
     version: str = ""
     change_serial: int = 0
     changed_names_history: tuple[frozenset[str], ...] = ()

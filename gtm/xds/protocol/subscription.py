@@ -80,7 +80,7 @@ class XdsResponse(msgspec.Struct, frozen=True, kw_only=True):
     nonce: str
     version: str
     resources: tuple[Resource, ...] = ()
-    removed: tuple[str, ...] = ()
+    removed: tuple[ResourceName, ...] = ()
     """The names of the removed resources."""
     heartbeat: bool = False
 
@@ -110,9 +110,9 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
     """The resource names that the client subscribes to explicitly."""
     has_ever_named_resource: bool = False
     """Whether the client has ever named a resource, which ends a legacy wildcard subscription."""
-    sent_resources: Mapping[str, Resource] = msgspec.field(default_factory=dict)
+    sent_resources: Mapping[ResourceName, Resource] = msgspec.field(default_factory=dict)
     """The resources last sent, whether ACKed or not."""
-    acked_resources: Mapping[str, Resource] = msgspec.field(default_factory=dict)
+    acked_resources: Mapping[ResourceName, Resource] = msgspec.field(default_factory=dict)
     """The resources that the client has ACKed."""
     names_to_resend: frozenset[str] = frozenset()
     """The names to send even if the resources are unchanged."""

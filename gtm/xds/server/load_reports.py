@@ -32,7 +32,7 @@ from opentelemetry.proto.metrics.v1 import metrics_pb2
 from prometheus_client import CollectorRegistry, Counter
 
 from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import LocalityName, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
@@ -135,7 +135,7 @@ class GatewayLoad:
 
     interval_s: float
     requests_per_second: Mapping[ServiceKey, float]
-    public_rps_by_locality: Mapping[tuple[ServiceKey, str], float] = field(default_factory=dict)
+    public_rps_by_locality: Mapping[tuple[ServiceKey, LocalityName], float] = field(default_factory=dict)
     listener_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
     ejected_by_service: Mapping[str, int] = field(default_factory=dict)
     attempts: Sequence[AttemptCounts] = ()
@@ -243,7 +243,7 @@ class _AttemptStats:
     error_count: int = 0
     ended_latency_buckets: Sequence[int] = ()
     failed_latency_buckets: Sequence[int] = ()
-    count_reaching_age_ms: dict[str, int] = field(default_factory=dict)
+    count_by_waited_ms_tag: dict[str, int] = field(default_factory=dict)
     error_counts_by_http_status: dict[int, int] = field(default_factory=dict)
 
     def add_histogram(self, stat_tags: Mapping[str, str], bucket_counts: Sequence[int]) -> None:
@@ -256,7 +256,7 @@ class _AttemptStats:
         if SERIES_TAG in stat_tags:
             self.error_count += counter_delta
         elif names.WAITED_TAG in stat_tags:
-            self.count_reaching_age_ms[stat_tags[names.WAITED_TAG]] = counter_delta
+            self.count_by_waited_ms_tag[stat_tags[names.WAITED_TAG]] = counter_delta
         elif status := _failure_status(stat_tags):
             self.error_counts_by_http_status[status] = (
                 self.error_counts_by_http_status.get(status, 0) + counter_delta
@@ -278,7 +278,7 @@ class _AttemptStats:
             latency,
             prompt_failed_or_4xx_count=sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency),
             entries_per_waiting_bucket=[
-                self.count_reaching_age_ms.get(str(age_ms), 0) for age_ms in names.WAITED_MS
+                self.count_by_waited_ms_tag.get(str(age_ms), 0) for age_ms in names.WAITED_MS
             ],
             error_counts_by_http_status=self.error_counts_by_http_status,
             slow_success_count=sum(succeeded[UNANSWERED_BUCKET:]),

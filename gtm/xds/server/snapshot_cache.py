@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from gtm.model.ids import MonotonicTime
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, index_snapshot
 from gtm.xds.resource import XdsSnapshot, changed_resources, removed_names
 
@@ -18,7 +19,7 @@ class _CacheEntry:
     """The `index` of `index_built_from` is built on first use, because agents' streams need none."""
 
     snapshot: XdsSnapshot
-    changed_at_s: float
+    changed_at_s: MonotonicTime
     index: IndexedSnapshot | None = None
     index_built_from: XdsSnapshot | None = None
 

@@ -9,11 +9,15 @@ from typing import Self
 
 from gtm.model.document_base import LABEL
 from gtm.model.errors import WireError
+from gtm.model.ids import HostPortText, IpAddressText
 
 CREDENTIAL_HEADER = "x-gtm-sidecar-token"
 DEFAULT_OUTBOUND = "127.0.0.1:15001"
 DEFAULT_INBOUND = str(ip_address(0))
 _MAX_PORT = 65535
+
+CommaSeparatedIpFamilies = str
+"""`ipv4`, `ipv6`, `ipv4,ipv6`, or empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,9 +33,9 @@ class SidecarOptions:
     """
 
     service: str = ""
-    inbound: str = DEFAULT_INBOUND
-    outbound: str = DEFAULT_OUTBOUND
-    intercept: str = ""
+    inbound: IpAddressText = DEFAULT_INBOUND
+    outbound: HostPortText = DEFAULT_OUTBOUND
+    intercept: CommaSeparatedIpFamilies = ""
     labels: str = ""
     named_ports: str = ""
 

@@ -14,7 +14,7 @@ from envoy.config.core.v3 import protocol_pb2
 from envoy.config.endpoint.v3 import endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
 
-from gtm.model.ids import ClusterName, Position, ServiceKey
+from gtm.model.ids import ClusterName, HostOrIp, PortNumber, Position, ServiceKey
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -46,7 +46,7 @@ class LocalCluster:
     name: ClusterName
     trust_domain: str
     bundle_pem: str
-    egress_addresses: tuple[tuple[str, int], ...]
+    egress_addresses: tuple[tuple[HostOrIp, PortNumber], ...]
 
 
 def inbound_resources(

@@ -23,7 +23,7 @@ from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.parse import Patches, PatchProblem, patch_problems, read_patches
 from gtm.xds.patches.shared_resources import SharedPatches, patch_shared_resources
-from gtm.xds.resource import Resource
+from gtm.xds.resource import Resource, ResourceName
 from gtm.xds.resources import names
 from gtm.xds.resources.federation import Partner, partner_validators, read_partners
 from gtm.xds.resources.route.client_locality import (
@@ -67,7 +67,7 @@ class Catalog:
     services: Mapping[ServiceKey, ServiceParts]
     locality_by_cluster: Mapping[ClusterName, Locality]
     trust_bundles: GatewayTrustBundles
-    trust_secrets: Mapping[str, Resource]
+    trust_secrets: Mapping[ResourceName, Resource]
     gateway_spiffe_ids: tuple[str, ...]
     partners: tuple[Partner, ...]
     problem_messages: tuple[str, ...]

@@ -43,6 +43,9 @@ _PHASES = ("AUTHN", "AUTHZ", "STATS", "UNSPECIFIED_PHASE")
 _Plugins = frozenset[PluginSettings]
 _NONE: _Plugins = frozenset()
 
+PluginPhase = str
+"""The `phase` of a WasmPlugin, which places it among the HTTP filters."""
+
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class WasmPlugins:
@@ -51,7 +54,7 @@ class WasmPlugins:
     `public_listener_plugins` handle every public request.
     """
 
-    ordered_with_phase: tuple[tuple[str, PluginSettings], ...] = ()
+    ordered_with_phase: tuple[tuple[PluginPhase, PluginSettings], ...] = ()
     by_service: Mapping[ServiceKey, _Plugins] = field(default_factory=dict)
     public_listener_plugins: _Plugins = _NONE
 

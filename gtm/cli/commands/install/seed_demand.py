@@ -21,6 +21,7 @@ from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, print_s
 from gtm.forecast.csv_samples import read_samples
 from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, GtmError
+from gtm.model.ids import UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
 
 _MAX_BYTES = 64 << 20
@@ -30,7 +31,7 @@ _Samples = list[tuple[float, float]]
 
 
 class _RangeSeries(msgspec.Struct):
-    values: list[tuple[float, str]]
+    values: list[tuple[UnixTime, str]]
     """Prometheus's samples: each is a Unix time and a value as text."""
 
 

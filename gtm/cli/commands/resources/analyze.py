@@ -15,6 +15,7 @@ from gtm.cli.manifests import FILE_OPTION, SEPARATOR, DefaultNamespaceOption, re
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, api_command, make_grid, show
 from gtm.cli.render.sarif import LocatedFinding, render_sarif
 from gtm.model.errors import ConfigError
+from gtm.model.ids import RuleId, Sentence
 from gtm.policy.finding import Finding, Severity, describe_rules, rule_of, with_dead_ends_as_errors
 
 ANALYZE_TIMEOUT_S = 300.0
@@ -47,7 +48,7 @@ class _Analysis:
 
     documents: int
     """The number of analyzed resources."""
-    rules: dict[str, str]
+    rules: dict[RuleId, Sentence]
     """The description of each rule that ran, by rule id."""
     findings: list[Finding]
 

@@ -13,6 +13,7 @@ from gtm.model.document_base import (
     Part,
     raise_validation_errors,
 )
+from gtm.model.ids import FilePath
 from gtm.model.syntax.ip_prefix import Prefix, parse_prefix
 
 MAX_PREFIXES = 1_000_000
@@ -44,7 +45,7 @@ class ClientMapSpec(Part):
     """All client localities."""
     default: Label
     """Locality of clients that match neither a prefix nor a GeoIP entry."""
-    maxmind: str | None = None
+    maxmind: FilePath | None = None
     """Path of a MaxMind country or city database on every manager and DNS node."""
 
     @model_validator(mode="after")

@@ -13,6 +13,9 @@ from gtm.model.syntax.quantity import Duration, Seconds
 KEY_NAME = r"^(([A-Za-z0-9_-]{1,63}\.)*[A-Za-z0-9_-]{1,63})?$"
 """Pattern of TSIG key names."""
 
+TsigKeyName = str
+"""The name of a TSIG key (RFC 8945), not its secret."""
+
 
 def _canonical_name(value: object) -> object:
     return value.lower().removesuffix(".") if isinstance(value, str) else value
@@ -76,7 +79,7 @@ class TransferClientPart(Part):
 
     address: str = ""
     """An address or a network, such as `192.0.2.0/24`. The default is any address."""
-    key: str = Field(default="", pattern=KEY_NAME, max_length=253)
+    key: TsigKeyName = Field(default="", pattern=KEY_NAME, max_length=253)
     """Name of the TSIG key that must sign the query. By default no signature is required."""
 
     @model_validator(mode="after")
@@ -96,7 +99,7 @@ class NotifyPart(Part):
 
     server: str = Field(pattern=r"^(\[[0-9a-fA-F:]+\]|[0-9.]+)(:[0-9]{1,5})?$")
     """IP address and optional port. The default port is 53."""
-    key: str = Field(default="", pattern=KEY_NAME, max_length=253)
+    key: TsigKeyName = Field(default="", pattern=KEY_NAME, max_length=253)
     """Name of the TSIG key that signs the NOTIFY."""
     poll: bool | None = None
     """Query the server's serial, and raise an alert if it is out of sync. The default is true. Turn it off

@@ -26,15 +26,20 @@ from gtm.xds.resources.proto import ads_config_source, pack
 PLUGIN_PREFIX = f"{WASM_FILTERS}/"
 _SETTINGS = "plugin"
 
+NamespaceAndName = str
+"""A resource's name, as `namespace/name`."""
+JsonText = str
+"""A value encoded as JSON."""
+
 
 class PluginSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a WasmPlugin that agents need. `key` is `namespace/name`, and `config` is JSON."""
 
-    key: str
+    key: NamespaceAndName
     url: str
     sha256: str = ""
     pull_always: bool = False
-    config: str = ""
+    config: JsonText = ""
     root_id: str = ""
     env: tuple[tuple[str, str], ...] = ()
     fail_strategy: str = "FAIL_CLOSE"
