@@ -17,6 +17,8 @@ from gtm.rollout.checks import Regression, add_samples, find_regression
 
 SIGNAL_DELAY_S = 15.0
 """How far a signal may lag behind the traffic."""
+_NEARLY_ALL = 0.9
+"""An outage that fails this share of both versions' requests would hide any fault of the new version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -195,4 +197,8 @@ def _missing_data_reason(
         return f"no requests to {record.new_version} are reported"
     if not wave_comparison.old_version_sample.requests:
         return f"no requests to {record.old_version} are reported to compare with"
+    new_sample = wave_comparison.new_version_sample
+    if new_sample.errors >= _NEARLY_ALL * new_sample.requests:
+        # A failed check has already ended the rollout if the old version is clearly better.
+        return f"nearly all requests to {record.new_version} fail, and {record.old_version} is no better"
     return ""

@@ -84,6 +84,16 @@ def test_a_version_that_is_not_clearly_worse_passes(fleet, old, new):
     assert fleet.record.active
 
 
+def test_a_step_does_not_bake_while_both_versions_fail_nearly_everything(fleet):
+    fleet.signals(eu={"v1": signal(1000, errors=1000), "v2": signal(100, errors=98)})
+    record = fleet.run(300)
+    assert (record.step, record.pause_cause) == (0, PauseCause.MISSING_DATA)
+    assert "nearly all" in record.message
+    fleet.healthy_traffic()
+    assert (fleet.run(30).phase, fleet.record.step) == (RolloutPhase.PROGRESSING, 0)
+    assert fleet.run(40).step == 1
+
+
 def test_one_bad_cluster_is_not_hidden_by_the_others():
     fleet = RolloutFleet(SUBSETS + STEPS)
     fleet.signals(eu={"v1": signal(10**6), "v2": signal(10**5)}, us={"v1": signal(), "v2": signal(50, 25)})
