@@ -313,7 +313,8 @@ class _ImpairmentTransitions:
         peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
         is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peer_signal, signal))
         is_needed = not is_useless and not self._have_errors_ended(signal, impairment.evidence)
-        if waited_s < COMPARE_S and is_needed and self._review(impairment).reason_to_stop() is None:
+        has_time = waited_s < self._comparison_limit_s(signal, symptom)
+        if has_time and is_needed and self._review(impairment).reason_to_stop() is None:
             # A failing standby reports at once, but a healthy one can take long to report a few requests.
             has_passed = self._peer_signal.attempts >= MIN_SAMPLE or waited_s >= CONFIRM_S
             if impairment.percent > COMPARE_PERCENT and has_passed:
@@ -326,6 +327,14 @@ class _ImpairmentTransitions:
         has_retry = 0 <= impairment.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[impairment.undos] if has_retry else None
         return replace(ended, undos=impairment.undos + 1, retry_at=retry_at)
+
+    def _comparison_limit_s(self, signal: Signal, symptom: Symptom | None) -> float:
+        """Return how long a comparison may last. A mild failure needs larger samples than a severe one."""
+        peers, error_limit = self._peer_signal, self._settings.error_rate
+        are_peers_healthy = peers.attempts >= MIN_SAMPLE and peers.error_ratio < error_limit / 2
+        fails_alone = are_peers_healthy and signal.error_ratio > error_limit
+        are_peers_better = (symptom is not None or fails_alone) and not signal.errors_subsided
+        return COMPARE_S + MARGINAL_CONFIRM_S if are_peers_better else COMPARE_S
 
     def _response_lag_s(self) -> float:
         """Return how long a slow service still responds to requests from before a comparison."""

@@ -96,3 +96,18 @@ SCENARIOS = {
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_property_is_violated(name):
     assert violations(simulate(SCENARIOS[name])) == []
+
+
+@pytest.mark.parametrize(("rate", "fraction"), [(10, 0.15), (100, 0.1)])
+def test_a_mild_failure_of_a_primary_shifts_to_an_idle_standby(rate, fraction):
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("5xx", 80, 300, "c1", fraction=fraction),),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=rate,
+        gray_action="shift",
+    )
+    run = simulate(scenario)
+    assert max(tick.gtm.load["c1"] for tick in run.ticks[260:380]) < rate / 4
+    assert violations(run) == []

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import msgspec
 
 from gtm.model.document import CapacityPart
+from gtm.model.ids import ClusterName
 from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import BoolArray, np
@@ -70,7 +71,7 @@ class FlowProblem:
     capacity: CapacityPart
     sources: Sequence[OptimizerSource] | UniformSources
     clusters: tuple[str, ...]
-    cluster_limits: Mapping[str, LoadLimits]
+    cluster_limits: Mapping[ClusterName, LoadLimits]
     solver_units_per_rps: float
     """Solver units for one request per second."""
     limit_factor: float
