@@ -246,7 +246,7 @@ class _ImpairmentTransitions:
         return self._step_down(impairment)
 
     def _correct_trickle(self, impairment: Impairment, *, is_still_impaired: bool) -> Impairment:
-        if impairment.state is not _State.IMPAIRED or impairment.percent != impairment.trickle:
+        if impairment.percent != impairment.trickle:
             return impairment
         trickle = corrected_trickle(
             self._context, self._cluster, impairment, is_still_impaired=is_still_impaired

@@ -84,6 +84,7 @@ def review_impairments(
         may_fail_back=view.may_fail_back,
         min_percent_for_share=view.min_percent_for_share,
         planned_rps_of=view.planned_rps,
+        are_receivers_ready=view.are_receivers_ready,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
@@ -254,6 +255,9 @@ class _ServiceView:
             fallbacks = [fallback.cluster for fallback in route.fallbacks if fallback.cluster not in skipped]
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
+
+    def are_receivers_ready(self, cluster_name: str) -> bool:
+        return {self.allowed_percent_by_cluster.get(name) for name in self.receivers(cluster_name)} == {100}
 
     def min_percent_for_share(self, cluster_name: str, kept_request_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.

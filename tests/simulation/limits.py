@@ -36,6 +36,8 @@ LOAD_GROWTH = 2.7
 """Without a declared capacity, a shift may multiply the load of the other clusters by at most this."""
 ALERT_SHARE, ALERT_S = 0.05, 60
 """Incidents: one must name a service once more than this share of its requests has failed for this long."""
+LONGEST_SAMPLE_S = 330
+"""A quiet service's sample covers five minutes, and is reported every 30 s."""
 BAD_VERSION_FRACTION = 0.1
 _REPORT_S, _GRAY_HOLD_S, _TRIAL_S, _DAMPING_S, _QUEUE_FILL_S = 5, 30, 70, 300, 20
 

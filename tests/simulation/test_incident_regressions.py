@@ -158,6 +158,21 @@ SCENARIOS = {
         partial_family="answer",
         seed=320002234,
     ),
+    "an edit overloads a cluster that gets a request every ten seconds": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=1.067, weight=4, ipv6=True),
+            Site(name="c2", region="eu", capacity=0.533, weight=2, ipv6=True),
+        ),
+        incidents=(Incident(kind="forbid", start_s=99, duration_s=300, cluster="c1"),),
+        strategy="weighted",
+        rate=0.1,
+        public_share=1.0,
+        background_errors=0.001,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        partial_family="answer",
+        seed=430001226,
+    ),
 }
 
 

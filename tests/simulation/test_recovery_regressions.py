@@ -155,6 +155,21 @@ SCENARIOS = {
         partial_family="answer",
         seed=400000254,
     ),
+    "a shifted cluster gets all traffic while its only receiver is out": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=150), Site(name="c2", region="us", latency_ms=150)),
+        incidents=(
+            Incident(kind="5xx", start_s=77, duration_s=180, cluster="c1"),
+            Incident(kind="dead", start_s=172, duration_s=12, cluster="c2"),
+            Incident(kind="slow", start_s=239, duration_s=20, cluster="c1", slowdown=6),
+        ),
+        rate=98.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        failback=60,
+        bake_s=60,
+        seed=420001117,
+    ),
 }
 
 
