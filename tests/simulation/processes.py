@@ -8,6 +8,7 @@ from prometheus_client import CollectorRegistry
 from gtm.checks.settings import CheckSettings
 from gtm.health.hysteresis import UNKNOWN, Thresholds, next_probe_state
 from gtm.model.ids import Side
+from gtm.model.signals import signal_shard
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.witness.settings import WitnessTiming
@@ -88,6 +89,8 @@ class Agent(Witness):
         self._signals, self._writer = GatewaySignals(), SignalWriter(name, self.publisher)
         self._load = LoadTracker(name, [self._gateway])
         self._load.open(self.publisher, now_s)
+        # `ReportPublisher` deletes the keys that only the previous run wanted.
+        self.publisher.drop(keys.signals(name, signal_shard(str(SERVICE))))
         self.publisher.put(keys.profile(name), resources.profile(scenario, name))
         self.publisher.put(keys.bundle(name), resources.trust_bundle())
 

@@ -170,6 +170,20 @@ SCENARIOS = {
         bake_s=60,
         seed=420001117,
     ),
+    "a slow standby loses power, and its agent restarts without requests": Scenario(
+        sites=(Site(name="c1", region="eu"), Site(name="c2", region="eu")),
+        incidents=(
+            Incident(kind="5xx", start_s=84, duration_s=6, cluster="c1"),
+            Incident(kind="slow", start_s=91, duration_s=12, cluster="c2"),
+            Incident(kind="dead", start_s=97, duration_s=60, cluster="c2"),
+        ),
+        rate=33.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        request_timeout_s=15,
+        seed=430001665,
+    ),
 }
 
 
