@@ -48,7 +48,7 @@ class ContainedResult:
 @dataclass(frozen=True, slots=True)
 class _TaskFailure:
     at_s: MonotonicTime
-    recent_count: int
+    consecutive_count: int
     error_summary: str
     restarted: bool
 
@@ -57,7 +57,7 @@ class _TaskFailure:
         cause = self.error_summary if with_message else self.error_summary.partition(":")[0]
         return (
             f"{task_or_item_name} "
-            f"{'keeps failing' if self.recent_count >= _PERSISTENT_AFTER else state}: {cause}"
+            f"{'keeps failing' if self.consecutive_count >= _PERSISTENT_AFTER else state}: {cause}"
         )
 
 
@@ -107,7 +107,7 @@ class TaskSupervisor:
         return [
             name
             for name, failure in self._recent_failures().items()
-            if name in self._essential and failure.recent_count >= _PERSISTENT_AFTER
+            if name in self._essential and failure.consecutive_count >= _PERSISTENT_AFTER
         ]
 
     @asynccontextmanager
@@ -161,7 +161,7 @@ class TaskSupervisor:
 
         def report(error: Exception) -> None:
             _log.exception("part_failed", part=task_name)
-            if self._record_failure(task_name, task_name, error, restarted=True).recent_count == 1:
+            if self._record_failure(task_name, task_name, error, restarted=True).consecutive_count == 1:
                 backoff.reset()
 
         while True:
@@ -198,7 +198,7 @@ class TaskSupervisor:
     ) -> _TaskFailure:
         self._counter.labels(task_name).inc()
         failures = self._recent_failures()
-        count = failures[task_or_item_name].recent_count + 1 if task_or_item_name in failures else 1
+        count = failures[task_or_item_name].consecutive_count + 1 if task_or_item_name in failures else 1
         failures[task_or_item_name] = _TaskFailure(self._clock(), count, _summary(error), restarted)
         self._failures = failures
         return failures[task_or_item_name]

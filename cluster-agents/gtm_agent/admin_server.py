@@ -9,7 +9,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from gtm.settings.address import ListenAddress
 
-Conditions = Callable[[], Mapping[str, bool]]
+ReadyConditionsCallback = Callable[[], Mapping[str, bool]]
 
 
 class AdminServer:
@@ -22,7 +22,7 @@ class AdminServer:
         self,
         address: ListenAddress,
         registry: CollectorRegistry,
-        ready_conditions: Conditions,
+        ready_conditions: ReadyConditionsCallback,
         is_alive: Callable[[], bool] = lambda: True,
     ) -> None:
         self._address = address

@@ -20,9 +20,9 @@ from gtm.witness.registry import WitnessView
 from gtm_agent.admin_server import AdminServer
 from gtm_agent.components import open_leader_election, open_store
 from gtm_agent.gateways.config_merger import ManagerConnection
-from gtm_agent.identities import Identities, identity_sources
+from gtm_agent.identities import AgentIdentities, identity_sources
 from gtm_agent.leader import Leader
-from gtm_agent.local_cluster import LocalCluster
+from gtm_agent.local_cluster import LocalClusterRuntime
 from gtm_agent.settings import AgentSettings
 
 
@@ -33,8 +33,8 @@ class Agent:
         self._settings = settings
         self._registry = registry
         self.supervisor = TaskSupervisor(registry)
-        self._identities = Identities(settings)
-        self._local = LocalCluster(settings, self._identities, registry)
+        self._identities = AgentIdentities(settings)
+        self._local = LocalClusterRuntime(settings, self._identities, registry)
         self._election = open_leader_election(settings, self._local.kubernetes, registry)
         self._managers = ManagerConnection(
             settings.managers, settings.cluster, self._identities.control, registry

@@ -22,7 +22,7 @@ from gtm.waiting import cancel_and_wait
 from gtm.witness.heartbeat_lease import TakenOver
 from gtm_agent.agent import Agent
 from gtm_agent.components import open_kubernetes
-from gtm_agent.identities import Identities, fetch_identities
+from gtm_agent.identities import AgentIdentities, fetch_identities
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sources.static import read_services
 
@@ -76,7 +76,7 @@ def _check(settings: AgentSettings) -> int:
     checks: list[Callable[[], object]] = [partial(open_kubernetes, settings)]
     checks += [partial(read_services, source.static.path) for source in settings.sources if source.static]
     if settings.identity.spire is None:  # else the agent fills the directories when it starts
-        checks.append(partial(Identities, settings))
+        checks.append(partial(AgentIdentities, settings))
     for check in checks:
         try:
             check()

@@ -16,7 +16,7 @@ from gtm.settings.sections import EtcdSettings
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Store
 from gtm_agent.addresses.gateway import egress_endpoints
-from gtm_agent.health.observer import ServiceSource
+from gtm_agent.health.observer import ServiceDiscoverySource
 from gtm_agent.kubernetes.import_controller import Importer
 from gtm_agent.kubernetes.leader_election import LeaseElection
 from gtm_agent.settings import AgentSettings
@@ -51,7 +51,7 @@ def open_leader_election(
 
 def open_source(
     settings: AgentSettings, kubernetes: KubernetesApi | None, registry: CollectorRegistry
-) -> ServiceSource:
+) -> ServiceDiscoverySource:
     """Create the configured service source. Raises ConfigError if it is invalid."""
     if len(settings.sources) > 1:
         raise ConfigError(["sources: only one source is supported; put all services in it"])
@@ -65,7 +65,7 @@ def open_source(
 def open_importer(
     settings: AgentSettings,
     kubernetes: KubernetesApi | None,
-    source: ServiceSource,
+    source: ServiceDiscoverySource,
     registry: CollectorRegistry,
 ) -> Importer | None:
     """Return the ServiceImport controller, or None without a Kubernetes source and managers."""

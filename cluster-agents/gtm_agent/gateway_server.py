@@ -12,7 +12,7 @@ from gtm.federation.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
 from gtm.model.ids import ServiceKey
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
-from gtm.xds.server.config_dump import ResourceStatus, mark_rejected_statuses
+from gtm.xds.server.config_dump import XdsResourceSyncStatus, mark_rejected_statuses
 from gtm.xds.server.csds import ClientStatusService
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
@@ -20,7 +20,7 @@ from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.log_levels import LogLevelService
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 from gtm_agent.health.observer import ObservedService
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.reporting.load import LoadTracker
 from gtm_agent.settings import AgentSettings
 from gtm_agent.signals.tracker import SignalTracker
@@ -46,11 +46,11 @@ class GatewayServer:
         self.load_tracker = LoadTracker(settings.cluster, names)
         self.load_callbacks: list[Callable[[GatewayLoad], None]] = []
         self.signal_tracker = SignalTracker(
-            self.replicas, observed_services, Prometheus(settings.prometheus), registry
+            self.replicas, observed_services, AgentPrometheusClient(settings.prometheus), registry
         )
         self.log_levels = LogLevelService(settings.cluster, self.replicas, self._identify)
         load_reports = LoadReportService(
-            authorize_node_id=self._identify, on_node_load=self._on_load, registry=registry
+            gateway_name_for_peer=self._identify, on_gateway_load=self._on_load, registry=registry
         )
         client_status = ClientStatusService(list_clients=self._clients, is_authorized=self._may_inspect)
         self._server = XdsServer(
@@ -93,7 +93,7 @@ class GatewayServer:
             gateway.set_extensions(node.id, node.extensions)
         return node.id
 
-    def _clients(self) -> Iterable[tuple[str, Iterable[ResourceStatus]]]:
+    def _clients(self) -> Iterable[tuple[str, Iterable[XdsResourceSyncStatus]]]:
         for node_id, statuses in self._server.clients():
             yield (
                 node_id,

@@ -17,10 +17,10 @@ from gtm.witness.registry import WitnessView
 from gtm.witness.settings import witness_timing
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor
-from gtm_agent.identities import Identities
-from gtm_agent.local_cluster import LocalCluster
+from gtm_agent.identities import AgentIdentities
+from gtm_agent.local_cluster import LocalClusterRuntime
 from gtm_agent.reporting.etcd_writer import ReportPublisher
-from gtm_agent.reporting.reporter import Reporter
+from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sources.static import StaticSource
 
@@ -35,8 +35,8 @@ class Leader:
     def __init__(
         self,
         settings: AgentSettings,
-        identities: Identities,
-        local_cluster: LocalCluster,
+        identities: AgentIdentities,
+        local_cluster: LocalClusterRuntime,
         store: Store,
         fleet_state_cache: WitnessView,
         supervisor: TaskSupervisor,
@@ -68,7 +68,7 @@ class Leader:
         heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
         heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
-        self._reporter = Reporter(
+        self._reporter = ClusterReporter(
             settings.cluster,
             local_cluster.gateway_addresses.gateways,
             local_cluster.gateway_server.replicas,

@@ -15,7 +15,7 @@ from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
 from gtm.xds.resource import CLUSTER, XdsSnapshot
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses
-from gtm_agent.addresses.load_balancers import LoadBalancerTracker
+from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.components import open_importer, open_kubernetes, open_source
 from gtm_agent.gateway_server import GatewayServer
 from gtm_agent.gateways.assignment_cache import AssignmentCache
@@ -24,34 +24,40 @@ from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health.observer import HealthObserver
-from gtm_agent.identities import Identities
+from gtm_agent.identities import AgentIdentities
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.injection.webhook import InjectionWebhook
 from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.link_monitor import LinkMonitor
-from gtm_agent.probes.prometheus import Prometheus
-from gtm_agent.reporting.reporter import Reporter
+from gtm_agent.probes.prometheus import AgentPrometheusClient
+from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.reporting.updates import ReportUpdates
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sidecars.server import SidecarXdsServer
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from gtm_agent.sources.static import StaticSource
-from gtm_agent.wasm.modules import WasmModules
+from gtm_agent.wasm.modules import WasmModuleProvider
 
 
-class LocalCluster:
+class LocalClusterRuntime:
     """Observes the cluster's endpoints and serves its gateways, sidecars and gRPC clients.
 
     Raises ConfigError if the settings or services are invalid.
     """
 
-    def __init__(self, settings: AgentSettings, identities: Identities, registry: CollectorRegistry) -> None:
+    def __init__(
+        self, settings: AgentSettings, identities: AgentIdentities, registry: CollectorRegistry
+    ) -> None:
         self._settings = settings
         self.report_updates = updates = ReportUpdates()
         self.kubernetes = open_kubernetes(settings)
         self.source = source = open_source(settings, self.kubernetes, registry)
         self.observer = HealthObserver(
-            source, self._on_health_changed, registry, Prometheus(settings.prometheus), settings.checks
+            source,
+            self._on_health_changed,
+            registry,
+            AgentPrometheusClient(settings.prometheus),
+            settings.checks,
         )
         self.gateway_server = GatewayServer(
             settings,
@@ -67,7 +73,7 @@ class LocalCluster:
             identities.gateway,
             AssignmentCache(settings.state_dir),
             registry,
-            WasmModules(settings.wasm, settings.checks.allowed_networks, settings.state_dir),
+            WasmModuleProvider(settings.wasm, settings.checks.allowed_networks, settings.state_dir),
             allows_drill_faults=settings.drills.allows_gateway_faults,
         )
         self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
@@ -76,7 +82,7 @@ class LocalCluster:
         self.gateway_addresses = GatewayAddressTracker(
             settings.gateways, find_service, updates.addresses_changed
         )
-        self.balancers = LoadBalancerTracker(self._balancers_changed)
+        self.balancers = ExternalLoadBalancerTracker(self._balancers_changed)
         self.self_probe = SelfProbe(
             settings.cluster,
             self.gateway_addresses.gateways,
@@ -103,9 +109,9 @@ class LocalCluster:
         self._set_up_injection(identities)
         self._subset_clusters: object = None
         if self.merger.assignment is not None:  # loaded from disk
-            self._pass_to_clients(self.merger.assignment)
+            self._update_grpc_and_imports(self.merger.assignment)
 
-    def _set_up_injection(self, identities: Identities) -> None:
+    def _set_up_injection(self, identities: AgentIdentities) -> None:
         sidecars = self._settings.sidecars
         if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
             self.source.require_labels()
@@ -153,7 +159,7 @@ class LocalCluster:
         """Apply a complete assignment from a manager."""
         self.merger.set_assignment(assignment)
         self.report_updates.gateways_changed()  # even if their configuration is unchanged
-        self._pass_to_clients(assignment)
+        self._update_grpc_and_imports(assignment)
         if self.report_updates.reporter:
             self.update_subsets(self.report_updates.reporter)
 
@@ -162,7 +168,7 @@ class LocalCluster:
             self.merger.region = region
             self.merger.set_services(self._endpoints(self.observer.observed_services))
 
-    def update_subsets(self, reporter: Reporter) -> None:
+    def update_subsets(self, reporter: ClusterReporter) -> None:
         """Pass the assignment's subsets to the reporter if its Envoy clusters have changed."""
         assignment = self.merger.assignment
         if assignment is not None and assignment.of(CLUSTER) is not self._subset_clusters:
@@ -172,14 +178,14 @@ class LocalCluster:
                 self.source.want_labels()
             reporter.set_subsets(subsets)
 
-    def _pass_to_clients(self, assignment: XdsSnapshot) -> None:
+    def _update_grpc_and_imports(self, assignment: XdsSnapshot) -> None:
         self._grpc_clients.set_assignment(assignment)
         if self.importer:
             self.importer.set_assignment(assignment)
 
     def _on_load(self, load: GatewayLoad) -> None:
         if self.merger.assignment is not None:
-            self._links.record_load(self.merger.assignment, load.requests_per_second)
+            self._links.record_load(self.merger.assignment, load.total_rps_by_service)
 
     def _on_health_changed(self, changed_services: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.

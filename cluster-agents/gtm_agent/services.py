@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
@@ -54,7 +54,7 @@ class ProbeSpec:
     port: int = 0
     interval_s: float = 1.0
     timeout_s: float = 1.0
-    thresholds: Thresholds = Thresholds(rise=3, fall=2)
+    thresholds: RiseFallThresholds = RiseFallThresholds(rise=3, fall=2)
     query_bounds: Bounds = Bounds()
     full_health_check: HealthCheck | None = None
 
@@ -72,7 +72,7 @@ class LoadBalancerAddress(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DesiredEndpoint:
+class DiscoveredEndpoint:
     """One backend. A `draining` endpoint finishes its requests but gets no new ones. `ready` comes from the
     source. `hostname` is its name in a headless service, derived from the address if empty.
     `backing_service` names the Service that it belongs to.
@@ -93,7 +93,7 @@ class DesiredEndpoint:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DesiredService:
+class DiscoveredService:
     """A service as its source declares it. Without a probe, the source decides endpoint health. `ports` are
     the caller-facing ports, which have unique names and share one health state. `headless` means that clients
     reach endpoints directly, by name. `export` describes the Kubernetes export.
@@ -105,7 +105,7 @@ class DesiredService:
 
     key: ServiceKey
     ports: tuple[ServicePort, ...]
-    endpoints: tuple[DesiredEndpoint, ...] = ()
+    endpoints: tuple[DiscoveredEndpoint, ...] = ()
     probe: ProbeSpec | None = None
     static_source_generation: int = 0
     """Counts the changes to a static service since the agent started; 0 for Kubernetes."""
@@ -116,7 +116,7 @@ class DesiredService:
     backing_services: tuple[str, ...] = ()
     signal_queries: SignalQueries | None = None
 
-    def target_ports(self, endpoint: DesiredEndpoint) -> dict[int, int]:
+    def target_ports(self, endpoint: DiscoveredEndpoint) -> dict[int, int]:
         """Map each service port number to the endpoint's port."""
         first, *others = self.ports
         additional = {
@@ -127,12 +127,12 @@ class DesiredService:
         return {first.port: endpoint.port, **additional}
 
 
-Services = Mapping[ServiceKey, DesiredService]
+DiscoveredServices = Mapping[ServiceKey, DiscoveredService]
 WHOLE_SERVICE = ""
 """The address under which a probe of a whole service is tracked."""
 
 
-class EndpointKey(NamedTuple):
+class ServiceEndpointKey(NamedTuple):
     """Identifies an endpoint of a service in the probe state."""
 
     service: ServiceKey

@@ -9,17 +9,17 @@ from pydantic import AfterValidator, Field, model_validator
 from gtm.checks.settings import CheckSettings
 from gtm.model.document.drill_plan import AgentFault
 from gtm.model.document.health_check import HealthCheck
-from gtm.model.document_base import Label, Port, raise_validation_errors
+from gtm.model.document_base import Label, ValidPortNumber, raise_validation_errors
 from gtm.model.ids import GrpcServiceName, HttpPath
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import (
     EtcdSettings,
-    FilePath,
     IdentitySettings,
     ListenSettings,
     LogSettings,
+    SettingsRelativePath,
     SocketPath,
     SpireSettings,
     StreamListenSettings,
@@ -36,7 +36,7 @@ def _canonical_ip(text: str) -> str:
     return str(ipaddress.ip_address(text))
 
 
-IpAddress = Annotated[str, AfterValidator(_canonical_ip)]
+CanonicalIpAddress = Annotated[str, AfterValidator(_canonical_ip)]
 ServiceProtocol = Literal["HTTP", "GRPC", "HTTP2", "TCP", "TLS"]
 OptionalPort = Annotated[int, Field(ge=0, le=MAX_PORT)]
 
@@ -58,14 +58,14 @@ class AgentIdentitySettings(IdentitySettings):
 class StaticSourceSettings(SettingsPart):
     """Services listed in a file, probed by the agent."""
 
-    path: FilePath
+    path: SettingsRelativePath
     """Path to `services.yaml`. The agent reloads the file when it changes."""
 
 
 class KubernetesSourceSettings(SettingsPart):
     """Discovers Kubernetes Services with a ServiceExport or the label `gtm.internal/export: "true"`."""
 
-    kubeconfig: FilePath | None = None
+    kubeconfig: SettingsRelativePath | None = None
     """Path to a kubeconfig file. By default the agent uses its pod's service account."""
     context: str | None = None
     """Context in the kubeconfig file. The default is the current context."""
@@ -109,7 +109,7 @@ class GatewaySettings(SettingsPart):
     """Envoy node ID. Replicas behind one address form one gateway, and each appends a dot and its own name,
     as in `eu-gw.7d9f`.
     """
-    address: IpAddress | None = None
+    address: CanonicalIpAddress | None = None
     """IP address at which clients and other clusters reach the gateway."""
     service: Annotated[str, Field(pattern=r"^[^/]+/[^/]+$")] | None = None
     """`namespace/name` of the gateway's LoadBalancer Service, as an alternative to `address`. The agent
@@ -119,7 +119,7 @@ class GatewaySettings(SettingsPart):
     """`namespace/name` of a Service that selects the gateway's Envoys, for callers of imported services. The
     default is `service`, or else `address`.
     """
-    bind: IpAddress | None = None
+    bind: CanonicalIpAddress | None = None
     """Address to bind if it differs from `address`. Use `0.0.0.0` or `::` behind a load balancer."""
     egress: OptionalPort = 0
     """Port of the egress listener, for callers inside the cluster."""
@@ -127,11 +127,11 @@ class GatewaySettings(SettingsPart):
     """Port of the ingress (east-west) listener, for other clusters' gateways. It uses mutual TLS."""
     public: OptionalPort = 0
     """Port of the public listener, for clients that find the gateway through DNS."""
-    public_certificate: FilePath | None = None
+    public_certificate: SettingsRelativePath | None = None
     """Certificate chain (PEM) of the public listener. Without this or `public_secret`, the listener serves
     plain HTTP.
     """
-    public_key: FilePath | None = None
+    public_key: SettingsRelativePath | None = None
     """Private key of `public_certificate`."""
     public_secret: Annotated[str, Field(min_length=1)] | None = None
     """Name of an SDS secret to use instead of the certificate files. Envoy fetches it from the server given
@@ -198,9 +198,9 @@ class PrometheusSettings(SettingsPart):
 
     url: Annotated[str, Field(pattern=r"^https?://[^\s?#@]+$")]
     """Base URL of the HTTP API, such as `http://prometheus.monitoring:9090`."""
-    token_file: FilePath | None = None
+    token_file: SettingsRelativePath | None = None
     """File with a bearer token, read for each query."""
-    ca_file: FilePath | None = None
+    ca_file: SettingsRelativePath | None = None
     """CA certificates (PEM) that verify the server. The default is the system trust store."""
 
 
@@ -247,7 +247,7 @@ class AgentSettings(SettingsPart):
     """Configuration and certificates for sidecars in this cluster. It is disabled by default."""
     api: ListenSettings = ListenSettings(listen=ListenAddress("127.0.0.1:8081"))
     """HTTP listener for `/healthz`, `/readyz` and `/metrics`."""
-    state_dir: FilePath
+    state_dir: SettingsRelativePath
     """Directory that caches the last assignment, which the agent serves while managers and etcd are
     unreachable.
     """
@@ -403,11 +403,11 @@ class ProbeSettings(SettingsPart):
 class StaticEndpoint(SettingsPart):
     """One endpoint of a static service."""
 
-    address: IpAddress
+    address: CanonicalIpAddress
     """IP address."""
-    port: Port
+    port: ValidPortNumber
     """TCP port."""
-    further: dict[Label, Port] = Field(default={})
+    further: dict[Label, ValidPortNumber] = Field(default={})
     """This endpoint's port for each of the service's `further` ports, by name, if the numbers differ."""
     zone: str = ""
     """Zone within the cluster's region."""
@@ -422,7 +422,7 @@ class StaticPort(SettingsPart):
 
     name: Label
     """Port name, which endpoints use in `further`."""
-    port: Port
+    port: ValidPortNumber
     """Port of the service as callers see it."""
     protocol: ServiceProtocol = "HTTP"
     """Protocol that the endpoints use on this port."""
@@ -435,7 +435,7 @@ class StaticService(SettingsPart):
     """Namespace of the GlobalService."""
     name: Label
     """Name of the GlobalService."""
-    port: Port
+    port: ValidPortNumber
     """Port of the service as callers see it."""
     protocol: ServiceProtocol = "HTTP"
     """Protocol that the endpoints use."""

@@ -10,7 +10,7 @@ from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.address import ListenAddress
 from gtm.settings.base import SettingsPart
-from gtm.settings.sections import FilePath
+from gtm.settings.sections import SettingsRelativePath
 
 
 class WorkloadTokenSettings(SettingsPart):
@@ -50,7 +50,7 @@ class SidecarSettings(SettingsPart):
 
     listen: ListenAddress
     """Address of the xDS listener for sidecars. It uses TLS, and every sidecar must present a token."""
-    ca: FilePath
+    ca: SettingsRelativePath
     """Directory of the CA that signs the sidecars' certificates: from `gtm ca init`, or a mounted Secret with
     `tls.crt`, `tls.key` and `ca.crt`. Its root must differ from those of the agent's own identities.
     """

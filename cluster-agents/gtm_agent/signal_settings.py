@@ -9,7 +9,7 @@ from pydantic import Field
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.base import SettingsPart
 
-_Query = Annotated[str, Field(min_length=1, max_length=2000)]
+_PromqlQuery = Annotated[str, Field(min_length=1, max_length=2000)]
 _RANGE = re.compile(r"\[\s*((?:\d+(?:ms|[smhd]))+)\s*[\]:]")
 _UNITS_S = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _DEFAULT_WINDOW_S = 60.0
@@ -18,11 +18,11 @@ _DEFAULT_WINDOW_S = 60.0
 class SignalQueries(SettingsPart):
     """Prometheus queries for the traffic that a service's endpoints receive in this cluster."""
 
-    requests: _Query
+    requests: _PromqlQuery
     """Requests per second, such as `sum(rate(http_requests_total{job="web"}[4m]))`."""
-    errors: _Query
+    errors: _PromqlQuery
     """Failed requests per second. End it with `or vector(0)`, because an empty result means no data."""
-    latency: _Query | None = None
+    latency: _PromqlQuery | None = None
     """Rates of a classic histogram's buckets, with the label `le`. Without it, latency is unknown."""
     latency_unit: Literal["s", "ms"] = "s"
     """Unit of the `le` label."""

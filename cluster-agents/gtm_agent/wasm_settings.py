@@ -5,15 +5,15 @@ from pydantic import Field
 
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.base import SettingsPart
-from gtm.settings.sections import FilePath
+from gtm.settings.sections import SettingsRelativePath
 
 
 class WasmSettings(SettingsPart):
     """Limits on the modules of WasmPlugins. Downloads must also be inside `checks.allowed_networks`."""
 
-    modules_dir: FilePath | None = None
+    modules_dir: SettingsRelativePath | None = None
     """Directory of the modules that `file://` URLs may name. By default, plugins can read no file."""
-    ca_file: FilePath | None = None
+    ca_file: SettingsRelativePath | None = None
     """CA certificates for servers and registries, in addition to the system's."""
     max_module_bytes: int = Field(16 << 20, gt=0)
     """Largest module or image layer."""

@@ -21,7 +21,7 @@ from gtm.api.handlers.events import Events
 from gtm.api.handlers.federations import FederationChanges, FederationReads, Federator
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers
-from gtm.api.handlers.log_levels import LogLevelHandlers
+from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
 from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
 from gtm.api.handlers.rollback import AuditLog, Rollbacks
 from gtm.api.handlers.rollouts import RolloutHandlers
@@ -33,7 +33,7 @@ from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import MAX_BODY_BYTES, add_routes
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
-from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.drills.local_runner import InProcessDrills
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.decision_buffer import DecisionBuffer
 from gtm.control.views.service_metrics import ExportsServices
@@ -67,7 +67,7 @@ def api_application(
     application.middlewares.append(readiness_middleware(manager))
     decisions = DecisionBuffer(manager)
     history = ShareHistory(manager)
-    local_drills = LocalDrills(manager)
+    local_drills = InProcessDrills(manager)
     application.cleanup_ctx.extend((decisions.run, history.run, BulkRecovery(manager).run, local_drills.run))
     traffic = TrafficReads(manager, registry)
     application.cleanup_ctx.append(traffic.run)
@@ -94,7 +94,7 @@ def api_application(
         PublicationChanges(manager, publisher),
         FederationReads(federator),
         FederationChanges(manager, federator),
-        LogLevelHandlers(manager),
+        GatewayLogLevelHandlers(manager),
         RolloutHandlers(manager),
         DrillReads(manager),
         DrillChanges(manager, local_drills),

@@ -8,7 +8,7 @@ from gtm.api.handlers.switchover import Switches
 from gtm.api.http.route import PREFIX, add_routes
 from gtm.api.roles import Role
 from gtm.api.routes import ROUTES
-from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.drills.local_runner import InProcessDrills
 from gtm.control.manager_protocol import Manager
 
 ANSWERS = {
@@ -35,7 +35,7 @@ def route_of(request: web.Request) -> str:
 
 def add_drills(application: web.Application, manager: Manager) -> None:
     """Register the routes below /api/v1/drills."""
-    local = LocalDrills(manager)
+    local = InProcessDrills(manager)
     application.cleanup_ctx.append(local.run)
     routes = [route for route in ROUTES if route.path.startswith("drills")]
     add_routes(application.router, routes, [DrillReads(manager), DrillChanges(manager, local)])

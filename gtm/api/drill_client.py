@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from gtm.api.client import ApiClient
-from gtm.drill.manager_api import ManagerStatus, SharesBySource, unserved_sources
+from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sources
 from gtm.drill.records import Event, State
 
 
@@ -46,8 +46,8 @@ class ApiDrillControl:
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
         await self._client.post(f"drills/{drill_id}/report", {"outcome": outcome, "report": dict(report)})
 
-    async def status(self) -> ManagerStatus:
-        return msgspec.convert(await self._client.get("status"), type=ManagerStatus)
+    async def status(self) -> DrillFleetStatus:
+        return msgspec.convert(await self._client.get("status"), type=DrillFleetStatus)
 
     async def targets(self) -> SharesBySource:
         rows = await self._client.get("services")

@@ -20,7 +20,7 @@ from gtm.api.handlers.events import Events
 from gtm.api.handlers.federations import FederationChanges, FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
-from gtm.api.handlers.log_levels import LogLevelHandlers, NewLogLevels
+from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
 from gtm.api.handlers.switchover import Switches
 from gtm.api.handlers.timeline import TimelineReads
@@ -136,7 +136,8 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "whatif", FleetHandlers.whatif, VIEWER, (Outlook, dict[str, Loss]), fleet.WhatIf),
     ApiRoute("GET", f"{_SERVICE}/forecast", ForecastHandlers.forecast, VIEWER, DemandForecast,
              query_parameters=("for_s",)),
-    ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.seed, OPERATOR, SeedResult, Seed),
+    ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.import_demand_history, OPERATOR,
+             SeedResult, Seed),
     ApiRoute("GET", "forecast/drain", ForecastHandlers.drain, VIEWER, DrainAdvice,
              query_parameters=("cluster", "for_s", "service")),
     ApiRoute("GET", "audit", rollback.AuditLog.audit, VIEWER, list[out.AuditRow], query_parameters=_PAGE,
@@ -159,9 +160,9 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "federations/{name}/refresh", FederationChanges.refresh, OPERATOR, rows.TrustRow),
     ApiRoute("GET", "bundles/{trust_domain}", FederationReads.bundle, VIEWER, out.TrustBundle),
 
-    ApiRoute("GET", _LOG, LogLevelHandlers.show, VIEWER, GatewayLogLevels),
-    ApiRoute("POST", _LOG, LogLevelHandlers.override, OPERATOR, GatewayLogLevels, NewLogLevels),
-    ApiRoute("DELETE", _LOG, LogLevelHandlers.reset, OPERATOR, GatewayLogLevels, ReasonedRequest),
+    ApiRoute("GET", _LOG, GatewayLogLevelHandlers.show, VIEWER, GatewayLogLevels),
+    ApiRoute("POST", _LOG, GatewayLogLevelHandlers.override, OPERATOR, GatewayLogLevels, NewLogLevels),
+    ApiRoute("DELETE", _LOG, GatewayLogLevelHandlers.reset, OPERATOR, GatewayLogLevels, ReasonedRequest),
 
     ApiRoute("GET", "session", Sessions.show, VIEWER, out.SessionState, needs_state=False),
     ApiRoute("POST", "session", Sessions.open, VIEWER, out.SessionState, needs_state=False),

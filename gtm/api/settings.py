@@ -13,11 +13,11 @@ from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
-from gtm.settings.sections import FilePath, ListenSettings
+from gtm.settings.sections import ListenSettings, SettingsRelativePath
 
 _DIGEST = re.compile(r"[0-9a-f]{64}", re.ASCII)
 
-ClaimValue = str
+RoleClaimValue = str
 """A value of the token claim that `role_claim` names."""
 
 
@@ -50,13 +50,13 @@ class OidcSettings(SettingsPart):
     """The required `aud` claim. Tokens for other audiences are rejected."""
     jwks_url: WebAddress | None = None
     """The URL of the provider's signing keys. The default comes from the issuer's discovery document."""
-    ca: FilePath | None = None
+    ca: SettingsRelativePath | None = None
     """CA certificates (PEM) for verifying the provider's server. The default is the system's CAs."""
     name_claim: str = Field(default="sub", min_length=1)
     """The claim that names the caller in the audit log."""
     role_claim: str = Field(default="groups", min_length=1)
     """The claim, a string or a list, whose values are looked up in `roles`. Use dots for nested claims."""
-    roles: dict[ClaimValue, Role] = Field(min_length=1)
+    roles: dict[RoleClaimValue, Role] = Field(min_length=1)
     """Maps claim values to roles. The highest matching role applies. A token with no match is rejected."""
 
 
@@ -78,7 +78,7 @@ class RetentionSettings(SettingsPart):
 class ApiSettings(ListenSettings):
     """The API's listener, and access for callers that have no control plane identity."""
 
-    access_file: FilePath | None = None
+    access_file: SettingsRelativePath | None = None
     """Roles by name and hashes of bearer tokens (docs/operations/security.md); reloaded on change."""
     oidc: OidcSettings | None = None
     """Authentication through an OpenID Connect provider. It is off by default."""

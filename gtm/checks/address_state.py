@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from gtm.checks.target import AddressHealth
-from gtm.health.hysteresis import ProbeState, Thresholds, next_probe_state
+from gtm.health.hysteresis import ProbeState, RiseFallThresholds, next_probe_state
 from gtm.model.ids import MonotonicTime
 
 
@@ -37,7 +37,7 @@ class AddressState:
         )
 
 
-def apply_result(state: AddressState, failure_reason: str | None, thresholds: Thresholds) -> None:
+def apply_result(state: AddressState, failure_reason: str | None, thresholds: RiseFallThresholds) -> None:
     """Apply one result to an address that is in no group."""
     after = next_probe_state(
         ProbeState(up=state.confirmed_healthy, results_against_state=state.contrary_streak),
@@ -53,7 +53,7 @@ def apply_result(state: AddressState, failure_reason: str | None, thresholds: Th
 def apply_group_result(
     state: AddressState,
     failure_reason: str | None,
-    thresholds: Thresholds,
+    thresholds: RiseFallThresholds,
     group_states: Iterable[AddressState],
     now: float,
 ) -> list[AddressState]:

@@ -32,7 +32,7 @@ _FAILURES = {
 }
 
 
-class Checker:
+class SharedCheckState:
     """Holds what all checks of a process share."""
 
     def __init__(self, access_settings: CheckSettings, user_agent: str) -> None:
@@ -50,17 +50,17 @@ class Checker:
 class AddressCheck:
     """The checks of one IP address of a target. The caller must call `close`."""
 
-    def __init__(self, checker: Checker, target: CheckTarget, address: str) -> None:
-        self._checker = checker
+    def __init__(self, shared_state: SharedCheckState, target: CheckTarget, address: str) -> None:
+        self._checker = shared_state
         self._check = target.check
         self._address = address
         self._port = target.port
-        self._forbidden_reason = why_outside_allow_list(address, checker.settings.allowed_networks)
+        self._forbidden_reason = why_outside_allow_list(address, shared_state.settings.allowed_networks)
         self._authority = _authority(target)
         host = _host_of(self._authority)
-        self._tls = TlsClient(target.check, host, checker.secrets) if target.check.uses_tls else None
+        self._tls = TlsClient(target.check, host, shared_state.secrets) if target.check.uses_tls else None
         self._handshakes_per_s = 1 / target.check.interval if self._tls else 0.0
-        checker.handshakes_per_s += self._handshakes_per_s
+        shared_state.handshakes_per_s += self._handshakes_per_s
         self._idle_connection: Connection | None = None
 
     def close(self) -> None:
@@ -130,14 +130,14 @@ class AddressCheck:
             headers.append(("User-Agent", self._checker.user_agent))
         return headers
 
-    async def _connect_and_check(self, headers: list[tuple[str, str]]) -> None:
+    async def _connect_and_check(self, request_headers: list[tuple[str, str]]) -> None:
         if self._check.protocol == "ICMP":
             await check_ping(self._address)
             return
         if self._tls is None:
             with closing(Connection(self._address, self._port)) as connection:
                 await connection.connect()
-                await self._exchange(connection, headers)
+                await self._exchange(connection, request_headers)
             return
         checker, is_busy = self._checker, self._is_busy
         offers = self._tls.offers(is_handshake_rate_high=is_busy)
@@ -153,7 +153,7 @@ class AddressCheck:
                     continue
                 may_keep = is_busy and checker.free_connections > checker.reserved_connections
                 try:
-                    if await self._exchange(connection, headers, keep_alive=may_keep):
+                    if await self._exchange(connection, request_headers, keep_alive=may_keep):
                         connection.pause()
                         self._idle_connection = connection
                         checker.free_connections -= 1
@@ -164,27 +164,29 @@ class AddressCheck:
                 if connection is not self._idle_connection:
                     connection.close()
 
-    async def _check_idle_connection(self, headers: list[tuple[str, str]]) -> None:
+    async def _check_idle_connection(self, request_headers: list[tuple[str, str]]) -> None:
         # A server that has closed its listener may still serve its old connections.
         with closing(Connection(self._address, self._port)) as new_connection:
             await new_connection.connect()
-        if self._idle_connection and await self._exchange(self._idle_connection, headers, keep_alive=True):
+        if self._idle_connection and await self._exchange(
+            self._idle_connection, request_headers, keep_alive=True
+        ):
             self._idle_connection.pause()
         else:
             self._close_idle_connection()
 
     async def _exchange(
-        self, connection: Connection, headers: list[tuple[str, str]], *, keep_alive: bool = False
+        self, connection: Connection, request_headers: list[tuple[str, str]], *, keep_alive: bool = False
     ) -> bool:
         """Run the protocol's request, and return whether the connection can be kept."""
         try:
             if self._check.protocol == "GRPC":
                 from gtm.checks.grpc_health import check_grpc  # slow to import
 
-                await check_grpc(connection, self._check, self._authority, headers)
+                await check_grpc(connection, self._check, self._authority, request_headers)
             elif self._check.protocol != "TCP":
                 return await check_http(
-                    connection, self._check, self._authority, headers, keep_alive=keep_alive
+                    connection, self._check, self._authority, request_headers, keep_alive=keep_alive
                 )
         except (ValueError, LookupError, AssertionError, OverflowError) as error:
             if not connection.has_received:

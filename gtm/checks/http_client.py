@@ -13,7 +13,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
 from gtm.checks.allow_list import why_outside_allow_list
-from gtm.checks.resolver import Lookup, Resolver, system_lookup
+from gtm.checks.resolver import BlockingHostLookup, Resolver, system_lookup
 from gtm.model.errors import GtmError
 
 
@@ -34,7 +34,7 @@ class AllowListClient:
     def __init__(
         self,
         allowed_networks: Sequence[str],
-        lookup: Lookup = system_lookup,
+        lookup: BlockingHostLookup = system_lookup,
         make_tls_context: Callable[[], ssl.SSLContext] | None = None,
     ) -> None:
         self._allowed_networks = allowed_networks
@@ -53,7 +53,9 @@ class AllowListClient:
         addresses = await self._allowed_addresses(url.raw_host or "")
         if url.scheme == "https" and self._make_tls_context and self._tls_context is None:
             self._tls_context = await asyncio.to_thread(self._make_tls_context)
-        connector = aiohttp.TCPConnector(resolver=CheckedAddresses(addresses), ssl=self._tls_context or True)
+        connector = aiohttp.TCPConnector(
+            resolver=PinnedAddressResolver(addresses), ssl=self._tls_context or True
+        )
         async with (
             aiohttp.ClientSession(
                 connector=connector, cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
@@ -76,11 +78,11 @@ class AllowListClient:
         return allowed
 
 
-class CheckedAddresses(AbstractResolver):
+class PinnedAddressResolver(AbstractResolver):
     """Gives aiohttp the addresses that passed the allow-list, so that no second lookup can change them."""
 
-    def __init__(self, addresses: list[str]) -> None:
-        self._addresses = addresses
+    def __init__(self, allowed_addresses: list[str]) -> None:
+        self._addresses = allowed_addresses
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC

@@ -30,9 +30,9 @@ _ICMP = _IcmpVersion(socket.AF_INET, socket.IPPROTO_ICMP, request_type=8, reply_
 _ICMPV6 = _IcmpVersion(socket.AF_INET6, socket.IPPROTO_ICMPV6, request_type=128, reply_type=129)
 
 
-async def check_ping(address: str) -> None:
+async def check_ping(target_ip: str) -> None:
     """Return when an IP address has replied. The caller sets the timeout. Raises OSError, LocalCheckError."""
-    ip = ip_address(address)
+    ip = ip_address(target_ip)
     if isinstance(ip, IPv6Address) and ip.ipv4_mapped:
         ip = ip.ipv4_mapped
     icmp = _ICMP if ip.version == 4 else _ICMPV6

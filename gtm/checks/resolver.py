@@ -21,7 +21,7 @@ _SLOTS, _SLOT_S = 16, 0.25
 """A lookup holds one of a few slots, but only briefly, so that slow names do not block the others."""
 _FAMILIES = {socket.AF_INET: "IPv4", socket.AF_INET6: "IPv6"}
 
-Lookup = Callable[[str], list[str]]
+BlockingHostLookup = Callable[[str], list[str]]
 """Blocks, and returns a name's addresses, or an empty list if it has none. Raises OSError if unsure."""
 
 
@@ -82,7 +82,7 @@ class Resolver:
     It uses the system's resolver unless `lookup` replaces it.
     """
 
-    def __init__(self, lookup: Lookup | None = None) -> None:
+    def __init__(self, lookup: BlockingHostLookup | None = None) -> None:
         self._lookup = lookup
         self._slots = asyncio.Semaphore(_SLOTS)
 

@@ -13,11 +13,11 @@ from typing import Generic, Literal, Self, TypeVar
 import structlog
 
 from gtm.checks.address_state import AddressState, apply_group_result, apply_result
-from gtm.checks.checker import AddressCheck, Checker
-from gtm.checks.resolver import HostResolution, Lookup, Resolver
+from gtm.checks.checker import AddressCheck, SharedCheckState
+from gtm.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import UNRESOLVED, AddressHealth, CheckTarget, LocalCheckError
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.syntax.ip_prefix import is_address
 
 _log = structlog.get_logger()
@@ -30,7 +30,7 @@ _BATCHES_PER_INTERVAL = 100
 """Checks start in batches, because a process that wakes for each check runs with cold CPU caches."""
 
 Key = TypeVar("Key", bound=Hashable)
-Outcome = Literal["passed", "failed", "local_error"]
+HealthCheckOutcome = Literal["passed", "failed", "local_error"]
 
 
 @dataclass(slots=True, eq=False)
@@ -59,7 +59,8 @@ class CheckScheduler(Generic[Key]):
     `on_outcome` is called after every single check, for metrics. The first checks of new targets start at 500
     per second, or within `first_check_within_s` if that is sooner.
 
-    With `group_of`, the rules of `apply_group_result` apply to the targets that it maps to the same value.
+    With `failure_group_of`, the rules of `apply_group_result` apply to the targets that it maps to the same
+    value.
     """
 
     def __init__(
@@ -67,18 +68,18 @@ class CheckScheduler(Generic[Key]):
         access_settings: CheckSettings,
         on_change: Callable[[Key], None],
         *,
-        on_outcome: Callable[[Outcome], None] = lambda _: None,
-        lookup: Lookup | None = None,
+        on_outcome: Callable[[HealthCheckOutcome], None] = lambda _: None,
+        lookup: BlockingHostLookup | None = None,
         first_check_within_s: float = float("inf"),
         user_agent: str = "gtm-health-check",
-        group_of: Callable[[Key], Hashable] | None = None,
+        failure_group_of: Callable[[Key], Hashable] | None = None,
     ) -> None:
-        self._group_of = group_of
+        self._group_of = failure_group_of
         self._keys_by_group: dict[Hashable, list[Key]] = {}
         self._on_change = on_change
         self._on_outcome = on_outcome
         self._first_within_s = first_check_within_s
-        self._checker = Checker(access_settings, user_agent)
+        self._checker = SharedCheckState(access_settings, user_agent)
         self._resolver = Resolver(lookup)
         self._task_group = asyncio.TaskGroup()
         self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
@@ -288,7 +289,7 @@ class CheckScheduler(Generic[Key]):
         self, key: Key, state: _ScheduledAddress, failure_reason: str | None, now: float
     ) -> None:
         check = self._targets[key].spec.check
-        thresholds = Thresholds(rise=check.rise, fall=check.fall)
+        thresholds = RiseFallThresholds(rise=check.rise, fall=check.fall)
         before = (state.health, state.confirmed_healthy)
         changed = []
         if self._group_of is None:

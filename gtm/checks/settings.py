@@ -7,7 +7,7 @@ from typing import Annotated
 from pydantic import AfterValidator
 
 from gtm.settings.base import SettingsPart
-from gtm.settings.sections import FilePath
+from gtm.settings.sections import SettingsRelativePath
 
 Network = Annotated[str, AfterValidator(lambda text: str(ip_network(text)))]
 
@@ -19,5 +19,5 @@ class CheckSettings(SettingsPart):
     """Networks that checks, notifications and Wasm downloads may connect to, after name resolution.
     Link-local addresses are always excluded.
     """
-    secrets_dir: FilePath | None = None
+    secrets_dir: SettingsRelativePath | None = None
     """Directory of the files that `valueFile` and `tls.caFile` may name. By default, checks read no file."""

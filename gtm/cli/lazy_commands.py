@@ -39,7 +39,7 @@ _FORMATTER = typer.Context.formatter_class
 _HELP = type("Help", (_FORMATTER,), {"write_dl": _write_dl, "write_text": _write_help_text})
 
 
-class _Context(typer.Context):
+class _PlainHelpContext(typer.Context):
     """Formats help to the terminal's width, without boxes, which truncate names and hinder screen readers."""
 
     def make_formatter(self) -> _TyperObject:
@@ -80,7 +80,7 @@ def group_of(
     class Group(TyperGroup):
         """A group that takes its commands from the command table instead of its constructor."""
 
-        context_class = _Context
+        context_class = _PlainHelpContext
 
         def __init__(self, **arguments: Any) -> None:
             super().__init__(**{**arguments, "rich_markup_mode": None})
@@ -156,7 +156,7 @@ def _load_command(name: str, cli_submodule: str, attribute: str, summary: str) -
 def _apply_help_layout(command: _TyperObject) -> _TyperObject:
     """Apply gtm's help layout to a command, and list its subcommands with their whole first paragraph."""
     command.rich_markup_mode = None
-    command.context_class = _Context
+    command.context_class = _PlainHelpContext
     subcommands = getattr(command, "commands", {})
     if isinstance(subcommands, _Commands):
         return command  # Lazy subcommands get the layout when they load.

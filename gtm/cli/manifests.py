@@ -12,7 +12,7 @@ import typer
 
 from gtm.cli.output import print_stderr
 from gtm.model.errors import ConfigError
-from gtm.settings.yaml_parser import MAX_BYTES, Raw, read_text
+from gtm.settings.yaml_parser import MAX_BYTES, Raw, parse_yaml_or_json
 
 SEPARATOR = "\n---\n"
 _SUFFIXES = (".yaml", ".yml", ".json")
@@ -103,7 +103,7 @@ def _with_namespace(file: Path, text: str, default_namespace: str) -> str:
 
     Each YAML document is rewritten as JSON on its first line, so findings still point to the right resource.
     """
-    documents, syntax_errors = read_text(text)
+    documents, syntax_errors = parse_yaml_or_json(text)
     changed = [_set_namespace(file, document.value, default_namespace) for document in documents]
     if syntax_errors or not any(changed):
         return text  # the loader reports syntax errors

@@ -23,12 +23,12 @@ def split_name(text: str, namespace_flag: str) -> tuple[str, str]:
     return explicit_namespace or namespace_flag, name
 
 
-def unique_namespace(name: str, matching_namespaces: Iterable[str]) -> str:
-    """Return the only namespace that has `name`, or '' if none does. Raises ConfigError if several do."""
+def unique_namespace(resource_name: str, matching_namespaces: Iterable[str]) -> str:
+    """Return the only namespace that has this name, or '' if none does. Raises ConfigError if several do."""
     candidates = sorted(set(matching_namespaces))
     if len(candidates) > 1:
-        choices = ", ".join(f"{namespace}/{name}" for namespace in candidates)
-        raise ConfigError([f"{name}: the name is ambiguous; use one of {choices}"])
+        choices = ", ".join(f"{namespace}/{resource_name}" for namespace in candidates)
+        raise ConfigError([f"{resource_name}: the name is ambiguous; use one of {choices}"])
     return candidates[0] if candidates else ""
 
 

@@ -29,7 +29,7 @@ from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import (
     StandaloneInstance,
     instance_at,
-    nearby_instances,
+    instances_in_current_dir,
     running_instances,
     single_instance,
 )
@@ -180,8 +180,8 @@ def local_instance(api_addresses: Sequence[str] = ()) -> StandaloneInstance | No
             None,
         )
     if state_dir or not read_context(default_lab_dir()):
-        return single_instance(nearby_instances(instances) or instances)
-    return single_instance(nearby_instances(instances))
+        return single_instance(instances_in_current_dir(instances) or instances)
+    return single_instance(instances_in_current_dir(instances))
 
 
 def local_dns_servers() -> tuple[str, ...]:
@@ -440,7 +440,7 @@ def exit_on_error(call: Callable[[], R]) -> R:
         exit_with_error(error)
 
 
-def may_write(path: Path) -> bool:
+def is_writable_file(path: Path) -> bool:
     """Return whether `path` is writable. Commands check this before slow work."""
     return not path.is_dir() and os.access(path if path.exists() else path.parent, os.W_OK)
 

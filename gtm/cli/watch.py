@@ -114,7 +114,7 @@ def _frame(
 def changed_lines(previous_line_by_item: dict[str, str], current_line_by_item: dict[str, str]) -> list[str]:
     """Return one line for each item that was added, changed or removed."""
     lines = [
-        _format_line(name, text)
+        _format_status_line(name, text)
         for name, text in current_line_by_item.items()
         if previous_line_by_item.get(name) != text
     ]
@@ -124,10 +124,10 @@ def changed_lines(previous_line_by_item: dict[str, str], current_line_by_item: d
 def print_lines(console: Console, line_by_item: dict[str, str]) -> None:
     """Print items as lines, for terminals that are too narrow for a table."""
     for name, text in line_by_item.items():
-        console.print(_format_line(name, text))
+        console.print(_format_status_line(name, text))
 
 
-def _format_line(item_name: str, text: str) -> str:
+def _format_status_line(item_name: str, text: str) -> str:
     return f"{item_name}: {text}" if text else item_name
 
 

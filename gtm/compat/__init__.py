@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 SUPPORTED = (
     "gtm.dns.alias:Outside",
+    "gtm.dns.answer:Secrets",
     "gtm.dns.client_map:Geography",
     "gtm.dns.clients:IPAddress",
     "gtm.dns.compiled:AnswerTable",

@@ -11,7 +11,16 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.dnssec.signer import MissingPrivateKey, Signer, SigningBudgetExceeded
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.protocol.cookies import CLIENT_SIZE, CookieCheck, CookieSecrets, check_cookie
-from gtm.dns.protocol.edns import CAVEATS, EDE_TEXTS, UDP_SIZE, Caveat, Ede, Edns, opt_to_wire, read_edns
+from gtm.dns.protocol.edns import (
+    CAVEATS,
+    EDE_TEXTS,
+    UDP_SIZE,
+    DnsAnswerCaveat,
+    EdeCode,
+    Edns,
+    opt_to_wire,
+    read_edns,
+)
 from gtm.dns.protocol.message import (
     AA,
     CD,
@@ -24,7 +33,7 @@ from gtm.dns.protocol.message import (
     MessageWriter,
     Question,
     Rcode,
-    Type,
+    RRType,
     question_from_wire,
     records_from_wire,
 )
@@ -48,12 +57,12 @@ _FULL_LOOKUP_SIGNING_COST = 4
 
 _OPCODE_MASK = 0x7800
 _TSIG_TYPE_WIRE = b"\0\xfa"
-_FORMERR_TYPES = frozenset((0, Type.OPT, Type.TKEY, Type.TSIG))
-_NOTIMP_TYPES = frozenset((Type.MAILA, Type.MAILB))
+_FORMERR_TYPES = frozenset((0, RRType.OPT, RRType.TKEY, RRType.TSIG))
+_NOTIMP_TYPES = frozenset((RRType.MAILA, RRType.MAILB))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Secrets:
+class ResponderSettings:
     """The server's own settings and keys, which responses depend on in addition to the answer table.
 
     `nsid` is the server identifier (RFC 5001), or empty for none. `cookies` is None if cookies (RFC 7873) are
@@ -94,7 +103,7 @@ class _Query:
     message_id: int
     flags: int
     transport: str
-    secrets: Secrets
+    secrets: ResponderSettings
     question: Question | None = None
     edns: Edns | None = None
     cookie: CookieCheck | None = None
@@ -120,7 +129,7 @@ def answer(
     transport: str = "udp",
     now: float = 0,
     draw: int = 0,
-    secrets: Secrets | None = None,
+    secrets: ResponderSettings | None = None,
 ) -> bytes | None:
     """Return the response to a query, or None to drop it. Never raises.
 
@@ -139,12 +148,12 @@ def respond(
     transport: str = "udp",
     now: float = 0,
     draw: int = 0,
-    secrets: Secrets | None = None,
+    secrets: ResponderSettings | None = None,
 ) -> Response | None:
     """Like `answer`, but return the response with its cache metadata."""
     if len(query) < 12 or query[2] & 0x80:
         return None
-    secrets = secrets or Secrets()
+    secrets = secrets or ResponderSettings()
     message_id, flags = HEADER.unpack_from(query)[:2]
     respond_to = _respond_signed if _TSIG_TYPE_WIRE in query else _respond
     return respond_to(_Query(message_id, flags, transport, secrets), query, client, table, now, draw)
@@ -205,7 +214,7 @@ def _respond(
         cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
     parsed = replace(parsed, question=None if opcode else parsed.question, edns=edns, cookie=cookie)
     if opcode:
-        return _empty_response(parsed, Rcode.NOTIMP, Ede.NOT_SUPPORTED)
+        return _empty_response(parsed, Rcode.NOTIMP, EdeCode.NOT_SUPPORTED)
     if end != len(query) or (edns is not None and edns.error):
         return _empty_response(parsed, Rcode.FORMERR)
     return _validate_and_answer(parsed, client, table, draw, now)
@@ -227,17 +236,17 @@ def _validate_and_answer(
         and query.transport == "udp"
     ):
         return _empty_response(query, Rcode.BADCOOKIE)
-    if question.qtype == Type.NXNAME:
-        return _empty_response(query, Rcode.FORMERR, Ede.INVALID_QUERY_TYPE)
+    if question.qtype == RRType.NXNAME:
+        return _empty_response(query, Rcode.FORMERR, EdeCode.INVALID_QUERY_TYPE)
     if question.qtype in _FORMERR_TYPES:
         return _empty_response(query, Rcode.FORMERR)
     if question.qtype in _NOTIMP_TYPES:
-        return _empty_response(query, Rcode.NOTIMP, Ede.NOT_SUPPORTED)
+        return _empty_response(query, Rcode.NOTIMP, EdeCode.NOT_SUPPORTED)
     if question.qclass != CLASS_IN:
-        return _empty_response(query, Rcode.REFUSED, Ede.NOT_SUPPORTED)
+        return _empty_response(query, Rcode.REFUSED, EdeCode.NOT_SUPPORTED)
     if table.not_ready:
-        return _empty_response(query, Rcode.SERVFAIL, Ede.NOT_READY)
-    if question.qtype in (Type.AXFR, Type.IXFR):
+        return _empty_response(query, Rcode.SERVFAIL, EdeCode.NOT_READY)
+    if question.qtype in (RRType.AXFR, RRType.IXFR):
         return _answer_transfer_query(query, question, client, table)
     return _answer_from_lookup(query, question, client, table, draw, now)
 
@@ -249,12 +258,12 @@ def _answer_transfer_query(
     over UDP and retries over TCP (RFC 1995 section 2).
     """
     if query.transport != "udp":
-        return _empty_response(query, Rcode.REFUSED, Ede.PROHIBITED)
-    if question.qtype == Type.AXFR:
+        return _empty_response(query, Rcode.REFUSED, EdeCode.PROHIBITED)
+    if question.qtype == RRType.AXFR:
         return _empty_response(query, Rcode.FORMERR)
     zone = table.zones.get(question.name.lower())
     if zone is None or zone.transfer is None or not zone.transfer.allows(client, query.tsig_key_name):
-        return _empty_response(query, Rcode.REFUSED, Ede.PROHIBITED)
+        return _empty_response(query, Rcode.REFUSED, EdeCode.PROHIBITED)
     writer = MessageWriter(question)
     count = writer.rrset(table.soas[question.name.lower()])
     wire = _to_wire_with_header(query, writer, Rcode.NOERROR, AA, (count, 0, 0), _opt_record(query))
@@ -277,12 +286,12 @@ def _answer_from_lookup(
         client=unmapped(client_address),
     )
     if result.rcode == Rcode.SERVFAIL:
-        is_unresolved = result.caveat is Caveat.UNRESOLVED
+        is_unresolved = result.caveat is DnsAnswerCaveat.UNRESOLVED
         return _empty_response(
-            query, Rcode.SERVFAIL, Ede.NO_REACHABLE_AUTHORITY if is_unresolved else Ede.INVALID_DATA
+            query, Rcode.SERVFAIL, EdeCode.NO_REACHABLE_AUTHORITY if is_unresolved else EdeCode.INVALID_DATA
         )
     if result.rcode == Rcode.REFUSED:
-        return _empty_response(query, Rcode.REFUSED, Ede.NOT_AUTHORITATIVE)
+        return _empty_response(query, Rcode.REFUSED, EdeCode.NOT_AUTHORITATIVE)
     if table.has_signed_zone and edns is not None and edns.dnssec_ok:
         failure = _sign_or_fail(query, question, table, result, now)
         if failure is not None:
@@ -313,10 +322,10 @@ def _sign_or_fail(
             lambda: signer.spend(now, over_tcp=over_tcp, cost=_FULL_LOOKUP_SIGNING_COST),
         )
     except MissingPrivateKey:
-        return _empty_response(query, Rcode.SERVFAIL, Ede.NO_SIGNATURES)
+        return _empty_response(query, Rcode.SERVFAIL, EdeCode.NO_SIGNATURES)
     except SigningBudgetExceeded:
         if over_tcp:
-            return _empty_response(query, Rcode.SERVFAIL, Ede.NO_SIGNATURES)
+            return _empty_response(query, Rcode.SERVFAIL, EdeCode.NO_SIGNATURES)
         wire = _to_wire_with_header(
             query, MessageWriter(question), Rcode.NOERROR, AA | TC, (0, 0, 0), _opt_record(query)
         )
@@ -340,7 +349,7 @@ def _opt_record(
     *,
     scope_prefixlen: int = 0,
     rcode: int = 0,
-    ede: Ede | None = None,
+    ede: EdeCode | None = None,
     ede_text: str = "",
     echo_compact_ok: bool = False,
 ) -> bytes:
@@ -370,7 +379,7 @@ def _cookie_only(query: _Query) -> Response:
     )
 
 
-def _empty_response(query: _Query, rcode: Rcode, ede: Ede | None = None) -> Response:
+def _empty_response(query: _Query, rcode: Rcode, ede: EdeCode | None = None) -> Response:
     """Build a response with only the question, if it was parsed, and OPT, if the query had one. The extended
     error text is omitted if it does not fit (RFC 8914 section 3).
     """

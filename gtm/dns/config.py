@@ -47,7 +47,7 @@ class CookieOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The maximum UDP response size in bytes for clients without a valid cookie; 0 means no extra limit."""
 
 
-class DnssecOptions(msgspec.Struct, frozen=True, kw_only=True):
+class OnlineSigningOptions(msgspec.Struct, frozen=True, kw_only=True):
     """DNSSEC signing. `keys` is the key directory; empty turns signing off. `denials_per_s` limits each
     worker's signatures per second for nonexistent names, for UDP and for TCP; 0 means no limit.
     """
@@ -56,7 +56,7 @@ class DnssecOptions(msgspec.Struct, frozen=True, kw_only=True):
     denials_per_s: int = 4000
 
 
-class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
+class EncryptedDnsOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Listen addresses, certificate and key for DNS over TLS (RFC 7858), QUIC (RFC 9250) and HTTPS (RFC
     8484).
     """
@@ -70,7 +70,7 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The path of the PEM private key."""
 
 
-class ProxiedOptions(msgspec.Struct, frozen=True, kw_only=True):
+class ProxyProtocolOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Listen addresses for PROXY protocol version 2, and the networks of trusted load balancers."""
 
     listen: tuple[HostAndPort, ...] = ()
@@ -90,10 +90,10 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
     rates: RateLimits = RateLimits()
     """The response rate limits (RRL)."""
     tcp: TcpLimits = TcpLimits()
-    dnssec: DnssecOptions = DnssecOptions()
+    dnssec: OnlineSigningOptions = OnlineSigningOptions()
     key_files: tuple[str, ...] = ()
-    tls: TlsOptions = TlsOptions()
-    proxied: ProxiedOptions = ProxiedOptions()
+    tls: EncryptedDnsOptions = EncryptedDnsOptions()
+    proxied: ProxyProtocolOptions = ProxyProtocolOptions()
 
     def to_text(self) -> str:
         """Return the options as one line of JSON. Equal options give equal text."""

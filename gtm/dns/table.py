@@ -24,14 +24,14 @@ from gtm.dns.answer_table.table import (
     build_table,
     packed_localities,
 )
-from gtm.dns.compiler.alias import AliasChains, AliasFlattener
+from gtm.dns.compiler.alias import AliasChainResolver, AliasFlattener
 from gtm.dns.compiler.catalog_zone import catalog_records
-from gtm.dns.compiler.cname_targets import CnameTargets
+from gtm.dns.compiler.cname_targets import CnameTargetRewriter
 from gtm.dns.compiler.headless import with_ready_endpoints
 from gtm.dns.compiler.host_claims import HostClaims, apex_of
 from gtm.dns.compiler.steered_sets import compile_steered_sets
 from gtm.dns.geo.client_map import Geography, compile_client_map
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, parent_of
 from gtm.dns.zone import Zone, ZoneError
 from gtm.dns.zones.transfer_acl import TransferRules
@@ -109,7 +109,7 @@ def _with_transfers(
     tables_by_origin: Mapping[bytes, ZoneTable],
     zones: Sequence[Zone],
     locality_names: Sequence[str],
-    fallback_locality: str,
+    default_locality: str,
 ) -> dict[bytes, ZoneTable]:
     """Add each zone's transfer rules. A locality that is not in the client map becomes the default one."""
     updated_tables = dict(tables_by_origin)
@@ -118,7 +118,7 @@ def _with_transfers(
         rules = None
         if transfer is not None:
             locality = (
-                transfer.client_locality if transfer.client_locality in locality_names else fallback_locality
+                transfer.client_locality if transfer.client_locality in locality_names else default_locality
             )
             rules = TransferRules(
                 tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
@@ -137,7 +137,7 @@ def _key_name(text: str) -> bytes:
 def _build_zone_tables(
     zones: Sequence[Zone],
     plan: RoutingPlan | None,
-    dns_by_service: Mapping[str, ServiceDns],
+    dns_settings_by_service: Mapping[str, ServiceDns],
     inputs: TableInputs | None,
     locality_count: int,
     external_addresses: Mapping[bytes, Outside],
@@ -149,7 +149,7 @@ def _build_zone_tables(
     zones_by_key = {zone.key: zone for zone in zones}
     steered_names: Mapping[bytes, str] = {}
     if plan and inputs:
-        claims = HostClaims(tables, zones_by_key, inputs, dns_by_service)
+        claims = HostClaims(tables, zones_by_key, inputs, dns_settings_by_service)
         findings, steered_names = claims.assign(plan), claims.service_by_steered_name
     for table in tables.values():
         _fill_empty_non_terminals(table)
@@ -159,7 +159,9 @@ def _build_zone_tables(
         names_by_service: dict[str, tuple[bytes, ...]] = {}
         for key, service in (*steered_names.items(), *aliases.service_by_alias.items()):
             names_by_service[service] = (*names_by_service.get(service, ()), key)
-        cnames = CnameTargets(AliasChains(tables, zones_by_key, steered_names), inputs, external_addresses)
+        cnames = CnameTargetRewriter(
+            AliasChainResolver(tables, zones_by_key, steered_names), inputs, external_addresses
+        )
         for key, service in steered_names.items():
             cnames.rewrite(key, service)
         for key, service in aliases.service_by_alias.items():
@@ -220,9 +222,9 @@ def _zone_table(zone: Zone) -> ZoneTable:
             sets={
                 rtype: Records(records.ttl, records.rdatas)
                 for rtype, records in sorted(types.items())
-                if rtype != Type.ALIAS
+                if rtype != RRType.ALIAS
             },
-            cut=Type.NS in types and owner != zone.key,
+            cut=RRType.NS in types and owner != zone.key,
         )
         for owner, types in zone.records.items()
     }

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from gtm.dns.cache.entry import QueryLabels
 from gtm.dns.cache.rate_limited import RateLimitedResponder
-from gtm.dns.config import TlsOptions, WorkerOptions
+from gtm.dns.config import EncryptedDnsOptions, WorkerOptions
 from gtm.dns.ipc.messages import COMPILED, PROTOCOL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     pid_path,
@@ -33,7 +33,7 @@ from gtm.dns.serving.control_socket import ControlSocket
 from gtm.dns.serving.served_table import ServedTable
 from gtm.dns.serving.udp_responder import BATCH_SIZE, UdpResponder
 from gtm.dns.transport.tcp import TcpConnections
-from gtm.dns.transport.tls import Certificate
+from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.dns.transport.udp import DatagramSocket, bind_shared_socket, wrap_if_wildcard
 from gtm.native.build import NotBuilt
 from gtm.telemetry.responsive import tune_interpreter_for_latency
@@ -68,13 +68,15 @@ class Worker:
         offload = CompiledTcp(self._compiled_loop) if self._compiled_loop is not None else None
         self._tcp = TcpConnections(self._poller, self._served.answer_tcp, server.tcp, offload)
         self._certificate = (
-            Certificate(server.tls.certificate, server.tls.key) if server.tls.certificate else None
+            ReloadingCertificate(server.tls.certificate, server.tls.key) if server.tls.certificate else None
         )
         self._control = ControlSocket(options, self._poller, self._execute)
         # `open` fills these.
         self._udp_sockets: dict[int, DatagramSocket] = {}
         self._proxied_sockets: dict[int, DatagramSocket] = {}
-        self._listeners: dict[int, tuple[socket.socket, Certificate | None, TrustedProxies | None]] = {}
+        self._listeners: dict[
+            int, tuple[socket.socket, ReloadingCertificate | None, TrustedProxies | None]
+        ] = {}
         self._asyncio_thread: AsyncioTransportThread | None = None
 
     def open(self) -> None:
@@ -93,7 +95,7 @@ class Worker:
             self._listen(host, port, None, self._trusted_proxies)
         self._open_quic_and_https(self._options.server.tls)
 
-    def _open_quic_and_https(self, tls: TlsOptions) -> None:
+    def _open_quic_and_https(self, tls: EncryptedDnsOptions) -> None:
         """Start DNS over QUIC and HTTPS. Their module is imported only if they are configured."""
         if tls.quic or tls.https:
             quic = [bind_shared_socket(host, port, socket.SOCK_DGRAM) for host, port in tls.quic]
@@ -110,7 +112,7 @@ class Worker:
         self,
         host: str,
         port: int,
-        certificate: Certificate | None = None,
+        certificate: ReloadingCertificate | None = None,
         trusted_proxies: TrustedProxies | None = None,
     ) -> None:
         tcp = bind_shared_socket(host, port, socket.SOCK_STREAM)

@@ -11,7 +11,7 @@ from itertools import islice
 
 from gtm.dns.protocol.canonical import canonical_rdata
 from gtm.dns.protocol.key_set import Signing
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import InvalidNameError, is_within, name_from_text, name_to_text
 from gtm.dns.rdata.parser import MAX_TTL, RdataError, type_number
 from gtm.dns.zones.export_warnings import export_warnings
@@ -91,9 +91,9 @@ def zone_from_document(resource: DnsZone) -> Zone:
     origin = name_from_text(spec.origin + ".")
     records: list[ZoneRecord] = []
     if spec.soa is not None:
-        records.append(ZoneRecord("", origin.lower(), Type.SOA, int(spec.ns_ttl), _soa_data(spec.soa)))
+        records.append(ZoneRecord("", origin.lower(), RRType.SOA, int(spec.ns_ttl), _soa_data(spec.soa)))
     records += [
-        ZoneRecord("", origin.lower(), Type.NS, int(spec.ns_ttl), name_from_text(host + "."))
+        ZoneRecord("", origin.lower(), RRType.NS, int(spec.ns_ttl), name_from_text(host + "."))
         for host in spec.ns
     ]
     if spec.zone_file:
@@ -174,7 +174,7 @@ def _can_ignore(out_of_zone_records: Sequence[ZoneRecord], in_zone_records: Sequ
     """Return whether out-of-zone records are stray lines of a zone file, such as glue, which BIND ignores
     too. A file that belongs to another zone must not replace this one."""
     are_stray_lines = all(
-        record.source_location and record.rtype != Type.SOA for record in out_of_zone_records
+        record.source_location and record.rtype != RRType.SOA for record in out_of_zone_records
     )
     return not out_of_zone_records or (
         are_stray_lines and any(record.source_location for record in in_zone_records)
@@ -188,7 +188,7 @@ def _record_set(rdata_ttl_pairs: Collection[tuple[bytes, int]]) -> RecordSet:
 def _fallback_ttl(records: Sequence[ZoneRecord], apex: bytes) -> int | None:
     """Return the TTL without $TTL: the SOA MINIMUM (RFC 1035 section 3.3.13), capped to a valid TTL."""
     for record in records:
-        if record.rtype == Type.SOA and record.owner == apex:
+        if record.rtype == RRType.SOA and record.owner == apex:
             return min(int.from_bytes(record.rdata[-4:], "big"), MAX_TTL)
     return None
 

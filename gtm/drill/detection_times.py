@@ -5,7 +5,7 @@ import asyncio
 import time
 from contextlib import suppress
 
-from gtm.drill.manager_api import MANAGER_TIMEOUT_S, DrillControl, ManagerStatus
+from gtm.drill.manager_api import MANAGER_TIMEOUT_S, DrillControl, DrillFleetStatus
 from gtm.model.errors import GtmError
 
 POLL_INTERVAL_S = 0.2
@@ -18,13 +18,13 @@ class DetectionTimer:
     """
 
     def __init__(self, control: DrillControl) -> None:
-        self.status: ManagerStatus | None = None
+        self.status: DrillFleetStatus | None = None
         self.seen_at = 0.0
         self.detected_s: float | None = None
         self.decided_s: float | None = None
         self.gateway_synced_s: dict[str, float] = {}
         self._control = control
-        self._fault_start: tuple[float, ManagerStatus] | None = None
+        self._fault_start: tuple[float, DrillFleetStatus] | None = None
 
     def mark_fault_start(self) -> float:
         """Record that the fault starts, and return the current time."""
@@ -48,7 +48,7 @@ class DetectionTimer:
                 self._record_status(status)
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _record_status(self, status: ManagerStatus) -> None:
+    def _record_status(self, status: DrillFleetStatus) -> None:
         now = time.monotonic()
         self.status = status
         self.seen_at = now

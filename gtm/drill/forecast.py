@@ -111,7 +111,7 @@ def _expected_shifts(world: World, spec: DrillPlanSpec) -> Iterator[Override]:
 
 
 @dataclass(frozen=True, slots=True)
-class DrillBaseline:
+class DrillForecastBaseline:
     """The current plan and baseline, computed once and shared by several forecasts."""
 
     current_plan_result: ReplanResult
@@ -119,17 +119,17 @@ class DrillBaseline:
     pending_failback_percent: float
 
 
-def drill_baseline(world: World) -> DrillBaseline:
+def drill_baseline(world: World) -> DrillForecastBaseline:
     planned = replan(None, world)
     baseline = forecast_baseline(world, planned.plan)
-    return DrillBaseline(planned, baseline, _returning_percent(baseline, planned))
+    return DrillForecastBaseline(planned, baseline, _returning_percent(baseline, planned))
 
 
 def forecast(world: World, spec: DrillPlanSpec, *, is_lab: bool = False) -> Forecast:
     return forecast_from(drill_baseline(world), spec, is_lab=is_lab)
 
 
-def forecast_from(prepared_baseline: DrillBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
+def forecast_from(prepared_baseline: DrillForecastBaseline, spec: DrillPlanSpec, *, is_lab: bool) -> Forecast:
     faulted_world, replanned = settle_and_plan(
         prepared_baseline.current_plan_result.plan_cache,
         world_during(prepared_baseline.baseline.comparison.world, spec, is_lab=is_lab),

@@ -31,7 +31,7 @@ _HARMLESS_KINDS = {"recovering", "rollout-paused", "rollout-rolled-back", "resou
 _PROCESS_KINDS = {"etcd-unreachable", "etcd-space", "no-state", "process-down", "agent-unserved"}
 
 
-class ReportedGateway(msgspec.Struct, frozen=True, kw_only=True):
+class GatewayConfigSyncStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A gateway as the status shows it."""
 
     gateway: str
@@ -42,7 +42,7 @@ class ReportedGateway(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies the configuration that the gateway has accepted."""
 
 
-class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
+class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a manager's status that a drill uses."""
 
     alarms: tuple[Sentence, ...] = ()
@@ -51,7 +51,7 @@ class ManagerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the managers have converged."""
     digests: dict[str, object] = {}
     """Digests of the manager's plan and outputs, by name."""
-    gateways: tuple[ReportedGateway, ...] = ()
+    gateways: tuple[GatewayConfigSyncStatus, ...] = ()
     incidents: tuple[Incident, ...] = ()
     """One for each of `alarms`. Empty from a manager of release 0.2.0."""
 
@@ -120,7 +120,7 @@ class DrillControl(Protocol):
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None: ...
 
-    async def status(self) -> ManagerStatus: ...
+    async def status(self) -> DrillFleetStatus: ...
 
     async def targets(self) -> SharesBySource:
         """Return the current traffic split of every source."""
@@ -147,7 +147,7 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
 
 
 def unexplained_alerts(
-    status: ManagerStatus,
+    status: DrillFleetStatus,
     spec: DrillPlanSpec,
     *,
     is_lab: bool,

@@ -131,7 +131,7 @@ class ReportChainLink(msgspec.Struct, frozen=True):
     """The SHA-256 of this report."""
 
 
-def link_of(encoded_report: bytes) -> ReportChainLink | str:
+def report_chain_link(encoded_report: bytes) -> ReportChainLink | str:
     """A stored report's place in the chain, or the reason why it is unreadable."""
     try:
         link = msgspec.json.decode(encoded_report, type=ReportChainLink)
@@ -140,9 +140,11 @@ def link_of(encoded_report: bytes) -> ReportChainLink | str:
     return ReportChainLink(link.sequence, link.previous, _digest(encoded_report))
 
 
-def check_history(values_by_store_key: Mapping[str, bytes]) -> list[str]:
+def check_drill_report_chain(values_by_store_key: Mapping[str, bytes]) -> list[str]:
     """Describe every break in the chain of reports. `values_by_store_key` may include `retention/drills`."""
-    links = {key: link_of(value) for key, value in values_by_store_key.items() if key.endswith("/report")}
+    links = {
+        key: report_chain_link(value) for key, value in values_by_store_key.items() if key.endswith("/report")
+    }
     return check_links(links, values_by_store_key.get(HEAD), values_by_store_key.get(keys.DRILLS_CHECKPOINT))
 
 
@@ -151,7 +153,7 @@ def check_links(
     stored_head: bytes | None,
     stored_checkpoint: bytes | None,
 ) -> list[str]:
-    """Like `check_history`. The checkpoint is the head as it was after the last pruned report."""
+    """Like `check_drill_report_chain`. The checkpoint is the head as it was after the last pruned report."""
     reports: dict[int, tuple[str, ReportChainLink]] = {}
     errors = []
     for key, link in sorted(links_by_store_key.items()):
@@ -177,19 +179,19 @@ def check_links(
     digest = checkpoint.digest
     for sequence, (key, link) in sorted(reports.items()):
         if sequence > last_sequence + 1:
-            errors.append(_describe_missing(last_sequence + 1, sequence - 1))
+            errors.append(_describe_missing_reports(last_sequence + 1, sequence - 1))
         elif sequence <= last_sequence or (digest and link.previous != digest):
             errors.append(f"{key}: doesn't follow the report before it; one of them was altered")
         last_sequence = sequence
         digest = link.digest
     if head.count > last_sequence:
-        errors.append(_describe_missing(last_sequence + 1, head.count))
+        errors.append(_describe_missing_reports(last_sequence + 1, head.count))
     elif head.count in reports and digest != head.digest:
         errors.append(f"{reports[head.count][0]}: does not match {HEAD}; it was altered")
     return errors
 
 
-def _describe_missing(first_sequence: int, last_sequence: int) -> str:
+def _describe_missing_reports(first_sequence: int, last_sequence: int) -> str:
     return (
         f"report {first_sequence} is missing"
         if first_sequence == last_sequence

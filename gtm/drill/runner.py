@@ -112,11 +112,11 @@ class Runner:
             if self._traffic_task:
                 tasks.append(self._traffic_task)
             try:
-                return await self._run_to_report(_Drill(state, spec, probes, session))
+                return await self._run_to_report(_DrillContext(state, spec, probes, session))
             finally:
                 await cancel_and_wait(*tasks)
 
-    async def _run_to_report(self, drill: "_Drill") -> Report:
+    async def _run_to_report(self, drill: "_DrillContext") -> Report:
         outcome, reason = Outcome.PASSED, ""
         shares_before: SharesBySource = {}
         counts_before: dict[str, measurements.GatewayCounts] = {}
@@ -164,7 +164,7 @@ class Runner:
 
     # Before.
 
-    async def _wait_for_steady_state(self, drill: "_Drill") -> SharesBySource:
+    async def _wait_for_steady_state(self, drill: "_DrillContext") -> SharesBySource:
         """Wait up to 15 s for the steady state and return the shares. Raise DrillEnded on timeout."""
         if self._needs_approval:
             await self._wait_for_approval(drill)
@@ -180,7 +180,7 @@ class Runner:
             await asyncio.sleep(TICK_S)
         raise DrillEnded(Outcome.REFUSED, f"no steady state to begin with: {'; '.join(reasons)}")
 
-    async def _wait_for_approval(self, drill: "_Drill") -> None:
+    async def _wait_for_approval(self, drill: "_DrillContext") -> None:
         self.phase = "approval"
         self._record_event(f"waiting for approval by another user: gtm drill approve {drill.state.id}")
         deadline = time.monotonic() + APPROVED_WITHIN_S
@@ -193,7 +193,7 @@ class Runner:
         self._record_event(f"approved by {approver}")
         self.phase = "steady"
 
-    async def _steady_state_violations(self, drill: "_Drill") -> list[str]:
+    async def _steady_state_violations(self, drill: "_DrillContext") -> list[str]:
         status = self._detection_timer.status
         if status is None:
             return ["no manager has answered yet"]
@@ -206,7 +206,7 @@ class Runner:
 
     # During.
 
-    async def _run_phases(self, drill: "_Drill") -> None:
+    async def _run_phases(self, drill: "_DrillContext") -> None:
         spec = drill.spec
         await self._wait_and_monitor(drill, sum(action.pauses.before for action in spec.method))
         for number, phase in enumerate(spec.phases, start=1):
@@ -228,13 +228,13 @@ class Runner:
                 await self._inject(drill)
             await self._wait_and_monitor(drill, phase.hold)
 
-    async def _enter_phase(self, drill: "_Drill", phase_number: int) -> Sequence[str]:
+    async def _enter_phase(self, drill: "_DrillContext", phase_number: int) -> Sequence[str]:
         """Enter a phase. If another override is written at the same moment, run the safety checks again."""
         return await Backoff(0.1, 0.2).call(
             lambda: self._control.enter(drill.state.id, phase_number), retry_on=StaleWrite, max_attempts=10
         )
 
-    async def _inject(self, drill: "_Drill") -> None:
+    async def _inject(self, drill: "_DrillContext") -> None:
         for action in drill.spec.method:
             fault = action.provider
             is_agent_fault = agent_fault_name(fault, in_lab=self._fault_injector.lab) is not None
@@ -243,7 +243,7 @@ class Runner:
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._wait_and_monitor(drill, action.pauses.after)
 
-    async def _wait_and_monitor(self, drill: "_Drill", duration_s: float) -> None:
+    async def _wait_and_monitor(self, drill: "_DrillContext", duration_s: float) -> None:
         """Wait for `duration_s`, checking probes and alerts every second. Raise DrillEnded to abort."""
         deadline = time.monotonic() + duration_s
         while (remaining_s := deadline - time.monotonic()) > 0:
@@ -265,7 +265,7 @@ class Runner:
             elapsed_s = time.monotonic() - started
             await asyncio.sleep(max(0.0, min(remaining_s, TICK_S) - elapsed_s))
 
-    async def _send_heartbeat(self, drill: "_Drill") -> None:
+    async def _send_heartbeat(self, drill: "_DrillContext") -> None:
         progress = self._progress(drill)
         self._on_progress(self.phase, progress)
         try:
@@ -298,7 +298,7 @@ class Runner:
 
         return get_unserved_sources
 
-    def _progress(self, drill: "_Drill") -> dict[str, object]:
+    def _progress(self, drill: "_DrillContext") -> dict[str, object]:
         """Return the total request counts and the shares of the last five seconds."""
         samples = self._samples(drill)
         recent = [sample for sample in samples if sample.at > time.monotonic() - 5]
@@ -311,7 +311,9 @@ class Runner:
 
     # After.
 
-    async def _undo(self, drill: "_Drill", counts_before_fault: dict[str, measurements.GatewayCounts]) -> str:
+    async def _undo(
+        self, drill: "_DrillContext", counts_before_fault: dict[str, measurements.GatewayCounts]
+    ) -> str:
         """Remove faults, then retry removing overrides for up to a minute. Return the errors, if any.
 
         `counts_before_fault` holds the gateways' counts from before the first phase.
@@ -336,7 +338,9 @@ class Runner:
         errors.append(f"overrides could not be removed ({last_error}); they expire within 30 s")
         return "; ".join(errors)
 
-    async def _wait_until_restored(self, drill: "_Drill", shares_before: SharesBySource) -> float | None:
+    async def _wait_until_restored(
+        self, drill: "_DrillContext", shares_before: SharesBySource
+    ) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
         A drill that ends early skips this wait.
@@ -362,7 +366,7 @@ class Runner:
         self._record_event(f"after {limit_s:.0f} s {self._restore_error}")
         return None
 
-    async def _call_rollback_urls(self, drill: "_Drill") -> None:
+    async def _call_rollback_urls(self, drill: "_DrillContext") -> None:
         """Call the scenario's rollback URLs."""
         for call in drill.spec.rollbacks:
             provider = call.provider
@@ -375,7 +379,7 @@ class Runner:
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 self._record_event(f"{call.name}: {error}")
 
-    async def _store_report(self, drill: "_Drill", report: Report) -> None:
+    async def _store_report(self, drill: "_DrillContext", report: Report) -> None:
         report_json = msgspec.to_builtins(report)
         for _ in range(5):
             try:
@@ -388,7 +392,7 @@ class Runner:
 
     def _report(
         self,
-        drill: "_Drill",
+        drill: "_DrillContext",
         outcome: Outcome,
         outcome_reason: str,
         shares_before: SharesBySource,
@@ -422,7 +426,7 @@ class Runner:
             return dict(await self._fault_injector.gateway_counts())
         return {}
 
-    def _samples(self, drill: "_Drill") -> list[measurements.RequestSample]:
+    def _samples(self, drill: "_DrillContext") -> list[measurements.RequestSample]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
     def _record_event(self, description: str, occurred_at_monotonic_s: float | None = None) -> None:
@@ -433,7 +437,7 @@ class Runner:
             self._on_event(description)
 
 
-class _Drill:
+class _DrillContext:
     """State shared by all steps of one drill."""
 
     def __init__(

@@ -13,7 +13,7 @@ from datetime import UTC, datetime, tzinfo
 from gtm.model.errors import ConfigError
 from gtm.model.report import MAX_REQUEST_RATE
 
-_Row = tuple[int, list[str]]
+_NumberedCsvRow = tuple[int, list[str]]
 """A line number and the line's cells."""
 _MISSING = frozenset({"", "-", "nan", "null", "none", "na", "n/a", "#n/a", "undefined", "\\n"})
 _RATE_TITLES = ("value", "rate", "rps", "requests_per_second")
@@ -75,7 +75,7 @@ def _to_ascii_digits(text: str) -> str:
     return re.sub(r"[^\D0-9]", lambda digit: str(int(digit[0])), text)
 
 
-def _rows(text: str) -> list[_Row]:
+def _rows(text: str) -> list[_NumberedCsvRow]:
     """Split the text with the first delimiter that gives a row of data. Skip empty rows and comments."""
     for delimiter in "\t;,| ":
         reader = csv.reader(text.splitlines(), delimiter=delimiter, skipinitialspace=True)
@@ -107,7 +107,7 @@ def _is_data(cells: Sequence[str]) -> bool:
 
 
 def _rate_column(
-    column_titles: Sequence[str], rows: Sequence[_Row], time_column: int, requested_title: str
+    column_titles: Sequence[str], rows: Sequence[_NumberedCsvRow], time_column: int, requested_title: str
 ) -> int:
     lowered = [title.lower() for title in column_titles]
     known_titles = ", ".join(filter(None, column_titles)) or "none"

@@ -16,7 +16,7 @@ from gtm.routing.optimizer.load_cost import load_limits_of
 
 
 @dataclass(frozen=True, slots=True)
-class ServiceHeadroom:
+class ServiceLoadAndLimits:
     """One service's routes and current demand by source, and the limits of its clusters in requests/s.
 
     `soft_limit_rps_by_cluster` omits clusters that are drained or out of rotation, and is None if the
@@ -84,7 +84,9 @@ class ServiceHeadroom:
         return {name: round(float(worst[number]), 3) for name, number in index.items()}
 
 
-def headrooms(world: World, plan: RoutingPlan, service_filter: Container[str]) -> Iterator[ServiceHeadroom]:
+def service_loads_and_limits(
+    world: World, plan: RoutingPlan, service_filter: Container[str]
+) -> Iterator[ServiceLoadAndLimits]:
     """Yield the headroom of each planned service in `service_filter`."""
     demand = demand_of(world)
     skipped_services = {str(key) for key in world.global_services() if str(key) not in service_filter}
@@ -92,7 +94,7 @@ def headrooms(world: World, plan: RoutingPlan, service_filter: Container[str]) -
         service_name = str(service.key)
         if service_name in plan.services:
             routes = {str(route.source): route for route in plan.services[service_name].routes}
-            yield ServiceHeadroom(
+            yield ServiceLoadAndLimits(
                 service_name, routes, offered_load(demand, service_name), _max_rps_by_cluster(service, routes)
             )
 

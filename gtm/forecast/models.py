@@ -9,7 +9,7 @@ switching between near equals only adds noise.
 from dataclasses import dataclass
 from functools import cache
 
-from gtm.forecast.series import Series, Steps, Values
+from gtm.forecast.series import DemandSeries, StepNumbers, Values
 from gtm.forecast.steps import DAY, HOUR, WEEK
 from gtm.routing.arrays import np
 
@@ -41,28 +41,28 @@ _EPSILON = 1e-9
 
 
 @dataclass(frozen=True, slots=True)
-class Prediction:
+class DemandPrediction:
     """The values of some steps, and the model with the most weight in each.
 
     `lower_bound` and `upper_bound` are NaN where the history is too short to know the error at that horizon.
     """
 
-    steps: Steps
+    steps: StepNumbers
     predicted_values: Values
     lower_bound: Values
     upper_bound: Values
     top_model_per_step: list[str]
 
 
-def predict(series: Series, steps: Steps) -> Prediction:
+def predict(series: DemandSeries, absolute_steps: StepNumbers) -> DemandPrediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
     models = _ForecastModels(series.values)
     end = len(series.values) - 1
-    steps_ahead = np.maximum(steps - series.last_step, 1)
+    steps_ahead = np.maximum(absolute_steps - series.last_step, 1)
     horizons = np.array(_HORIZONS)[np.minimum(np.searchsorted(_HORIZONS, steps_ahead), len(_HORIZONS) - 1)]
-    candidates = models.run(np.full(len(steps), end), steps_ahead)
-    expected, low, high = np.empty((3, len(steps)))
-    best = np.zeros(len(steps), dtype=np.int64)
+    candidates = models.run(np.full(len(absolute_steps), end), steps_ahead)
+    expected, low, high = np.empty((3, len(absolute_steps)))
+    best = np.zeros(len(absolute_steps), dtype=np.int64)
     longest = end // 2 + 1  # a short history ranks the models at a shorter horizon
     backtest = cache(models.backtest)
     for horizon in np.unique(horizons).tolist():
@@ -74,10 +74,10 @@ def predict(series: Series, steps: Steps) -> Prediction:
         low[at_horizon], high[at_horizon] = _prediction_interval(
             expected[at_horizon], _blend(tested.model_predictions, weights), tested.actual
         )
-    known = steps <= series.last_step
+    known = absolute_steps <= series.last_step
     expected[known] = low[known] = high[known] = series.values[-1]
     best[known] = 0
-    return Prediction(steps, expected, low, high, [MODELS[number] for number in best])
+    return DemandPrediction(absolute_steps, expected, low, high, [MODELS[number] for number in best])
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ class _ForecastModels:
             window: _moving_mean(values, window) for window in {*_AVERAGES.values(), *_LEVELS.values()}
         }
 
-    def run(self, last_known_indexes: Steps, steps_ahead: Steps) -> Values:
+    def run(self, last_known_indexes: StepNumbers, steps_ahead: StepNumbers) -> Values:
         """Return one row for each of `MODELS`, with NaN where a model lacks data."""
         rows = [self._means[window][last_known_indexes] for window in _AVERAGES.values()]
         recent = self._means[HOUR // 2]

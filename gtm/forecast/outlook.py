@@ -4,35 +4,36 @@
 import math
 from collections.abc import Mapping
 
-from gtm.forecast.headroom import ServiceHeadroom
-from gtm.forecast.models import INTERVAL_PERCENT, Prediction, predict
+from gtm.forecast.headroom import ServiceLoadAndLimits
+from gtm.forecast.models import INTERVAL_PERCENT, DemandPrediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
-from gtm.forecast.series import Series, Steps, Values
+from gtm.forecast.series import DemandSeries, StepNumbers, Values
 from gtm.forecast.steps import STEP_S, format_utc_minute, step_at
 from gtm.routing.arrays import np
 
 
-def steps_between(start_unix_s: float, end_unix_s: float) -> Steps:
+def steps_between(start_unix_s: float, end_unix_s: float) -> StepNumbers:
     """Return the steps that contain these two times and those between them."""
     return np.arange(step_at(start_unix_s), step_at(end_unix_s) + 1)
 
 
 def source_fractions(
-    headroom: ServiceHeadroom, source_histories: Mapping[str, Series], steps: Steps
+    load_and_limits: ServiceLoadAndLimits, source_histories: Mapping[str, DemandSeries], steps: StepNumbers
 ) -> dict[str, Values]:
     """Return each source's fraction of the demand in these steps, because regions peak at different times.
 
     Today's fractions apply unless every source with demand has a history.
     """
     current_fractions = {
-        source: np.full(len(steps), fraction) for source, fraction in headroom.demand_fractions().items()
+        source: np.full(len(steps), fraction)
+        for source, fraction in load_and_limits.demand_fractions().items()
     }
     if not current_fractions.keys() <= source_histories.keys():
         return current_fractions
     rates = {
         name: predict(history, steps).predicted_values
         for name, history in source_histories.items()
-        if name in headroom.route_by_source
+        if name in load_and_limits.route_by_source
     }
     total = np.sum(list(rates.values()), axis=0)
     return {
@@ -44,20 +45,22 @@ def source_fractions(
 
 
 def fleet_overloads(
-    headroom: ServiceHeadroom, prediction: Prediction, now_s: float
+    load_and_limits: ServiceLoadAndLimits, prediction: DemandPrediction, now_s: float
 ) -> list[PredictedOverload]:
     """Return when all clusters in rotation are overloaded, and when all but the largest are."""
-    if not headroom.soft_limit_rps_by_cluster:
+    if not load_and_limits.soft_limit_rps_by_cluster:
         return []
-    total_limit = sum(headroom.soft_limit_rps_by_cluster.values())
-    largest = max(headroom.soft_limit_rps_by_cluster, key=headroom.soft_limit_rps_by_cluster.__getitem__)
+    total_limit = sum(load_and_limits.soft_limit_rps_by_cluster.values())
+    largest = max(
+        load_and_limits.soft_limit_rps_by_cluster, key=load_and_limits.soft_limit_rps_by_cluster.__getitem__
+    )
     overloads = [
         PredictedOverload(
             "fleet", "", total_limit, *_limit_crossing_times(prediction, 1.0, total_limit, now_s)
         )
     ]
-    if len(headroom.soft_limit_rps_by_cluster) > 1:
-        remaining_limit = total_limit - headroom.soft_limit_rps_by_cluster[largest]
+    if len(load_and_limits.soft_limit_rps_by_cluster) > 1:
+        remaining_limit = total_limit - load_and_limits.soft_limit_rps_by_cluster[largest]
         overloads.append(
             PredictedOverload(
                 "without-largest",
@@ -70,20 +73,20 @@ def fleet_overloads(
 
 
 def forecast_demand(
-    headroom: ServiceHeadroom,
-    total_demand_history: Series,
-    source_histories: Mapping[str, Series],
+    load_and_limits: ServiceLoadAndLimits,
+    total_demand_history: DemandSeries,
+    source_histories: Mapping[str, DemandSeries],
     now_s: float,
     horizon_s: float,
 ) -> DemandForecast:
     """Forecast one service from the history of its total demand and those of its sources."""
     total_demand = predict(total_demand_history, steps_between(now_s, now_s + horizon_s))
-    shares = headroom.loads(source_fractions(headroom, source_histories, total_demand.steps))
+    shares = load_and_limits.loads(source_fractions(load_and_limits, source_histories, total_demand.steps))
     cluster_overloads = [
         PredictedOverload(
             "cluster", name, limit, *_limit_crossing_times(total_demand, shares.get(name, 0.0), limit, now_s)
         )
-        for name, limit in (headroom.soft_limit_rps_by_cluster or {}).items()
+        for name, limit in (load_and_limits.soft_limit_rps_by_cluster or {}).items()
     ]
     rows = np.round(
         [
@@ -95,7 +98,7 @@ def forecast_demand(
         3,
     ).T.tolist()
     return DemandForecast(
-        service=headroom.service,
+        service=load_and_limits.service,
         history_from=total_demand_history.first_step * STEP_S,
         history_until=total_demand_history.last_step * STEP_S,
         interval_percent=INTERVAL_PERCENT,
@@ -103,54 +106,57 @@ def forecast_demand(
             ForecastPoint(at, expected, _none_if_nan(low), _none_if_nan(high), model)
             for (at, expected, low, high), model in zip(rows, total_demand.top_model_per_step, strict=True)
         ],
-        overloads=[*fleet_overloads(headroom, total_demand, now_s), *cluster_overloads],
+        overloads=[*fleet_overloads(load_and_limits, total_demand, now_s), *cluster_overloads],
     )
 
 
 def drain_warning(
-    headroom: ServiceHeadroom, prediction: Prediction, drained_cluster: str, now_s: float
+    load_and_limits: ServiceLoadAndLimits, prediction: DemandPrediction, drained_cluster: str, now_s: float
 ) -> str | None:
     """Return a warning if the predicted demand may exceed the limit of the clusters other than this one."""
     remaining_limit = sum(
-        limit for name, limit in (headroom.soft_limit_rps_by_cluster or {}).items() if name != drained_cluster
+        limit
+        for name, limit in (load_and_limits.soft_limit_rps_by_cluster or {}).items()
+        if name != drained_cluster
     )
     expected_at, earliest_at = _limit_crossing_times(prediction, 1.0, remaining_limit, now_s)
     limit = f"the limit of {remaining_limit:.0f}/s without {drained_cluster}"
     if expected_at is not None:
         peak = f"peak at {prediction.predicted_values.max():.0f}/s"
         return (
-            f"{headroom.service}: demand is expected to exceed {limit} from "
+            f"{load_and_limits.service}: demand is expected to exceed {limit} from "
             f"{format_utc_minute(expected_at)}, and {peak}"
         )
     if earliest_at is not None:
         peak = f"reach {np.nanmax(prediction.upper_bound):.0f}/s"
-        return (
-            f"{headroom.service}: demand may exceed {limit} from {format_utc_minute(earliest_at)}, and {peak}"
-        )
+        service = load_and_limits.service
+        return f"{service}: demand may exceed {limit} from {format_utc_minute(earliest_at)}, and {peak}"
     return None
 
 
-def overload_alert(headroom: ServiceHeadroom, overloads: list[PredictedOverload]) -> str | None:
+def overload_alert(load_and_limits: ServiceLoadAndLimits, overloads: list[PredictedOverload]) -> str | None:
     """Return the alert for a service's most severe predicted overload.
 
     A fleet may run without a spare cluster on purpose, so that limit alerts only until demand reaches it.
     """
     for overload in overloads:
-        if overload.expected_at is None or (overload.scope != "fleet" and headroom.demand > overload.limit):
+        if overload.expected_at is None or (
+            overload.scope != "fleet" and load_and_limits.demand > overload.limit
+        ):
             continue
         clusters = (
             "all its clusters" if overload.scope == "fleet" else f"its clusters if {overload.cluster} is lost"
         )
         return (
-            f"{headroom.service}: demand is forecast to overload {clusters} from "
+            f"{load_and_limits.service}: demand is forecast to overload {clusters} from "
             f"{format_utc_minute(overload.expected_at)} "
-            f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {headroom.service}`"
+            f"(limit {overload.limit:.0f}/s). Add capacity; see `gtm forecast {load_and_limits.service}`"
         )
     return None
 
 
 def _limit_crossing_times(
-    total_demand: Prediction, demand_fraction: Values | float, limit_rps: float, now_s: float
+    total_demand: DemandPrediction, demand_fraction: Values | float, limit_rps: float, now_s: float
 ) -> tuple[float | None, float | None]:
     """Return when this share of the expected demand, and of the interval's upper end, exceeds a limit."""
 

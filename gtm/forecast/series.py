@@ -8,11 +8,11 @@ from gtm.forecast.steps import HISTORY_STEPS, STEP_S
 from gtm.routing.arrays import FloatArray, IntArray, np
 
 Values = FloatArray
-Steps = IntArray
+StepNumbers = IntArray
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class DemandSeries:
     """Mean requests per second in each step, from step number `first_step` on. NaN means no data."""
 
     first_step: int
@@ -34,7 +34,7 @@ class Series:
         return values
 
 
-def merge(histories: Sequence[Series], now_step: int) -> Series | None:
+def merge(histories: Sequence[DemandSeries], now_step: int) -> DemandSeries | None:
     """Combine series into the history up to step `now_step`, from its first value to its last.
 
     Later series win.
@@ -46,13 +46,13 @@ def merge(histories: Sequence[Series], now_step: int) -> Series | None:
         np.copyto(values, window, where=~np.isnan(window))
     known_indexes = np.flatnonzero(~np.isnan(values))
     return (
-        Series(first_step + int(known_indexes[0]), values[known_indexes[0] : known_indexes[-1] + 1])
+        DemandSeries(first_step + int(known_indexes[0]), values[known_indexes[0] : known_indexes[-1] + 1])
         if len(known_indexes)
         else None
     )
 
 
-def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> Series | None:
+def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> DemandSeries | None:
     """Return the history up to step `now_step` from (Unix time, rate) samples in any order.
 
     The samples of one step are averaged. If samples are further apart than a step, each one lasts for their
@@ -70,5 +70,6 @@ def resample(time_rate_pairs: Sequence[tuple[float, float]], now_step: int) -> S
     all_steps = np.arange(HISTORY_STEPS)
     latest = np.maximum.accumulate(np.where(counts, all_steps, 0))
     return merge(
-        [Series(first_step, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))], now_step
+        [DemandSeries(first_step, np.where(all_steps - latest < steps_per_sample, means[latest], np.nan))],
+        now_step,
     )

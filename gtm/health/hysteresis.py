@@ -7,7 +7,7 @@ from gtm.model.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Thresholds:
+class RiseFallThresholds:
     """The consecutive failures (`fall`) or successes (`rise`) needed to change state.
 
     Raises ConfigError if either is below 1.
@@ -40,7 +40,7 @@ class ProbeState:
 UNKNOWN = ProbeState()
 
 
-def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: Thresholds) -> ProbeState:
+def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: RiseFallThresholds) -> ProbeState:
     """Return the state after one more probe result.
 
     A first success marks a new target up immediately. Every other change must reach its threshold, because

@@ -120,10 +120,10 @@ def _liveness_write(world: World, witness_name: str, new_ledger: ClusterLedger, 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClockAdvance:
-    """A proposed plan time in seconds, to write to `clock` if its revision is still `mod_revision`."""
+    """A plan time in seconds, to write to `clock` if its revision is still `expected_mod_revision`."""
 
     plan_time: float
-    mod_revision: int
+    expected_mod_revision: int
     store_key: str = keys.CLOCK
 
 
@@ -166,7 +166,7 @@ class PlanTimeAdvancer:
         plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
         if agreed is not None and agreed > plan_time + self._clock_tolerance_s:
             plan_time = agreed
-        advance = ClockAdvance(plan_time=round(plan_time, 3), mod_revision=revision)
+        advance = ClockAdvance(plan_time=round(plan_time, 3), expected_mod_revision=revision)
         self._last_proposal = (advance.plan_time, self._unchanged_s)
         return advance
 

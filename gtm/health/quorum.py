@@ -85,11 +85,11 @@ def electorate(world: World) -> WitnessRoster:
     )
 
 
-def lost_sites(world: World, clusters: Mapping[str, Cluster]) -> frozenset[str]:
+def lost_sites(world: World, declared_clusters: Mapping[str, Cluster]) -> frozenset[str]:
     """Return the sites whose active clusters are all recorded as LOST."""
     lost: set[str] = set()
     alive: set[str] = set()
-    for name, cluster in clusters.items():
+    for name, cluster in declared_clusters.items():
         if cluster.spec.state == "active":
             ledger = world.cluster_ledgers.get(name)
             if ledger is not None and ledger.lost is not None:

@@ -17,7 +17,7 @@ from gtm.model.reason import Because, Reason
 from gtm.model.report import ServiceReport
 
 
-class Access(StrEnum):
+class AccessPath(StrEnum):
     """How a source reaches a cluster: `local` from inside it, or through a gateway listener.
 
     The values appear in service ledger keys (`<cluster>/<access>`).
@@ -28,11 +28,11 @@ class Access(StrEnum):
     PUBLIC = "public"
 
 
-SIDES: dict[Access, Side] = {Access.INGRESS: Side.INGRESS, Access.PUBLIC: Side.PUBLIC}
+SIDES: dict[AccessPath, Side] = {AccessPath.INGRESS: Side.INGRESS, AccessPath.PUBLIC: Side.PUBLIC}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RotationStatus:
+class InRotationStatus:
     """Whether a cluster is in rotation. `because` says why it is out, or that it is stale or forced up.
 
     `is_usable_when_all_down` means that it would be in rotation if endpoint health were ignored. Only
@@ -46,7 +46,7 @@ class RotationStatus:
     is_dns_last_resort: bool = False
 
 
-IN = RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
+IN = InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
 
 
 # | liveness / votes                                            | result                             |
@@ -67,10 +67,10 @@ IN = RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
 def evaluate_rotation(
     cluster_view: ClusterView,
     report: ServiceReport | None,
-    access: Access,
+    access: AccessPath,
     overrides: ActiveOverrides,
     source_cluster: str | None = None,
-) -> RotationStatus:
+) -> InRotationStatus:
     """Apply the first matching row, then overrides.
 
     `source_cluster` is the calling cluster for `ingress` access.
@@ -85,24 +85,24 @@ def evaluate_rotation(
         out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
     if out_reason is not None or report is None:
         is_last_resort = side is Side.PUBLIC and _is_only_unreachable(cluster_view, report, overrides)
-        return RotationStatus(
+        return InRotationStatus(
             is_in_rotation=False,
             is_usable_when_all_down=False,
             because=out_reason,
             is_dns_last_resort=is_last_resort,
         )
     if overrides.force_up is not None:
-        return RotationStatus(
+        return InRotationStatus(
             is_in_rotation=True,
             is_usable_when_all_down=True,
             because=_override_reason(Reason.FORCED_UP, cluster_view, overrides.force_up),
         )
     if report.healthy <= 0 and report.degraded <= 0:
         out_reason = Because(Reason.NO_HEALTHY, {"cluster": cluster_view.name, "total": str(report.total)})
-        return RotationStatus(is_in_rotation=False, is_usable_when_all_down=True, because=out_reason)
+        return InRotationStatus(is_in_rotation=False, is_usable_when_all_down=True, because=out_reason)
     if cluster_view.verdict.liveness is Liveness.FRESH:
         return IN
-    return RotationStatus(
+    return InRotationStatus(
         is_in_rotation=True,
         is_usable_when_all_down=True,
         because=Because(Reason.STALE, {"cluster": cluster_view.name}),
@@ -111,7 +111,7 @@ def evaluate_rotation(
 
 def evaluate_targets(
     cluster_view: ClusterView, destinations: ClusterDestinations, overrides: ActiveOverrides
-) -> RotationStatus:
+) -> InRotationStatus:
     """Decide whether DNS may return a cluster's targets. `cluster_view` is the cluster without its agent."""
     details = {"cluster": cluster_view.name}
     addressable = any(address.address_or_cname for address in destinations.all)
@@ -123,18 +123,18 @@ def evaluate_targets(
         out_reason = Because(Reason.UNRESOLVED, details)
     elif addressable and overrides.force_up is not None:
         forced = _override_reason(Reason.FORCED_UP, cluster_view, overrides.force_up)
-        return RotationStatus(is_in_rotation=True, is_usable_when_all_down=True, because=forced)
+        return InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True, because=forced)
     else:
         return IN if destinations.healthy else all_failing_status(cluster_view, destinations)
-    return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=out_reason)
+    return InRotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=out_reason)
 
 
-def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinations) -> RotationStatus:
+def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinations) -> InRotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
     out_reason = Because(
         Reason.NO_HEALTHY, {"cluster": cluster_view.name, "total": str(len(destinations.all))}
     )
-    return RotationStatus(
+    return InRotationStatus(
         is_in_rotation=False,
         is_usable_when_all_down=any(address.address_or_cname for address in destinations.all),
         because=out_reason,

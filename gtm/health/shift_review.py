@@ -183,14 +183,14 @@ class ShiftReview:
         }
         return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
 
-    def _may_have_overloaded(self, record: Impairment) -> bool:
+    def _may_have_overloaded(self, receiver_impairment: Impairment) -> bool:
         """Return whether a receiver became impaired after this shift's last step, and all are queueing."""
-        is_later = self._impairment.percent < 100 and record.since > self._impairment.stepped_at
+        is_later = self._impairment.percent < 100 and receiver_impairment.since > self._impairment.stepped_at
         all_queue = all(
             name in self._peer_impairments and self._is_queueing(name, self._peer_impairments[name])
             for name in self._signal_by_receiver
         )
-        return is_later and record.percent == 100 and all_queue
+        return is_later and receiver_impairment.percent == 100 and all_queue
 
     def _is_queueing(self, cluster: str, impairment: Impairment) -> bool:
         latency_ms = self._context.signal_by_cluster.get(cluster, NO_TRAFFIC).latency_ms(QUANTILE) or 0.0

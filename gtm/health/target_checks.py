@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from gtm.health.quorum import electorate, probers
-from gtm.health.target_quorum import QUORUM_SITES, TargetVoters
+from gtm.health.target_quorum import QUORUM_SITES, FleetTargetVoters
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -127,7 +127,7 @@ def undetected_loss_reason(
 
 def undetected_live_loss_reason(
     world: World,
-    voters: TargetVoters,
+    voters: FleetTargetVoters,
     global_service: GlobalService,
     cluster: str,
     assumed_lost_sites: Collection[str],

@@ -28,7 +28,7 @@ QUORUM_SITES = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TargetVoters:
+class FleetTargetVoters:
     """The site of each registered witness, and the witnesses whose votes count."""
 
     site_by_witness: Mapping[str, str] = field(default_factory=dict)
@@ -36,11 +36,11 @@ class TargetVoters:
     is_single_site: bool = False
 
 
-def target_voters(world: World) -> TargetVoters:
+def target_voters(world: World) -> FleetTargetVoters:
     """Return the witnesses. The votes of a fleet's only witness count even without a heartbeat."""
     sites = {name: witness.site for name, witness in world.witnesses().items()}
     voting = frozenset(name for name in sites if len(sites) == 1 or liveness(world, name) is Liveness.FRESH)
-    return TargetVoters(
+    return FleetTargetVoters(
         site_by_witness=sites, voting_witnesses=voting, is_single_site=len(set(sites.values())) == 1
     )
 
@@ -140,17 +140,19 @@ class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
 
     def answers(self, *, want_cnames: bool) -> tuple[str, ...]:
         """Return the usable addresses or CNAMEs, or else the unhealthy ones. The heaviest come first."""
-        return tuple(_weights([address for address in self._answers() if address.is_cname == want_cnames]))
+        return tuple(
+            _weights_by_address([address for address in self._answers() if address.is_cname == want_cnames])
+        )
 
     def failed_family(self) -> tuple[str, ...]:
         """Return the addresses of an IP version that has no usable address, if the other version has one."""
-        return tuple(_weights(self._failed_family()))
+        return tuple(_weights_by_address(self._failed_family()))
 
     def weights(self) -> dict[str, float]:
         """Return the weights of `answers` and `failed_family`, or nothing if no target has a weight."""
         if all(address.weight is None for address in self.all):
             return {}
-        return _weights([*self._answers(), *self._failed_family()])
+        return _weights_by_address([*self._answers(), *self._failed_family()])
 
     def _answers(self) -> list[DnsDestination]:
         return _best_of_each_family(self.usable or self.all)
@@ -172,7 +174,7 @@ def _best_of_each_family(destinations: Sequence[DnsDestination]) -> list[DnsDest
     return [address for address in resolved if rank(address) == best[":" in address.address_or_cname]]
 
 
-def _weights(destinations: Sequence[DnsDestination]) -> dict[str, float]:
+def _weights_by_address(destinations: Sequence[DnsDestination]) -> dict[str, float]:
     """Return the weights by address, heaviest first. Without any weight, the configured order stays.
 
     A host name's addresses of one family share its weight. Standbys that are in use have equal weights.
@@ -195,7 +197,7 @@ class ServiceVotes:
     """
 
     spec: GlobalServiceSpec
-    voters: TargetVoters = field(default_factory=TargetVoters)
+    voters: FleetTargetVoters = field(default_factory=FleetTargetVoters)
     votes_by_witness: Mapping[str, TargetVotes] = field(default_factory=dict)
     failed_destination_ids: Collection[str] = ()
     drain_by_address: Mapping[str, Override] = field(default_factory=dict)

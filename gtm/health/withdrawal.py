@@ -72,10 +72,10 @@ def cluster_ledger_writes(
     return tuple(write for write in writes if write is not None)
 
 
-def _unreachable_clusters(vantage_by_cluster: Map[str, Vantage]) -> frozenset[str]:
+def _unreachable_clusters(vantage_by_probed_cluster: Map[str, Vantage]) -> frozenset[str]:
     return frozenset(
         cluster
-        for cluster, vantage in vantage_by_cluster.items()
+        for cluster, vantage in vantage_by_probed_cluster.items()
         if any(probe.ingress is False or probe.public is False for probe in vantage.gateways.values())
     )
 

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint, services_in
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import ClusterLedger
@@ -16,7 +16,7 @@ _ASSIGNMENT_TYPE = "Assignment"
 
 def cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield the incidents of active clusters. A lost cluster has only one."""
-    split = TrafficSplit(world, plan)
+    split = FleetTrafficSplits(world, plan)
     for name, verdict in plan.clusters.items():
         if not verdict.active:
             continue
@@ -38,7 +38,7 @@ def cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
 
 
 def _cluster_lost_incident(
-    plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict
+    plan: RoutingPlan, split: FleetTrafficSplits, cluster: str, verdict: ClusterVerdict
 ) -> Incident:
     services = services_in(plan, cluster)
     return Incident(
@@ -71,7 +71,7 @@ def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVe
 
 
 def _listener_out_incident(
-    plan: RoutingPlan, split: TrafficSplit, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
+    plan: RoutingPlan, split: FleetTrafficSplits, cluster: str, verdict: ClusterVerdict, ledger: ClusterLedger
 ) -> Incident:
     services = services_in(plan, cluster)
     return Incident(

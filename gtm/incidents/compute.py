@@ -17,7 +17,7 @@ from gtm.incidents.control_plane import (
     process_incidents,
 )
 from gtm.incidents.dns import dns_incidents, removed_name_incidents
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.forced_up import forced_up_incidents
 from gtm.incidents.policy import policy_incidents
 from gtm.incidents.request_failures import (
@@ -35,7 +35,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.analysis.workload_identity import unenforced_policy_alerts
 
-HEALTHY_PROCESS = ProcessFacts()
+HEALTHY_PROCESS = LocalProcessHealth()
 MAX_PER_KIND = 10
 """Further incidents of a kind that each service can have are folded into one."""
 _PER_SERVICE_KINDS = frozenset(
@@ -53,7 +53,7 @@ _PLAN_TIME_TOLERANCE_S = 60.0
 
 
 def compute_incidents(
-    world: World, plan: RoutingPlan, process_facts: ProcessFacts = HEALTHY_PROCESS
+    world: World, plan: RoutingPlan, process_facts: LocalProcessHealth = HEALTHY_PROCESS
 ) -> list[Incident]:
     """Return the active incidents: the most severe first, then the oldest."""
     blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
@@ -75,7 +75,7 @@ def compute_incidents(
     return sorted(_fold_excess(ordered), key=_urgency)
 
 
-def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS) -> list[Activity]:
+def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_PROCESS) -> list[Activity]:
     """Return the rollouts, overrides and returns that run as planned, oldest first."""
     offset_s = _unix_offset_s(world, process_facts)
     returns = ramp_up_activity(world, process_facts.previous_incidents)
@@ -86,7 +86,7 @@ def compute_activity(world: World, process_facts: ProcessFacts = HEALTHY_PROCESS
     return sorted(activity, key=lambda item: item.started_s or 0.0)
 
 
-def _traffic_incidents(world: World, plan: RoutingPlan, process_facts: ProcessFacts) -> list[Incident]:
+def _traffic_incidents(world: World, plan: RoutingPlan, process_facts: LocalProcessHealth) -> list[Incident]:
     incidents = [
         *cluster_incidents(world, plan),
         *down_incidents(world, plan),
@@ -119,7 +119,7 @@ def _urgency(incident: Incident) -> tuple[bool, bool, float]:
     )
 
 
-def _unix_offset_s(world: World, process_facts: ProcessFacts) -> float:
+def _unix_offset_s(world: World, process_facts: LocalProcessHealth) -> float:
     offset_s = (
         0.0
         if process_facts.unix_time_s is None
@@ -129,7 +129,7 @@ def _unix_offset_s(world: World, process_facts: ProcessFacts) -> float:
 
 
 def _with_unix_start_times(
-    incidents: Iterable[Incident], world: World, process_facts: ProcessFacts
+    incidents: Iterable[Incident], world: World, process_facts: LocalProcessHealth
 ) -> Iterator[Incident]:
     """Convert recorded plan times to Unix times. Other incidents start when the process first sees them."""
     offset_s = _unix_offset_s(world, process_facts)

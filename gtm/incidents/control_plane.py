@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, RoutingPlan
@@ -22,7 +22,7 @@ RETIRED_AFTER_S = 24 * 3600.0
 """A manager or DNS node that has been silent for this long counts as retired."""
 
 
-def etcd_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
+def etcd_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield the incidents of etcd and of the records in it."""
     if shortage := process_facts.etcd_shortage:
         yield Incident(
@@ -71,7 +71,7 @@ def etcd_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incide
         )
 
 
-def process_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
+def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield this process's errors and, while etcd is reachable, those that heartbeats report."""
     heartbeats = sorted(world.heartbeats.items()) if process_facts.is_etcd_connected else []
     for name, heartbeat in heartbeats:
@@ -99,7 +99,7 @@ def process_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Inc
 
 
 def dead_process_incidents(
-    world: World, plan: RoutingPlan, process_facts: ProcessFacts
+    world: World, plan: RoutingPlan, process_facts: LocalProcessHealth
 ) -> Iterator[Incident]:
     """Yield an incident for each silent manager or DNS node. Its Witness resource says that it should run."""
     witnesses = world.witnesses()
@@ -154,7 +154,7 @@ class _HeartbeatProblem(NamedTuple):
 
 
 def _heartbeat_problems(
-    process_name: str, heartbeat: WitnessHeartbeat, process_facts: ProcessFacts
+    process_name: str, heartbeat: WitnessHeartbeat, process_facts: LocalProcessHealth
 ) -> Iterator[_HeartbeatProblem]:
     """Yield the problems that a process's heartbeat shows."""
     ahead_s = (

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.vote import DroppedDnsAddresses
@@ -15,7 +15,7 @@ _MAX_TYPO_LENGTH = 2
 
 
 def local_answers_by_node(
-    world: World, process_facts: ProcessFacts
+    world: World, process_facts: LocalProcessHealth
 ) -> dict[str, tuple[Sequence[DroppedDnsAddresses], int]]:
     """Return each node's known deviations and their total number. Other nodes' count only with etcd."""
     nodes: dict[str, tuple[Sequence[DroppedDnsAddresses], int]] = {
@@ -49,7 +49,7 @@ def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[DroppedD
     )
 
 
-def dns_incidents(world: World, process_facts: ProcessFacts) -> Iterator[Incident]:
+def dns_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield one incident for each node and cluster whose answers differ from the plan."""
     for node, (answers, _) in local_answers_by_node(world, process_facts).items():
         for cluster in sorted({answer.cluster for answer in answers}):

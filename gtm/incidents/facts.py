@@ -19,7 +19,7 @@ class EtcdSpaceAlert:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessFacts:
+class LocalProcessHealth:
     """What only the responding process knows. The defaults describe a healthy process."""
 
     process_name: str = ""

@@ -90,7 +90,7 @@ def planned_shares(
     return shares
 
 
-class TrafficSplit:
+class FleetTrafficSplits:
     """The planned shares of all services. It adds up the fleet's demand once, when it is first needed."""
 
     def __init__(self, world: World, plan: RoutingPlan) -> None:

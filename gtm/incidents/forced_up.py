@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.health.target_quorum import ServiceVotes, target_voters
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
@@ -28,7 +28,7 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         )
         if not services:
             continue
-        shares = describe_traffic_split(TrafficSplit(world, plan), services)
+        shares = describe_traffic_split(FleetTrafficSplits(world, plan), services)
         yield Incident(
             id=f"forced-up-failing/{cluster}",
             kind="forced-up-failing",

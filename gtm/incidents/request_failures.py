@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gtm.health.gray_failure import LENIENT_Z, pool_signals, wilson_interval
 from gtm.health.shift_harm import FAR_MORE, client_error_outliers
 from gtm.incidents.advice import advise_move
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
@@ -44,7 +44,7 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         for cluster, record in (ledger.impaired or {}).items():
             if record.state is ImpairmentState.COMPARING and str(key) in plan.services:
                 by_cluster.setdefault(cluster, {})[str(key)] = record
-    split = TrafficSplit(world, plan)
+    split = FleetTrafficSplits(world, plan)
     for cluster, records in by_cluster.items():
         if cluster in plan.clusters and plan.clusters[cluster].liveness is Liveness.LOST:
             continue
@@ -89,7 +89,9 @@ def _loses_requests(world: World, service_name: str, cluster: str, impairment: I
     signal, service = world.current_signals(key).get(cluster), world.global_services().get(key)
     if signal is None or service is None:
         return False
-    failures = _failed_attempt_count(signal, has_open_errors_incident=False, has_any_failure_incident=False)
+    failures = _failed_attempt_count(
+        signal, has_service_errors_incident=False, has_any_failure_incident=False
+    )
     error_limit = detector_of(service.spec).settings.error_rate
     return wilson_interval(failures, signal.attempts, LENIENT_Z)[0] > error_limit
 
@@ -157,7 +159,7 @@ def error_incidents(
             cluster: replace(
                 signal,
                 errors=_failed_attempt_count(
-                    signal, has_open_errors_incident=is_ongoing, has_any_failure_incident=was_reported
+                    signal, has_service_errors_incident=is_ongoing, has_any_failure_incident=was_reported
                 ),
             )
             for cluster, signal in _live_signals(world, key).items()
@@ -167,7 +169,7 @@ def error_incidents(
         }
         if not signals:
             continue
-        if _shows_failure(signals.values(), settings, is_ongoing=is_ongoing):
+        if _shows_service_failure(signals.values(), settings, is_ongoing=is_ongoing):
             yield _error_incident(world, plan, key, signals, floor)
         elif open_incident is not None and _is_recovery_unproven(signals.values(), settings.error_rate):
             yield open_incident
@@ -179,7 +181,9 @@ def _error_ratio(signals: Collection[Signal]) -> float:
     return sum(signal.errors / signal.window_s for signal in signals) / rate
 
 
-def _shows_failure(signals: Collection[Signal], settings: GrayFailurePart, *, is_ongoing: bool) -> bool:
+def _shows_service_failure(
+    signals: Collection[Signal], settings: GrayFailurePart, *, is_ongoing: bool
+) -> bool:
     """Return whether the samples open an incident, or confirm one that is open."""
     floor, ratio = _END_AT * settings.error_rate, _error_ratio(signals)
     attempts = sum(signal.attempts for signal in signals)
@@ -208,12 +212,14 @@ def _error_incident(
     plan: RoutingPlan,
     key: ServiceKey,
     signal_by_cluster: Mapping[str, Signal],
-    error_ratio_floor: float,
+    cluster_error_ratio_floor: float,
 ) -> Incident:
     name, signals = str(key), signal_by_cluster.values()
     rate, ratio = sum(signal.requests_per_second for signal in signals), _error_ratio(signals)
     failing = [
-        cluster for cluster, signal in signal_by_cluster.items() if signal.error_ratio > error_ratio_floor
+        cluster
+        for cluster, signal in signal_by_cluster.items()
+        if signal.error_ratio > cluster_error_ratio_floor
     ]
     is_everywhere = len(failing) > 1 and set(failing) >= set(world.services.get(key, ()))
     location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
@@ -250,7 +256,7 @@ def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:
 
 
 def _failed_attempt_count(
-    signal: Signal, *, has_open_errors_incident: bool, has_any_failure_incident: bool
+    signal: Signal, *, has_service_errors_incident: bool, has_any_failure_incident: bool
 ) -> int:
     """Return the attempts that failed or hang. An attempt that times out is in both counts.
 
@@ -258,13 +264,13 @@ def _failed_attempt_count(
     A new subset has a shorter window than its service, so its failures are not diluted by earlier requests.
     """
     hung = signal.hung if has_any_failure_incident or signal.window_s >= HANG_WINDOW_S else 0
-    if has_open_errors_incident:  # a short or slow sample is no sign of a recovery
+    if has_service_errors_incident:  # a short or slow sample is no sign of a recovery
         hung = signal.unanswered - signal.answered_late
     failures = max(signal.errors, hung)
     for subset in signal.subsets.values():
         in_subset = _failed_attempt_count(
             subset,
-            has_open_errors_incident=has_open_errors_incident,
+            has_service_errors_incident=has_service_errors_incident,
             has_any_failure_incident=has_any_failure_incident,
         )
         if in_subset >= _MIN_ERRORS and HANG_WINDOW_S <= subset.window_s < signal.window_s:

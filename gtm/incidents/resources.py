@@ -3,7 +3,7 @@
 
 from collections.abc import Collection, Iterable, Iterator
 
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint
 from gtm.model.document import Routing
 from gtm.model.incident import Incident, IncidentSeverity
@@ -69,7 +69,7 @@ def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incid
         for name in unknown:
             if service is not None and (bypassed_clusters := _bypassed_clusters(routing, service, name)):
                 by_name.setdefault(name, {})[str(key)] = bypassed_clusters
-    split = TrafficSplit(world, plan)
+    split = FleetTrafficSplits(world, plan)
     for name, by_service in by_name.items():
         services = sorted(by_service)
         clusters = sorted({cluster for passed_over in by_service.values() for cluster in passed_over})

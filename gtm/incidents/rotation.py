@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.health.overrides import address_drains, resolve_overrides
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.forced_up import fails_health_checks
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.document import GlobalServiceSpec
@@ -87,7 +87,7 @@ def rotation_incidents(
             if state is None or (state.incident_kind == "listener-out" and plan.clusters[cluster].sides_out):
                 continue  # `gtm.incidents.clusters` reports a listener that is out for all services.
             groups.setdefault((state.incident_kind, cluster), {})[name] = state
-    split = TrafficSplit(world, plan)
+    split = FleetTrafficSplits(world, plan)
     for (kind, cluster), state_by_service in sorted(groups.items()):
         yield _incident(split, kind, cluster, state_by_service)
 
@@ -271,7 +271,10 @@ def _failing_addresses(
 
 
 def _incident(
-    split: TrafficSplit, incident_kind: str, cluster: str, state_by_service: Mapping[str, _RotationProblem]
+    split: FleetTrafficSplits,
+    incident_kind: str,
+    cluster: str,
+    state_by_service: Mapping[str, _RotationProblem],
 ) -> Incident:
     services = sorted(state_by_service)
     names, first = abbreviate_names(services), services[0]

@@ -10,7 +10,7 @@ from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 
 if TYPE_CHECKING:  # `gtm status` imports this module, and must start without the resource models.
-    from gtm.incidents.figures import TrafficSplit
+    from gtm.incidents.figures import FleetTrafficSplits
 
 RUNBOOK = "docs/operations/status.md#incident-kinds"
 MAX_NAMED = 3
@@ -52,7 +52,7 @@ def _describe_shares(percent_by_cluster: Mapping[str, int]) -> str:
     return abbreviate_names([f"{cluster} {percent_by_cluster[cluster]} %" for cluster in ranked])
 
 
-def describe_traffic_split(split: "TrafficSplit", services: Iterable[str]) -> str:
+def describe_traffic_split(split: "FleetTrafficSplits", services: Iterable[str]) -> str:
     """Describe the planned shares of the first few services. Those with equal shares are named together."""
     names = list(services)
     by_shares: dict[str, list[str]] = {}

@@ -20,7 +20,7 @@ FIRST_PROBE_PORT = 15020
 ProbeKind = Literal["http", "https", "grpc", "tcp", "metrics"]
 
 
-class AgentConnection(Struct, frozen=True, kw_only=True):
+class SidecarAgentConnection(Struct, frozen=True, kw_only=True):
     """How a sidecar reaches and verifies its agent. Nothing here is secret."""
 
     address: str
@@ -31,10 +31,10 @@ class AgentConnection(Struct, frozen=True, kw_only=True):
     bundle_pem: str
 
 
-class SidecarTemplate(Struct, frozen=True, kw_only=True):
+class ClusterSidecarSettings(Struct, frozen=True, kw_only=True):
     """The settings that all injected pods of a cluster share."""
 
-    agent: AgentConnection
+    agent: SidecarAgentConnection
     gtm_namespace: str
     init_image: str
     envoy_image: str
@@ -44,7 +44,7 @@ class SidecarTemplate(Struct, frozen=True, kw_only=True):
     """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""
 
 
-class ProbeTarget(Struct, frozen=True):
+class AppProbeTarget(Struct, frozen=True):
     """An endpoint of the application that the kubelet or Prometheus calls without an identity."""
 
     kind: ProbeKind
@@ -55,9 +55,9 @@ class ProbeTarget(Struct, frozen=True):
 class PodConfig(Struct, frozen=True, kw_only=True):
     """The input of a pod's init container."""
 
-    agent: AgentConnection
+    agent: SidecarAgentConnection
     named_ports: dict[str, int]
-    probes_by_listener_port: dict[int, ProbeTarget]
+    probes_by_listener_port: dict[int, AppProbeTarget]
     excluded_inbound_ports: tuple[int, ...]
     excluded_outbound_ports: tuple[int, ...]
     excluded_outbound_networks: tuple[str, ...]

@@ -11,9 +11,9 @@ from gtm.injection.config import (
     INIT_CONTAINER,
     POD_INFO_DIRECTORY,
     SIDECAR_CONTAINER,
+    ClusterSidecarSettings,
     Manifest,
     PodConfig,
-    SidecarTemplate,
 )
 from gtm.model.interception import SIDECAR_UID
 from gtm.xds.sidecar.node import SidecarOptions
@@ -28,7 +28,7 @@ _DRAIN_SCRIPT = (
 )
 
 
-def init_container(template: SidecarTemplate, config: PodConfig) -> Manifest:
+def init_container(template: ClusterSidecarSettings, config: PodConfig) -> Manifest:
     """Return the container that writes the bootstrap and installs the packet rules."""
     memory_limit = {"containerName": SIDECAR_CONTAINER, "resource": "limits.memory"}
     return {
@@ -48,7 +48,7 @@ def init_container(template: SidecarTemplate, config: PodConfig) -> Manifest:
     }
 
 
-def sidecar_container(template: SidecarTemplate) -> Manifest:
+def sidecar_container(template: ClusterSidecarSettings) -> Manifest:
     """Return the Envoy container. The kubelet copies its startup probe's output into the pod's events."""
     startup_script = f'(exec 3<>/dev/tcp/127.0.0.1/{PROXY_PORT}) 2>/dev/null || {{ echo "$0"; exit 1; }}'
     waiting_message = (
@@ -86,7 +86,7 @@ def sidecar_volumes() -> list[Manifest]:
     ]
 
 
-def _shared_fields(template: SidecarTemplate, *, writes_config: bool) -> Manifest:
+def _shared_fields(template: ClusterSidecarSettings, *, writes_config: bool) -> Manifest:
     return {
         "resources": deepcopy(template.resources),
         "terminationMessagePolicy": "FallbackToLogsOnError",

@@ -79,8 +79,8 @@ def load_kubernetes_objects(text: str) -> list[Any]:
     return documents
 
 
-def dump_kubernetes_objects(resources: Sequence[Any]) -> str:
-    return yaml.dump_all(resources, Dumper=_Dumper, sort_keys=False, allow_unicode=True)
+def dump_kubernetes_objects(kubernetes_objects: Sequence[Any]) -> str:
+    return yaml.dump_all(kubernetes_objects, Dumper=_Dumper, sort_keys=False, allow_unicode=True)
 
 
 def _json_documents(text: str) -> Iterator[Any]:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import yaml
 
-from gtm.injection.config import Manifest, SidecarTemplate
+from gtm.injection.config import ClusterSidecarSettings, Manifest
 from gtm.injection.kubernetes_yaml import dump_kubernetes_objects, load_kubernetes_objects
 from gtm.injection.pod import inject_sidecar
 from gtm.injection.selection import INJECT_LABEL, skip_reason
@@ -20,7 +20,7 @@ _POD_PATHS: dict[str, tuple[str, ...]] = {
 _API_VERSIONS = ("v1", "apps/v1", "batch/v1")
 
 
-def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[str]]:
+def inject_manifests(text: str, template: ClusterSidecarSettings) -> tuple[str, list[str]]:
     """Return the new YAML, and a note for each skipped workload. Raises ConfigError."""
     try:
         resources = [resource for resource in load_kubernetes_objects(text) if resource not in (None, {})]
@@ -40,7 +40,7 @@ def inject_manifests(text: str, template: SidecarTemplate) -> tuple[str, list[st
     return dump_kubernetes_objects(resources), notes
 
 
-def _inject_resource(resource: Manifest, template: SidecarTemplate) -> Iterator[str]:
+def _inject_resource(resource: Manifest, template: ClusterSidecarSettings) -> Iterator[str]:
     kind = resource["kind"]
     if kind == "List" or (kind.endswith("List") and "items" in resource):
         # The API server omits the type of the items in a list such as DeploymentList.

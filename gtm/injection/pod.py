@@ -5,7 +5,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 
-from gtm.injection.config import ADMIN_PORT, Manifest, PodConfig, SidecarTemplate
+from gtm.injection.config import ADMIN_PORT, ClusterSidecarSettings, Manifest, PodConfig
 from gtm.injection.containers import PROXY_PORT, init_container, sidecar_container, sidecar_volumes
 from gtm.injection.probes import ProbeRewriter, named_ports, parse_port
 from gtm.injection.selection import INJECT_LABEL, all_containers
@@ -22,7 +22,7 @@ EXCLUDE_OUTBOUND_PORTS = "gtm.internal/exclude-outbound-ports"
 EXCLUDE_OUTBOUND_NETWORKS = "gtm.internal/exclude-outbound-networks"
 
 
-def inject_sidecar(original_pod: Manifest, template: SidecarTemplate) -> Manifest:
+def inject_sidecar(original_pod: Manifest, template: ClusterSidecarSettings) -> Manifest:
     """Return a copy with the sidecar. Raises ConfigError for an invalid annotation or a conflict."""
     # Unlike deepcopy, this separates probes that share a YAML anchor.
     pod: Manifest = json.loads(json.dumps(original_pod))

@@ -4,7 +4,7 @@
 They bypass the service's policies, so each one forwards only one method and path.
 """
 
-from gtm.injection.config import Manifest, ProbeTarget
+from gtm.injection.config import AppProbeTarget, Manifest
 
 _TYPES = "type.googleapis.com/envoy.extensions"
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
@@ -19,7 +19,7 @@ end
 """
 
 
-def probe_listener(pod_ip: str, listener_port: int, target: ProbeTarget) -> Manifest:
+def probe_listener(pod_ip: str, listener_port: int, target: AppProbeTarget) -> Manifest:
     name = _resource_name(listener_port)
     filters = []
     routes = []
@@ -50,7 +50,7 @@ def probe_listener(pod_ip: str, listener_port: int, target: ProbeTarget) -> Mani
     }
 
 
-def probe_cluster(pod_ip: str, listener_port: int, target: ProbeTarget) -> Manifest:
+def probe_cluster(pod_ip: str, listener_port: int, target: AppProbeTarget) -> Manifest:
     name = _resource_name(listener_port)
     endpoint = {"endpoint": {"address": _address(pod_ip, target.port)}}
     protocol = "http2_protocol_options" if target.kind == "grpc" else "http_protocol_options"
@@ -75,7 +75,7 @@ def probe_cluster(pod_ip: str, listener_port: int, target: ProbeTarget) -> Manif
     return cluster
 
 
-def _route_match(target: ProbeTarget) -> Manifest:
+def _route_match(target: AppProbeTarget) -> Manifest:
     headers = {":method": "POST" if target.kind == "grpc" else "GET"}
     if target.kind != "metrics":  # Prometheus may add query parameters.
         headers[":path"] = target.path

@@ -4,7 +4,7 @@
 from collections.abc import Collection
 from urllib.parse import quote
 
-from gtm.injection.config import FIRST_PROBE_PORT, Manifest, ProbeKind, ProbeTarget
+from gtm.injection.config import FIRST_PROBE_PORT, AppProbeTarget, Manifest, ProbeKind
 
 _PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
 _SCRAPE_PORT = "prometheus.io/port"
@@ -26,7 +26,7 @@ class ProbeRewriter:
 
     def __init__(self, ports_bypassing_sidecar: Collection[int]) -> None:
         self._excluded_ports = ports_bypassing_sidecar
-        self.listener_ports: dict[ProbeTarget, int] = {}
+        self.listener_ports: dict[AppProbeTarget, int] = {}
 
     def rewrite_container(self, container: Manifest) -> None:
         lifecycle = container.get("lifecycle") or {}
@@ -41,7 +41,7 @@ class ProbeRewriter:
             return
         if annotations.get("prometheus.io/scrape") == "true":
             path = _encode_request_path(annotations.get("prometheus.io/path") or "/metrics")
-            annotations[_SCRAPE_PORT] = str(self._listener_port(ProbeTarget("metrics", port, path)))
+            annotations[_SCRAPE_PORT] = str(self._listener_port(AppProbeTarget("metrics", port, path)))
 
     def _rewrite_handler(self, probe_or_hook: Manifest, port_by_name: dict[str, int]) -> None:
         action = probe_or_hook.get("httpGet") or probe_or_hook.get("grpc") or probe_or_hook.get("tcpSocket")
@@ -53,15 +53,17 @@ class ProbeRewriter:
         if probe_or_hook.get("httpGet"):
             kind: ProbeKind = "https" if action.get("scheme") == "HTTPS" else "http"
             path = _encode_request_path(action.get("path") or "/")
-            action.update(port=self._listener_port(ProbeTarget(kind, port, path)), path=path, scheme="HTTP")
+            action.update(
+                port=self._listener_port(AppProbeTarget(kind, port, path)), path=path, scheme="HTTP"
+            )
         elif probe_or_hook.get("grpc"):
-            action["port"] = self._listener_port(ProbeTarget("grpc", port, "/grpc.health.v1.Health/Check"))
+            action["port"] = self._listener_port(AppProbeTarget("grpc", port, "/grpc.health.v1.Health/Check"))
         else:
             # The sidecar accepts every connection, so a TCP probe would always pass.
             del probe_or_hook["tcpSocket"]
-            probe_or_hook["httpGet"] = {"path": "/", "port": self._listener_port(ProbeTarget("tcp", port))}
+            probe_or_hook["httpGet"] = {"path": "/", "port": self._listener_port(AppProbeTarget("tcp", port))}
 
-    def _listener_port(self, target: ProbeTarget) -> int:
+    def _listener_port(self, target: AppProbeTarget) -> int:
         return self.listener_ports.setdefault(target, FIRST_PROBE_PORT + len(self.listener_ports))
 
 

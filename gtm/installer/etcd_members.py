@@ -23,7 +23,7 @@ def peer_url(host: str) -> str:
     return f"https://{host_port(host, _PEER_PORT)}"
 
 
-class EtcdMembers:
+class EtcdMembershipClient:
     """The membership API of one etcd member. Every method raises grpc.aio.AioRpcError."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
@@ -71,8 +71,10 @@ class EtcdMembers:
 
 
 @asynccontextmanager
-async def connect_to_member(address: str, credentials: grpc.ChannelCredentials) -> AsyncIterator[EtcdMembers]:
+async def connect_to_member(
+    address: str, credentials: grpc.ChannelCredentials
+) -> AsyncIterator[EtcdMembershipClient]:
     """Connect to a member at a local address. Every member's certificate has the name `localhost`."""
     options = (("grpc.ssl_target_name_override", "localhost"), ("grpc.enable_http_proxy", 0))
     async with grpc.aio.secure_channel(address, credentials, options) as channel:
-        yield EtcdMembers(channel)
+        yield EtcdMembershipClient(channel)

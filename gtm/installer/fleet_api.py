@@ -18,7 +18,7 @@ from gtm.installer.cluster import CommandFailed, InstallError, Manifest, Progres
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.incident_baseline import (
     FleetStatus,
-    IncidentBaseline,
+    PreUpgradeIncidents,
     incident_baseline,
     new_incident_summaries,
 )
@@ -31,7 +31,7 @@ from gtm.installer.resources import (
     obsolete_witnesses,
     zone_resource,
 )
-from gtm.installer.state import RecordedCluster
+from gtm.installer.state import RecordedFleetMember
 from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
 
@@ -83,22 +83,22 @@ class FleetApi:
         async def activate(client: ApiClient) -> None:
             stored = await _stored_resources(client)
             await _apply_gtm_resources(client, fleet_resources(self.fleet, addresses, stored))
-            await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, names))
+            await _delete_gtm_resources(client, "Witness", obsolete_witnesses(self.fleet, stored, names))
             await _end_drains(client, names)
 
         await self._call(activate)
 
-    async def known_incidents(self) -> IncidentBaseline:
+    async def known_incidents(self) -> PreUpgradeIncidents:
         """Return the active incidents, and those that a lower replica count is about to cause."""
 
-        async def read(client: ApiClient) -> IncidentBaseline:
+        async def read(client: ApiClient) -> PreUpgradeIncidents:
             names = [spec.name for spec in self.fleet.clusters]
             retiring = obsolete_witnesses(self.fleet, await client.get("documents", kind="Witness"), names)
             return incident_baseline(await _status(client), (f"process-down/{name}" for name in retiring))
 
         return await self._call(read)
 
-    async def require_no_new_incident(self, cluster_name: str, known_incidents: IncidentBaseline) -> None:
+    async def require_no_new_incident(self, cluster_name: str, known_incidents: PreUpgradeIncidents) -> None:
         """Return after `incident_free_s` with only known incidents.
 
         Raises InstallError if a new one persists.
@@ -157,7 +157,7 @@ class FleetApi:
                 ) from None
             self.progress(f"warning: {message}")
 
-    async def deregister(self, member: RecordedCluster, addresses: FleetAddresses) -> None:
+    async def deregister(self, member: RecordedFleetMember, addresses: FleetAddresses) -> None:
         """Delete a cluster's name server, Witnesses, drain and Cluster resource."""
 
         async def deregister(client: ApiClient) -> None:
@@ -165,9 +165,11 @@ class FleetApi:
             if name_servers(self.fleet, addresses):
                 removed = {member.name: member.addresses}
                 await _apply_gtm_resources(client, [zone_resource(self.fleet, addresses, stored, removed)])
-            await _delete(client, "Witness", obsolete_witnesses(self.fleet, stored, [member.name]))
+            await _delete_gtm_resources(
+                client, "Witness", obsolete_witnesses(self.fleet, stored, [member.name])
+            )
             if find_gtm_resource(stored, "Cluster", member.name):
-                await _delete(client, "Cluster", [member.name])
+                await _delete_gtm_resources(client, "Cluster", [member.name])
             await _end_drains(client, [member.name])
 
         await self._call(deregister)
@@ -209,7 +211,7 @@ async def _apply_gtm_resources(client: ApiClient, resources: Sequence[Manifest])
         await client.post("documents", {"text": yaml.safe_dump_all(resources), "reason": _REASON})
 
 
-async def _delete(client: ApiClient, kind: str, names: Sequence[str]) -> None:
+async def _delete_gtm_resources(client: ApiClient, kind: str, names: Sequence[str]) -> None:
     for name in names:  # In a small fleet, one request for all would count as a mass deletion.
         await client.delete("documents", {"documents": [(kind, "", name)], "reason": _REASON})
 

@@ -18,8 +18,8 @@ from gtm.installer.certificates.desired import (
 )
 from gtm.installer.certificates.inventory import (
     CONTROL,
+    ManagedTrustDomain,
     SecretRef,
-    TrustDomain,
     managed_trust_domains,
     operator_supplied_secrets,
 )
@@ -59,7 +59,7 @@ async def ensure_identities(
 
 def plan_secrets(
     fleet: FleetFile,
-    domains: Sequence[TrustDomain],
+    domains: Sequence[ManagedTrustDomain],
     stored_secrets: FleetSecrets,
     *,
     ca_import_dir: Path | None = None,
@@ -78,7 +78,7 @@ def plan_secrets(
     return desired
 
 
-def _import_ca(domain: TrustDomain, ca_import_dir: Path | None) -> VersionedCa | None:
+def _import_ca(domain: ManagedTrustDomain, ca_import_dir: Path | None) -> VersionedCa | None:
     if ca_import_dir is None or not (ca_import_dir / domain.cluster_or_control).is_dir():
         return None
     key_store = CaKeyStore.open(ca_import_dir / domain.cluster_or_control)
@@ -92,7 +92,7 @@ def _import_ca(domain: TrustDomain, ca_import_dir: Path | None) -> VersionedCa |
     return VersionedCa(ca)
 
 
-def _check_unused(fleet: FleetFile, domain: TrustDomain, stored_secrets: FleetSecrets) -> None:
+def _check_unused(fleet: FleetFile, domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> None:
     """Raise ConfigError if existing processes would not trust a new CA."""
     fix = f"pass --import-keys DIR, where DIR/{domain.cluster_or_control} is that CA's directory"
     for secret in domain.secrets:

@@ -28,7 +28,7 @@ async def check_image_pulls(
         if not nodes:
             return
         cached = {
-            _short_name(name)
+            _normalize_image_name(name)
             for node in nodes
             for image in node["status"].get("images", ())
             for name in image.get("names") or ()
@@ -37,7 +37,7 @@ async def check_image_pulls(
             container["image"]: _image_pull_pod(spec, container, fleet.namespace)
             for spec in pod_specs(await preview_manifests(fleet, cluster))
             for container in spec["containers"]
-            if _short_name(container["image"]) not in cached
+            if _normalize_image_name(container["image"]) not in cached
         }
         if pods:
             progress(f"  {cluster.name}: pulling {', '.join(pods)}")
@@ -128,5 +128,5 @@ def _image_pull_pod(pod_spec: Manifest, container: Manifest, fleet_namespace: st
     }
 
 
-def _short_name(image: str) -> str:
+def _normalize_image_name(image: str) -> str:
     return image.removeprefix("docker.io/").removeprefix("library/")

@@ -18,7 +18,7 @@ class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     incidents: tuple[Incident, ...] | None = None
 
 
-class IncidentBaseline(msgspec.Struct, frozen=True, kw_only=True):
+class PreUpgradeIncidents(msgspec.Struct, frozen=True, kw_only=True):
     """The problems that a fleet had before an upgrade."""
 
     incident_ids: frozenset[str] = frozenset()
@@ -27,15 +27,15 @@ class IncidentBaseline(msgspec.Struct, frozen=True, kw_only=True):
     """The plan time at which an older manager was asked. It reported only some kinds of incident."""
 
 
-def incident_baseline(status: FleetStatus, expected_incident_ids: Iterable[str] = ()) -> IncidentBaseline:
+def incident_baseline(status: FleetStatus, expected_incident_ids: Iterable[str] = ()) -> PreUpgradeIncidents:
     if status.incidents is None:
         known = frozenset({*status.alarms, *expected_incident_ids})
-        return IncidentBaseline(incident_ids=known, unreported_until_s=status.plan_time)
+        return PreUpgradeIncidents(incident_ids=known, unreported_until_s=status.plan_time)
     active_ids = (incident.id for incident in status.incidents)
-    return IncidentBaseline(incident_ids=frozenset({*active_ids, *expected_incident_ids}))
+    return PreUpgradeIncidents(incident_ids=frozenset({*active_ids, *expected_incident_ids}))
 
 
-def new_incident_summaries(status: FleetStatus, baseline: IncidentBaseline) -> list[str]:
+def new_incident_summaries(status: FleetStatus, baseline: PreUpgradeIncidents) -> list[str]:
     if status.incidents is None:
         return [alert for alert in status.alarms if alert not in baseline.incident_ids]
     return [

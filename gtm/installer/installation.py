@@ -12,15 +12,21 @@ from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.identities import check_identities
 from gtm.installer.incident_baseline import (
-    IncidentBaseline,
+    PreUpgradeIncidents,
 )
-from gtm.installer.plan import FleetState, MembershipPlan, check_helm_ownership, desired_values, plan_changes
+from gtm.installer.plan import (
+    FleetMembershipPlan,
+    FleetState,
+    check_helm_ownership,
+    desired_values,
+    plan_changes,
+)
 from gtm.installer.preflight import check_clusters
-from gtm.installer.releases import InstalledRelease, Release, install_release
+from gtm.installer.releases import InstalledRelease, ReleaseDefinition, install_release
 from gtm.installer.state import (
-    ClusterState,
+    ClusterInstallState,
     FleetRecord,
-    RecordedCluster,
+    RecordedFleetMember,
     UnverifiedUpgrade,
     read_state,
     write_record,
@@ -30,7 +36,7 @@ from gtm.installer.workloads import wait_for_workloads
 from gtm.model.errors import ConfigError
 
 
-class Stage(StrEnum):
+class FleetApplyStage(StrEnum):
     """The stages of `gtm fleet apply`, in order."""
 
     SERVICES = "services"
@@ -41,19 +47,19 @@ class Stage(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ApplyOptions:
+class FleetApplyOptions:
     """The flags of `gtm fleet apply`."""
 
     timeout_s: float
     ca_import_dir: Path | None = None
-    stop_after: Stage | None = None
+    stop_after: FleetApplyStage | None = None
     wait_for_ready: bool = True
     force: bool = False
     forgotten_clusters: frozenset[str] = frozenset()
 
     @property
     def changes_workloads(self) -> bool:
-        return self.stop_after not in (Stage.SERVICES, Stage.IDENTITIES)
+        return self.stop_after not in (FleetApplyStage.SERVICES, FleetApplyStage.IDENTITIES)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -61,15 +67,15 @@ class Installation:
     """A fleet during a change. The stages keep `state_by_cluster` and `pending_removals` up to date."""
 
     fleet: FleetFile
-    options: ApplyOptions
+    options: FleetApplyOptions
     api: FleetApi
     progress: Progress
-    plan: MembershipPlan
+    plan: FleetMembershipPlan
     state_by_cluster: FleetState
-    pending_removals: list[RecordedCluster]
+    pending_removals: list[RecordedFleetMember]
     """The clusters that are still to be removed."""
-    state_by_removed_cluster: Mapping[str, ClusterState] = field(default_factory=dict)
-    known_incidents: IncidentBaseline | None = None
+    state_by_removed_cluster: Mapping[str, ClusterInstallState] = field(default_factory=dict)
+    known_incidents: PreUpgradeIncidents | None = None
     """The incidents from before the first upgrade, or None until then."""
 
     @property
@@ -103,15 +109,15 @@ class Installation:
             ),
         )
 
-    def values(self, cluster: ClusterClient, release: Release) -> HelmValues:
+    def values(self, cluster: ClusterClient, release: ReleaseDefinition) -> HelmValues:
         return desired_values(self.fleet, cluster.spec, self.state_by_cluster, self.addresses)[release]
 
-    def is_current(self, cluster: ClusterClient, release: Release) -> bool:
+    def is_current(self, cluster: ClusterClient, release: ReleaseDefinition) -> bool:
         installed = self.state_by_cluster[cluster.name].releases.get(release)
         return installed is not None and installed.matches(release, self.values(cluster, release))
 
     async def install(
-        self, cluster: ClusterClient, release: Release, values: HelmValues | None = None
+        self, cluster: ClusterClient, release: ReleaseDefinition, values: HelmValues | None = None
     ) -> None:
         """Install a release with the given or desired values, unless it has them already."""
         values = values or self.values(cluster, release)
@@ -120,7 +126,7 @@ class Installation:
             await install_release(cluster, release, values)
             releases[release] = InstalledRelease(values=values, description=release.description(values))
 
-    async def wait_until_ready(self, cluster: ClusterClient, release: Release) -> None:
+    async def wait_until_ready(self, cluster: ClusterClient, release: ReleaseDefinition) -> None:
         if self.options.wait_for_ready:
             selector = f"app.kubernetes.io/instance={release.name}"
             await wait_for_workloads(cluster, selector, self.options.timeout_s, self.progress)
@@ -146,9 +152,9 @@ class Installation:
             await write_record(cluster, record)
             self.state_by_cluster[cluster.name].fleet_record = record
 
-    def _members(self) -> list[RecordedCluster]:
+    def _members(self) -> list[RecordedFleetMember]:
         return [
-            RecordedCluster(
+            RecordedFleetMember(
                 name=spec.name,
                 region=spec.region,
                 uid=self.state_by_cluster[spec.name].kube_system_uid,
@@ -162,7 +168,7 @@ class Installation:
 
 
 async def inspect_fleet(
-    fleet: FleetFile, options: ApplyOptions, api: FleetApi, progress: Progress
+    fleet: FleetFile, options: FleetApplyOptions, api: FleetApi, progress: Progress
 ) -> Installation:
     """Run every check that is possible before a change. This function changes no cluster."""
     clusters = cluster_clients(fleet)
@@ -172,12 +178,12 @@ async def inspect_fleet(
     plan = plan_changes(fleet, state_by_cluster, options.forgotten_clusters)
     removed_states = {
         member.name: await _read_removed_cluster(fleet, member, state_by_cluster)
-        for member in plan.removed_members
+        for member in plan.removed_clusters
         if member.name not in options.forgotten_clusters
     }
     if options.changes_workloads:
         check_helm_ownership({**state_by_cluster, **removed_states})
-    if not options.wait_for_ready and (plan.removed_members or plan.clusters_joining_etcd):
+    if not options.wait_for_ready and (plan.removed_clusters or plan.clusters_joining_etcd):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     await check_identities(fleet, clusters, ca_import_dir=options.ca_import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
@@ -191,7 +197,7 @@ async def inspect_fleet(
         progress=progress,
         plan=plan,
         state_by_cluster=state_by_cluster,
-        pending_removals=list(plan.removed_members),
+        pending_removals=list(plan.removed_clusters),
         state_by_removed_cluster=removed_states,
     )
 
@@ -215,8 +221,8 @@ async def plan_warnings(installation: Installation) -> list[str]:
 
 
 async def _read_removed_cluster(
-    fleet: FleetFile, removed_member: RecordedCluster, state_by_cluster: FleetState
-) -> ClusterState:
+    fleet: FleetFile, removed_member: RecordedFleetMember, state_by_cluster: FleetState
+) -> ClusterInstallState:
     try:
         state = await read_state(removed_member.client(fleet.namespace))
     except CommandFailed as error:

@@ -9,11 +9,11 @@ import grpc.aio
 
 from gtm.installer import etcd_users
 from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError
-from gtm.installer.etcd_members import EtcdMembers, connect_to_member, peer_url
+from gtm.installer.etcd_members import EtcdMembershipClient, connect_to_member, peer_url
 from gtm.installer.installation import Installation
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER
-from gtm.installer.state import RecordedCluster
+from gtm.installer.state import RecordedFleetMember
 from gtm.installer.tunnel import port_forward
 from gtm.installer.uninstall import uninstall_cluster
 from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
@@ -34,7 +34,7 @@ async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
             await _change_members(installation, voters, lambda members: members.remove(url))
         hosts: dict[str, str] = {}
 
-        async def add(members: EtcdMembers) -> None:
+        async def add(members: EtcdMembershipClient) -> None:
             hosts.update(await members.add_learner(cluster.name, url))
 
         await _change_members(installation, voters, add)
@@ -43,7 +43,7 @@ async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
     await _change_members(installation, [*voters, cluster], lambda members: members.promote(url))
 
 
-async def remove_cluster(installation: Installation, member: RecordedCluster) -> None:
+async def remove_cluster(installation: Installation, member: RecordedFleetMember) -> None:
     """Drain and uninstall a cluster. It stays in the records until the end, so the next run can continue."""
     options, progress = installation.options, installation.progress
     is_reachable = member.name not in options.forgotten_clusters
@@ -70,7 +70,7 @@ async def remove_cluster(installation: Installation, member: RecordedCluster) ->
         )
 
 
-async def remove_etcd_member(installation: Installation, member: RecordedCluster) -> None:
+async def remove_etcd_member(installation: Installation, member: RecordedFleetMember) -> None:
     if member.addresses.etcd:
         voters = [voter for voter in installation.etcd_clusters() if voter.name != member.name]
         await _change_members(
@@ -81,7 +81,7 @@ async def remove_etcd_member(installation: Installation, member: RecordedCluster
 async def _change_members(
     installation: Installation,
     etcd_clusters: Sequence[ClusterClient],
-    apply_change: Callable[[EtcdMembers], Awaitable[None]],
+    apply_change: Callable[[EtcdMembershipClient], Awaitable[None]],
 ) -> None:
     """Send a change to each member in turn, until one accepts it."""
     credentials = await _root_credentials(installation)

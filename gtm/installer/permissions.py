@@ -49,7 +49,7 @@ _UNINSTALL_VERBS = {
 }
 
 
-class Permission(NamedTuple):
+class RbacPermission(NamedTuple):
     verb: str
     resource: str
     """`plural[.group][/subresource]`, as kubectl writes it."""
@@ -71,14 +71,14 @@ async def uninstall_permission_errors(cluster: ClusterClient, manifests: Sequenc
 
 
 async def _is_cluster_admin(cluster: ClusterClient) -> bool:
-    return not await _denied_permissions(cluster, [Permission("*", "*.*")])
+    return not await _denied_permissions(cluster, [RbacPermission("*", "*.*")])
 
 
 async def _permission_errors(
     cluster: ClusterClient, resource_and_verb_list_pairs: Iterable[tuple[str, str]]
 ) -> list[str]:
     required = {
-        Permission(verb, resource)
+        RbacPermission(verb, resource)
         for resource, verbs in resource_and_verb_list_pairs
         for verb in verbs.split()
     }
@@ -107,7 +107,9 @@ async def _escalation_errors(cluster: ClusterClient, manifests: Sequence[Manifes
     return []
 
 
-async def _denied_permissions(cluster: ClusterClient, permissions: Sequence[Permission]) -> list[Permission]:
+async def _denied_permissions(
+    cluster: ClusterClient, permissions: Sequence[RbacPermission]
+) -> list[RbacPermission]:
     reviews = _to_list_json([_access_review(permission, cluster.namespace) for permission in permissions])
     template = '--output=jsonpath={.status.allowed}{"\\n"}'
     output = await cluster.kubectl("create", "--filename=-", "--validate=false", template, stdin=reviews)
@@ -115,7 +117,7 @@ async def _denied_permissions(cluster: ClusterClient, permissions: Sequence[Perm
     return [permission for permission, allowed in results if allowed != "true"]
 
 
-def _access_review(permission: Permission, namespace: str) -> Manifest:
+def _access_review(permission: RbacPermission, fleet_namespace: str) -> Manifest:
     resource, _, subresource = permission.resource.partition("/")
     plural, _, group = resource.partition(".")
     attributes = {
@@ -123,7 +125,7 @@ def _access_review(permission: Permission, namespace: str) -> Manifest:
         "group": group,
         "resource": plural,
         "subresource": subresource,
-        "namespace": "" if plural in _CLUSTER_SCOPED else namespace,
+        "namespace": "" if plural in _CLUSTER_SCOPED else fleet_namespace,
     }
     return {
         "apiVersion": "authorization.k8s.io/v1",

@@ -6,17 +6,17 @@ from dataclasses import dataclass
 
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
-from gtm.installer.releases import AGENT, MANAGER, Release
-from gtm.installer.state import ClusterState, RecordedCluster
+from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition
+from gtm.installer.state import ClusterInstallState, RecordedFleetMember
 from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
-FleetState = Mapping[str, ClusterState]
+FleetState = Mapping[str, ClusterInstallState]
 """The state of each cluster in the fleet file, by name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MembershipPlan:
+class FleetMembershipPlan:
     """The membership changes that make the fleet match its file."""
 
     is_fleet_live: bool
@@ -25,12 +25,12 @@ class MembershipPlan:
     """The clusters whose installation is missing or incomplete."""
     clusters_joining_etcd: tuple[str, ...]
     """The clusters whose member joins a running etcd, instead of founding one."""
-    removed_members: tuple[RecordedCluster, ...]
+    removed_clusters: tuple[RecordedFleetMember, ...]
 
 
 def plan_changes(
     fleet: FleetFile, state_by_cluster: FleetState, forgotten_clusters: Collection[str] = ()
-) -> MembershipPlan:
+) -> FleetMembershipPlan:
     """Return the plan. `forgotten_clusters` names removed clusters that no longer exist.
 
     Raises ConfigError if the file contradicts the installation, and GuardRefused if it endangers etcd.
@@ -80,11 +80,11 @@ def plan_changes(
         if spec.name in added
         and not _is_initial_etcd_member(spec.name, state_by_cluster, is_fleet_live=is_live)
     )
-    return MembershipPlan(
+    return FleetMembershipPlan(
         is_fleet_live=is_live,
         clusters_to_install=added,
         clusters_joining_etcd=joining_etcd,
-        removed_members=removed,
+        removed_clusters=removed,
     )
 
 
@@ -102,7 +102,7 @@ def check_helm_ownership(state_by_cluster: FleetState) -> None:
 
 def desired_values(
     fleet: FleetFile, spec: FleetCluster, state_by_cluster: FleetState, addresses: FleetAddresses
-) -> dict[Release, HelmValues]:
+) -> dict[ReleaseDefinition, HelmValues]:
     """Return a cluster's values. The initial etcd cluster stays fixed, so new members restart no others."""
     values = release_values(fleet, spec, addresses)
     installed = state_by_cluster[spec.name].etcd_member or _first_initial_etcd_member(state_by_cluster)
@@ -111,7 +111,7 @@ def desired_values(
     return values
 
 
-def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: MembershipPlan) -> Iterator[str]:
+def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMembershipPlan) -> Iterator[str]:
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in state_by_cluster.items()}
     for spec in fleet.clusters:
@@ -125,7 +125,7 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: Membersh
                 state_by_cluster[spec.name],
                 desired_values(fleet, spec, state_by_cluster, addresses),
             )
-    for member in plan.removed_members:
+    for member in plan.removed_clusters:
         etcd_step = ", remove its etcd member" if member.addresses.etcd else ""
         yield f"{member.name}: drain{etcd_step}, uninstall, and delete its volumes and keys"
         if member.addresses.dns:
@@ -139,7 +139,7 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: Membersh
 
 
 def _describe_upgrade(
-    cluster_name: str, state: ClusterState, desired_by_release: Mapping[Release, HelmValues]
+    cluster_name: str, state: ClusterInstallState, desired_by_release: Mapping[ReleaseDefinition, HelmValues]
 ) -> Iterator[str]:
     changed = {
         release: values
@@ -167,7 +167,10 @@ def _dropped_paths(installed: HelmValues, desired: HelmValues) -> Iterator[str]:
 
 
 def _identity_errors(
-    fleet: FleetFile, spec: FleetCluster, state: ClusterState, recorded_member: RecordedCluster | None
+    fleet: FleetFile,
+    spec: FleetCluster,
+    state: ClusterInstallState,
+    recorded_member: RecordedFleetMember | None,
 ) -> Iterator[str]:
     installed_trust_domain = state.workload_values(AGENT).get("trustDomain")
     if state.fleet_record:
@@ -185,7 +188,7 @@ def _identity_errors(
         )
 
 
-def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterState) -> Iterator[str]:
+def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterInstallState) -> Iterator[str]:
     fix = "Remove the cluster from the fleet, and then add it again."
     if MANAGER in state.releases and not spec.control_plane:
         yield f"`control_plane` cannot be turned off in an installed cluster. {fix}"
@@ -226,7 +229,7 @@ def _endpoint_errors(fleet: FleetFile, state_by_cluster: FleetState) -> Iterator
 
 def _check_quorum(
     state_by_cluster: FleetState,
-    removed_clusters: Collection[RecordedCluster],
+    removed_clusters: Collection[RecordedFleetMember],
     forgotten_clusters: Collection[str],
 ) -> None:
     if not any(state.workload_values(MANAGER) for state in state_by_cluster.values()):

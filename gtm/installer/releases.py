@@ -24,7 +24,7 @@ _ABANDONED_AFTER_S = 120.0
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class ReleaseDefinition:
     """The name and chart of a Helm release."""
 
     name: str
@@ -43,8 +43,8 @@ class Release:
         return f"gtm fleet apply {hashlib.sha256(content.encode()).hexdigest()[:16]}"
 
 
-MANAGER = Release("gtm", "gtm-manager")
-AGENT = Release("edge", "gtm-cluster-agent")
+MANAGER = ReleaseDefinition("gtm", "gtm-manager")
+AGENT = ReleaseDefinition("edge", "gtm-cluster-agent")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +58,7 @@ class InstalledRelease:
     revision: int = 1
     last_deployed_at: UnixTime = 0.0
 
-    def matches(self, release: Release, values: HelmValues) -> bool:
+    def matches(self, release: ReleaseDefinition, values: HelmValues) -> bool:
         return self.status == "deployed" and self.description == release.description(values)
 
 
@@ -74,7 +74,7 @@ def merge_values(*layers: HelmValues) -> HelmValues:
     return merged
 
 
-async def read_release(cluster: ClusterClient, release: Release) -> InstalledRelease | None:
+async def read_release(cluster: ClusterClient, release: ReleaseDefinition) -> InstalledRelease | None:
     try:
         status = json.loads(await cluster.helm("status", release.name, "--output=json", timeout_s=120))
     except CommandFailed as error:
@@ -90,7 +90,7 @@ async def read_release(cluster: ClusterClient, release: Release) -> InstalledRel
     )
 
 
-async def install_release(cluster: ClusterClient, release: Release, values: HelmValues) -> None:
+async def install_release(cluster: ClusterClient, release: ReleaseDefinition, values: HelmValues) -> None:
     """Install or upgrade a release, without running its hooks or waiting for its pods."""
     arguments = (
         *("upgrade", release.name, str(release.chart_path), "--install", "--no-hooks", "--values=-"),
@@ -105,7 +105,7 @@ async def install_release(cluster: ClusterClient, release: Release, values: Helm
         await cluster.helm(*arguments, stdin=json.dumps(values))
 
 
-async def _discard_abandoned_revision(cluster: ClusterClient, release: Release) -> None:
+async def _discard_abandoned_revision(cluster: ClusterClient, release: ReleaseDefinition) -> None:
     """Unlock a release whose Helm process was killed. A recent operation gets time to finish."""
     pending = await read_release(cluster, release)
     if pending is None or not pending.status.startswith("pending"):
@@ -121,7 +121,7 @@ async def parse_set_flag(flag_name_for_errors: str, key_value_pairs: str) -> Hel
     if not key_value_pairs:
         return {}
     with tempfile.TemporaryDirectory() as directory:
-        _write_echo_chart(Path(directory))
+        _write_values_dump_chart(Path(directory))
         try:
             output = await run_program(
                 ["helm", "template", directory, f"--set={key_value_pairs}"], flag_name_for_errors
@@ -131,7 +131,7 @@ async def parse_set_flag(flag_name_for_errors: str, key_value_pairs: str) -> Hel
     return dict(yaml.safe_load(output)["values"])
 
 
-def _write_echo_chart(directory: Path) -> None:
+def _write_values_dump_chart(directory: Path) -> None:
     (directory / "Chart.yaml").write_text("{apiVersion: v2, name: echo, version: 1.0.0}")
     (directory / "templates").mkdir()
     (directory / "templates" / "values.yaml").write_text("values: {{ toJson .Values }}")

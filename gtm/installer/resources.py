@@ -24,7 +24,7 @@ def fleet_resources(
 
     Fields that the installer does not set keep their values in `stored_resources`.
     """
-    resources = [_installed_cluster(fleet, spec, stored_resources) for spec in fleet.clusters]
+    resources = [_desired_cluster_resource(fleet, spec, stored_resources) for spec in fleet.clusters]
     for spec in fleet.control_plane_clusters:
         resources += [
             merge_values(
@@ -58,7 +58,7 @@ def cluster_resource(fleet: FleetFile, spec: FleetCluster, lifecycle_state: str)
     return resource
 
 
-def _installed_cluster(
+def _desired_cluster_resource(
     fleet: FleetFile, spec: FleetCluster, stored_resources: Sequence[Manifest]
 ) -> Manifest:
     """Return an active Cluster, unless an operator has set another state."""

@@ -8,7 +8,7 @@ from gtm.installer.addresses import wait_for_addresses
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, in_parallel
 from gtm.installer.crds import ensure_crds
 from gtm.installer.identities import ensure_identities
-from gtm.installer.installation import Installation, Stage
+from gtm.installer.installation import FleetApplyStage, Installation
 from gtm.installer.membership import join_etcd, remove_cluster, remove_etcd_member
 from gtm.installer.releases import AGENT, MANAGER
 from gtm.installer.upgrade import resume_upgrade, upgrade_release
@@ -125,14 +125,14 @@ async def _apply_resources(installation: Installation) -> None:
         return
     await _update_addresses(installation)  # An upgrade may have added a Service.
     await installation.api.activate_clusters(installation.addresses)
-    for member in installation.plan.removed_members:
+    for member in installation.plan.removed_clusters:
         await remove_cluster(installation, member)
 
 
-_STAGES: dict[Stage, tuple[str, Callable[[Installation], Awaitable[None]]]] = {
-    Stage.SERVICES: ("Creating Services", _create_services),
-    Stage.IDENTITIES: ("Waiting for load balancers, and issuing certificates", _issue_identities),
-    Stage.CONTROL_PLANE: ("Installing etcd, managers and DNS nodes", _install_control_plane),
-    Stage.AGENTS: ("Installing agents and gateways", _install_agents),
-    Stage.RESOURCES: ("Updating the fleet's clusters, witnesses and DNS zone", _apply_resources),
+_STAGES: dict[FleetApplyStage, tuple[str, Callable[[Installation], Awaitable[None]]]] = {
+    FleetApplyStage.SERVICES: ("Creating Services", _create_services),
+    FleetApplyStage.IDENTITIES: ("Waiting for load balancers, and issuing certificates", _issue_identities),
+    FleetApplyStage.CONTROL_PLANE: ("Installing etcd, managers and DNS nodes", _install_control_plane),
+    FleetApplyStage.AGENTS: ("Installing agents and gateways", _install_agents),
+    FleetApplyStage.RESOURCES: ("Updating the fleet's clusters, witnesses and DNS zone", _apply_resources),
 }

@@ -10,15 +10,15 @@ from gtm.installer.addresses import ClusterAddresses, read_addresses
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, InstallError, Manifest
 from gtm.installer.fleet_file import FleetCluster, HelmValues
 from gtm.installer.incident_baseline import (
-    IncidentBaseline,
+    PreUpgradeIncidents,
 )
-from gtm.installer.releases import AGENT, MANAGER, InstalledRelease, Release, read_release
+from gtm.installer.releases import AGENT, MANAGER, InstalledRelease, ReleaseDefinition, read_release
 
 RECORD_NAME = "gtm-fleet"
 _RECORD_KEY = "record.json"
 
 
-class RecordedCluster(msgspec.Struct, frozen=True, kw_only=True):
+class RecordedFleetMember(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that are needed to remove a cluster after it has left the fleet file."""
 
     name: str
@@ -47,7 +47,7 @@ class UnverifiedUpgrade(msgspec.Struct, frozen=True, kw_only=True):
 
     release: str
     """The name of the upgraded Helm release."""
-    known_incidents: IncidentBaseline
+    known_incidents: PreUpgradeIncidents
     """The incidents that were active before the upgrade."""
 
 
@@ -57,24 +57,24 @@ class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
     domain: str
     cluster: str
     """The name of the cluster that stores this record."""
-    members: tuple[RecordedCluster, ...] = ()
+    members: tuple[RecordedFleetMember, ...] = ()
     """All clusters of the fleet. Only control plane clusters have this list."""
     unverified_upgrade: UnverifiedUpgrade | None = None
 
 
 @dataclass(slots=True, kw_only=True)
-class ClusterState:
+class ClusterInstallState:
     """The installation in one cluster."""
 
     kube_system_uid: str
     has_namespace: bool = True
     fleet_record: FleetRecord | None = None
-    releases: dict[Release, InstalledRelease] = field(default_factory=dict)
+    releases: dict[ReleaseDefinition, InstalledRelease] = field(default_factory=dict)
     workload_release_names: frozenset[str] = frozenset()
     """The release names on gtm's StatefulSets, including those that Helm did not install."""
     addresses: ClusterAddresses = ClusterAddresses()
 
-    def workload_values(self, release: Release) -> HelmValues:
+    def workload_values(self, release: ReleaseDefinition) -> HelmValues:
         """Return a release's installed values, or nothing if it is missing or has only Services."""
         installed = self.releases.get(release)
         return installed.values if installed and not installed.values.get("onlyServices") else {}
@@ -86,12 +86,12 @@ class ClusterState:
         return member if member["enabled"] else {}
 
 
-async def read_state(cluster: ClusterClient) -> ClusterState:
+async def read_state(cluster: ClusterClient) -> ClusterInstallState:
     namespaces = await cluster.list_objects(
         "namespaces", "kube-system", cluster.namespace, "--ignore-not-found"
     )
     uids = {namespace["metadata"]["name"]: namespace["metadata"]["uid"] for namespace in namespaces}
-    state = ClusterState(kube_system_uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
+    state = ClusterInstallState(kube_system_uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
     if state.has_namespace:
         state.fleet_record = await _read_record(cluster)
         state.addresses = await read_addresses(cluster)

@@ -12,19 +12,19 @@ from gtm.installer.cluster import ClusterClient, CommandFailed, cluster_clients
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.permissions import uninstall_permission_errors
 from gtm.installer.releases import AGENT
-from gtm.installer.state import ClusterState, read_state
+from gtm.installer.state import ClusterInstallState, read_state
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.interception import INJECTED_LABEL
 
 _LISTED_NAMES = 5
 
 
-async def read_installation(fleet: FleetFile) -> dict[str, ClusterState]:
+async def read_installation(fleet: FleetFile) -> dict[str, ClusterInstallState]:
     """Return each cluster's state. Raises ConfigError or InstallError if one cannot be uninstalled."""
     return await check_each(cluster_clients(fleet), partial(_read_cluster, fleet))
 
 
-async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> ClusterState:
+async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> ClusterInstallState:
     await server_version(cluster)
     if errors := await uninstall_permission_errors(cluster, await preview_manifests(fleet, cluster)):
         raise ConfigError([f"cluster {cluster.name}: {error}" for error in errors])
@@ -39,7 +39,7 @@ async def _read_cluster(fleet: FleetFile, cluster: ClusterClient) -> ClusterStat
     return state
 
 
-def omitted_cluster_warnings(state_by_cluster: dict[str, ClusterState]) -> list[str]:
+def omitted_cluster_warnings(state_by_cluster: dict[str, ClusterInstallState]) -> list[str]:
     members = {
         member.name
         for state in state_by_cluster.values()

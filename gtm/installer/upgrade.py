@@ -2,9 +2,9 @@
 """Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
 
 from gtm.installer.cluster import ClusterClient
-from gtm.installer.incident_baseline import IncidentBaseline
+from gtm.installer.incident_baseline import PreUpgradeIncidents
 from gtm.installer.installation import Installation
-from gtm.installer.releases import AGENT, MANAGER, Release
+from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition
 from gtm.installer.state import UnverifiedUpgrade
 from gtm.installer.workloads import wait_for_workloads
 
@@ -21,7 +21,9 @@ async def resume_upgrade(installation: Installation) -> None:
             )
 
 
-async def upgrade_release(installation: Installation, cluster: ClusterClient, release: Release) -> None:
+async def upgrade_release(
+    installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
+) -> None:
     """Raises InstallError if the pods do not become ready, or a new incident persists."""
     if installation.is_current(cluster, release) and not installation.unverified_upgrade(cluster):
         await installation.wait_until_ready(cluster, release)
@@ -36,13 +38,13 @@ async def upgrade_release(installation: Installation, cluster: ClusterClient, re
     await installation.wait_until_ready(cluster, release)
     if is_checked:
         await installation.api.require_no_new_incident(
-            cluster.name, installation.known_incidents or IncidentBaseline()
+            cluster.name, installation.known_incidents or PreUpgradeIncidents()
         )
     await installation.save_record(cluster, None)
 
 
 def etcd_peers_to_await(
-    installation: Installation, cluster_to_upgrade: ClusterClient, release: Release
+    installation: Installation, cluster_to_upgrade: ClusterClient, release: ReleaseDefinition
 ) -> list[ClusterClient]:
     """An upgrade may restart the cluster's etcd member, so the quorum needs the others, even with --force."""
     states = installation.state_by_cluster
@@ -58,7 +60,7 @@ def etcd_peers_to_await(
 
 
 async def _record_unverified_upgrade(
-    installation: Installation, cluster: ClusterClient, release: Release
+    installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
 ) -> None:
     if installation.known_incidents is None:
         installation.known_incidents = await installation.api.known_incidents()

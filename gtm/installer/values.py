@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
-from gtm.installer.releases import AGENT, MANAGER, Release, merge_values
+from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition, merge_values
 from gtm.model.syntax.ip_prefix import is_address
 
 ROOT_SECRET_NAME = f"{MANAGER.name}-root"
@@ -16,7 +16,7 @@ _XDS_PORT = 18000
 
 def release_values(
     fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses
-) -> dict[Release, HelmValues]:
+) -> dict[ReleaseDefinition, HelmValues]:
     """Return the values of the cluster's releases, in the order of installation."""
     values = {MANAGER: manager_values(fleet, spec, addresses)} if spec.control_plane else {}
     return values | {AGENT: agent_values(fleet, spec, addresses)}

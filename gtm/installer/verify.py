@@ -77,7 +77,7 @@ class DnsProbe:
         return f"no authoritative answer ({reply.rcode})"
 
 
-Probe = GatewayProbe | DnsProbe
+ConnectivityProbe = GatewayProbe | DnsProbe
 
 
 async def verify_fleet(
@@ -116,7 +116,7 @@ async def verify_fleet(
 
 def plan_probes(
     fleet: FleetFile, addresses: FleetAddresses, bundle_pem_by_cluster: Mapping[str, str]
-) -> dict[str, list[Probe]]:
+) -> dict[str, list[ConnectivityProbe]]:
     """Return the probes by sending cluster. `bundle_pem_by_cluster` has the roots of each east-west listener.
 
     Only a single cluster probes itself, because some load balancers drop connections from their own nodes.
@@ -134,7 +134,7 @@ def plan_probes(
         if spec.name in bundle_pem_by_cluster
     ]
     query = build_query(fleet.zone_origin, "SOA", message_id=secrets.randbelow(65536)).hex()
-    probes: dict[str, list[Probe]] = {spec.name: [] for spec in fleet.clusters}
+    probes: dict[str, list[ConnectivityProbe]] = {spec.name: [] for spec in fleet.clusters}
     for index, spec in enumerate(fleet.clusters):
         if AGENT.with_defaults(agent_values(fleet, spec, {}))["gateway"]["enabled"]:
             probes[spec.name] += [
@@ -147,7 +147,7 @@ def plan_probes(
 
 
 async def run_probes(
-    cluster: ClusterClient, probes: Sequence[Probe], progress: Progress, timeout_s: float
+    cluster: ClusterClient, probes: Sequence[ConnectivityProbe], progress: Progress, timeout_s: float
 ) -> None:
     """Send probes from a cluster until each has passed once. Raises InstallError with the last failures."""
     script = files(__package__).joinpath("pod_probe.py").read_text(encoding="utf-8")

@@ -17,8 +17,14 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from gtm.kubernetes.kubeconfig import ClientConfig, Credential, CredentialsError, Server, read_config
-from gtm.kubernetes.plugins import CachedPlugin, open_plugin
+from gtm.kubernetes.kubeconfig import (
+    ClientConfig,
+    Credential,
+    CredentialsError,
+    KubernetesApiServer,
+    read_config,
+)
+from gtm.kubernetes.plugins import CachedCredentialPlugin, open_plugin
 
 if TYPE_CHECKING:
     from kubernetes.aio.client import ApiClient
@@ -28,7 +34,7 @@ _log = structlog.get_logger()
 RELOAD_S = 10.0
 """A request reads the kubeconfig and its files again if they were last read longer ago than this."""
 
-KubernetesApiAccess = tuple[Server, Credential]
+KubernetesApiAccess = tuple[KubernetesApiServer, Credential]
 
 
 class Connections:
@@ -39,10 +45,10 @@ class Connections:
         self._context_name = context_name
         self._config: ClientConfig | None = None
         self._read_at = -math.inf
-        self._plugin: CachedPlugin | None = None
+        self._plugin: CachedCredentialPlugin | None = None
         self._plugin_config: object = None
         self._pool: ApiClient | None = None
-        self._pool_key: tuple[Server, bytes] | None = None
+        self._pool_key: tuple[KubernetesApiServer, bytes] | None = None
         self._user_count_by_pool: Counter[ApiClient] = Counter()
         self._last_error = ""
 
@@ -140,7 +146,7 @@ class Connections:
             await pool.close()
 
 
-def _open_pool(server: Server, certificate_and_key: bytes) -> "ApiClient":
+def _open_pool(server: KubernetesApiServer, certificate_and_key: bytes) -> "ApiClient":
     from kubernetes.aio.client import ApiClient, Configuration
 
     configuration = Configuration(

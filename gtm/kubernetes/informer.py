@@ -28,7 +28,7 @@ from gtm.kubernetes.client import (
     list_pages,
     watch_path,
 )
-from gtm.kubernetes.objects import ErrorStatus, Meta, Object, ObjectChange, RawEvent, Shape
+from gtm.kubernetes.objects import DecodedObjectT, ErrorStatus, KubernetesObject, Meta, ObjectChange, RawEvent
 from gtm.model.ids import ServiceKey
 from gtm.retry import MAX_RETRY_AFTER_S, Backoff
 
@@ -75,7 +75,7 @@ class InformerMetrics:
 
 
 @dataclass(frozen=True, slots=True)
-class WatchedResource(Generic[Shape]):
+class WatchedResource(Generic[DecodedObjectT]):
     """A kind to follow. `paths_per_api_version` lists its collection paths, the preferred one first.
 
     `keep_on_mass_deletion` keeps objects that a suspect list lacks. `never_empty` marks a kind that every
@@ -85,7 +85,7 @@ class WatchedResource(Generic[Shape]):
 
     kind_name: str
     paths_per_api_version: tuple[str, ...]
-    object_type: type[Shape]
+    object_type: type[DecodedObjectT]
     metadata_only: bool = False
     keep_on_mass_deletion: bool = False
     never_empty: bool = False
@@ -94,14 +94,14 @@ class WatchedResource(Generic[Shape]):
     missing_crd_poll_s: float = 0.0
 
 
-class Informer(Generic[Shape]):
+class Informer(Generic[DecodedObjectT]):
     """Calls `on_changes` with the whole list first, and then with each object that changes."""
 
     def __init__(
         self,
         api: KubernetesApi,
-        resource: WatchedResource[Shape],
-        on_changes: Callable[[list[ObjectChange[Shape]]], None],
+        resource: WatchedResource[DecodedObjectT],
+        on_changes: Callable[[list[ObjectChange[DecodedObjectT]]], None],
         metrics: InformerMetrics | None = None,
         *,
         sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
@@ -110,7 +110,7 @@ class Informer(Generic[Shape]):
         self._api = api
         self._resource = resource
         self._on_changes = on_changes
-        self._undelivered: list[ObjectChange[Shape]] = []
+        self._undelivered: list[ObjectChange[DecodedObjectT]] = []
         self._decoder = msgspec.json.Decoder(resource.object_type)
         self._resource_versions: dict[ServiceKey, str] = {}
         self._paths = list(resource.paths_per_api_version)
@@ -164,14 +164,14 @@ class Informer(Generic[Shape]):
     async def _list(self) -> None:
         self._lists.inc()
         resource = self._resource
-        changed: dict[ServiceKey, Shape] = {}
+        changed: dict[ServiceKey, DecodedObjectT] = {}
         versions: dict[ServiceKey, str] = {}
         revision = ""
         accept = METADATA_ONLY.format("List") if resource.metadata_only else JSON
         async for page in list_pages(self._api, self.path, resource.label_selector, accept):
             for item in page.items or ():
                 decoded = self._decode(item)
-                meta = decoded.metadata if isinstance(decoded, Object) else _meta_of(item)
+                meta = decoded.metadata if isinstance(decoded, KubernetesObject) else _meta_of(item)
                 if decoded is not None and self._resource_versions.get(meta.key) != meta.resource_version:
                     changed[meta.key] = decoded
                 if decoded is not None or meta.key in self._resource_versions:
@@ -187,7 +187,7 @@ class Informer(Generic[Shape]):
     def _apply_list(
         self,
         resource_versions: dict[ServiceKey, str],
-        changed_objects: dict[ServiceKey, Shape],
+        changed_objects: dict[ServiceKey, DecodedObjectT],
         list_resource_version: str,
     ) -> None:
         missing = self._resource_versions.keys() - resource_versions.keys()
@@ -209,7 +209,7 @@ class Informer(Generic[Shape]):
         if changes or not self.listed.is_set():
             self._deliver(changes)
 
-    def _deliver(self, changes: list[ObjectChange[Shape]]) -> None:
+    def _deliver(self, changes: list[ObjectChange[DecodedObjectT]]) -> None:
         """Report changes. If the callback raises, the next run reports them again."""
         self._undelivered = changes
         self._on_changes(changes)
@@ -253,7 +253,7 @@ class Informer(Generic[Shape]):
             self._resource_versions[meta.key] = meta.resource_version
         self._deliver([ObjectChange(meta.key, decoded)])
 
-    def _decode(self, raw_object: msgspec.Raw) -> Shape | None:
+    def _decode(self, raw_object: msgspec.Raw) -> DecodedObjectT | None:
         """Return None if a field has the wrong type. The last valid version then stays in effect."""
         try:
             return self._decoder.decode(raw_object)

@@ -57,7 +57,7 @@ class _User(msgspec.Struct, rename="kebab"):
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class KubernetesApiServer:
     """An API server and how to verify it. An empty `ca_pem` selects the system's trust store."""
 
     url: str
@@ -81,7 +81,7 @@ class Credential:
 class ClientConfig:
     """The result of one read. `auth_plugin` is an exec plugin or an `auth-provider` entry."""
 
-    server: Server
+    server: KubernetesApiServer
     credential: Credential
     auth_plugin: ExecConfig | dict[str, object] | None = field(default=None, repr=False)
     context_name: str | None = None
@@ -133,7 +133,7 @@ def _read_service_account() -> ClientConfig:
     load_incluster_config(loaded, try_refresh_token=False)
     token = loaded.api_key["BearerToken"].partition(" ")[2]
     return ClientConfig(
-        Server(loaded.host, _read_inline_or_file(Path(), loaded.ssl_ca_cert)),
+        KubernetesApiServer(loaded.host, _read_inline_or_file(Path(), loaded.ssl_ca_cert)),
         Credential(bearer_header(token)),
     )
 
@@ -166,7 +166,7 @@ def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfi
     return ClientConfig(server, _credential(user, directory), plugin or user.auth_provider, name)
 
 
-def _server(cluster: _Cluster, kubeconfig_directory: Path) -> Server:
+def _server(cluster: _Cluster, kubeconfig_directory: Path) -> KubernetesApiServer:
     url = cluster.server.rstrip("/")
     data = cluster.certificate_authority_data
     ca = (
@@ -174,7 +174,9 @@ def _server(cluster: _Cluster, kubeconfig_directory: Path) -> Server:
         if url.startswith("https")
         else b""
     )
-    return Server(url, ca, not cluster.insecure_skip_tls_verify, cluster.tls_server_name, cluster.proxy_url)
+    return KubernetesApiServer(
+        url, ca, not cluster.insecure_skip_tls_verify, cluster.tls_server_name, cluster.proxy_url
+    )
 
 
 def _credential(user: _User, kubeconfig_directory: Path) -> Credential:

@@ -8,11 +8,11 @@ import msgspec
 
 from gtm.model.ids import ServiceKey
 
-Shape = TypeVar("Shape")
-"""The type that an object is decoded into: a subclass of `Object`, or `dict`."""
+DecodedObjectT = TypeVar("DecodedObjectT")
+"""The type that an object is decoded into: a subclass of `KubernetesObject`, or `dict`."""
 
 
-class Owner(msgspec.Struct, frozen=True, rename="camel", gc=False):
+class OwnerReference(msgspec.Struct, frozen=True, rename="camel", gc=False):
     """An entry of `ownerReferences`."""
 
     uid: str = ""
@@ -29,7 +29,7 @@ class Meta(msgspec.Struct, frozen=True, rename="camel"):
     generation: int = 0
     labels: Mapping[str, str] | None = None
     annotations: Mapping[str, str] | None = None
-    owner_references: tuple[Owner, ...] = ()
+    owner_references: tuple[OwnerReference, ...] = ()
 
     @property
     def key(self) -> ServiceKey:
@@ -37,7 +37,7 @@ class Meta(msgspec.Struct, frozen=True, rename="camel"):
         return ServiceKey(self.namespace, self.name)
 
 
-class Object(msgspec.Struct, frozen=True, rename="camel"):
+class KubernetesObject(msgspec.Struct, frozen=True, rename="camel"):
     """Any object of which only the metadata matters: Nodes, Pods."""
 
     metadata: Meta = Meta()
@@ -77,9 +77,9 @@ class ErrorStatus(msgspec.Struct, frozen=True):
     details: StatusDetails | None = None
 
 
-class ObjectChange(msgspec.Struct, Generic[Shape], frozen=True):
+class ObjectChange(msgspec.Struct, Generic[DecodedObjectT], frozen=True):
     """The current state of an object, or None if it was deleted."""
 
     key: ServiceKey
     """The object's namespace and name. The object can be of any kind."""
-    object: Shape | None
+    object: DecodedObjectT | None

@@ -36,7 +36,7 @@ _MIN_LIFETIME_S = 1.0
 _MAX_OUTPUT_BYTES = 1 << 20
 
 
-class CachedPlugin:
+class CachedCredentialPlugin:
     """Caches a plugin's credential. Concurrent callers share one run, and fruitless runs back off."""
 
     def __init__(self, fetch: Callable[[], Awaitable[Credential]]) -> None:
@@ -102,12 +102,12 @@ class CachedPlugin:
         self._not_before = loop.time() + self._backoff.next_s()
 
 
-def open_plugin(config: ExecConfig | dict[str, object]) -> CachedPlugin:
+def open_plugin(config: ExecConfig | dict[str, object]) -> CachedCredentialPlugin:
     """Return the cache for an `exec` or `auth-provider` entry. Nothing runs yet."""
     if isinstance(config, ExecConfig):
-        return CachedPlugin(partial(run_exec_plugin, config))
+        return CachedCredentialPlugin(partial(run_exec_plugin, config))
     # The library stores refreshed tokens in the entry, so every run gets the same copy.
-    return CachedPlugin(partial(_run_auth_provider, copy.deepcopy(config)))
+    return CachedCredentialPlugin(partial(_run_auth_provider, copy.deepcopy(config)))
 
 
 class _ExecStatus(msgspec.Struct, rename="camel"):

@@ -78,7 +78,7 @@ class RequestCounters(msgspec.Struct):
     """Only the first MAX_COUNTED_PATHS distinct paths."""
 
 
-class WorkQueue:
+class BackendRequestQueue:
     """A first-in, first-out queue in front of a fixed number of workers.
 
     A request reserves its worker on arrival. Its work therefore costs capacity even if the caller leaves,
@@ -100,13 +100,13 @@ class WorkQueue:
         return done_at
 
 
-class Backend:
+class LabBackendServer:
     """One backend. All of its endpoints share its queues and counters."""
 
     def __init__(self, cluster: str, zone: str = "", *behaviors: BackendBehavior) -> None:
         self.counters = RequestCounters()
         self._identity = {"cluster": cluster, "zone": zone}
-        self._queues: list[WorkQueue] = []
+        self._queues: list[BackendRequestQueue] = []
         self._random = random.SystemRandom()
         self._runners: list[web.AppRunner] = []
         self.configure(*behaviors)
@@ -118,7 +118,8 @@ class Backend:
         """
         existing_queues = {queue.behavior: queue for queue in self._queues}
         queues = {
-            behavior.selector: existing_queues.get(behavior) or WorkQueue(behavior) for behavior in behaviors
+            behavior.selector: existing_queues.get(behavior) or BackendRequestQueue(behavior)
+            for behavior in behaviors
         }
         self._queues = [queues[selector] for selector in sorted(queues, reverse=True)]
 
@@ -195,7 +196,7 @@ class Backend:
 
 def make_application(cluster: str, zone: str) -> web.Application:
     """The application of a backend that responds at once."""
-    return Backend(cluster, zone).application()
+    return LabBackendServer(cluster, zone).application()
 
 
 async def serve(
@@ -206,7 +207,7 @@ async def serve(
     control_socket: Path | None = None,
 ) -> None:
     """Serve all endpoints until cancelled."""
-    backend = Backend(cluster, zone, *behaviors)
+    backend = LabBackendServer(cluster, zone, *behaviors)
     try:
         if control_socket is not None:
             await backend.start_control(control_socket)

@@ -11,7 +11,9 @@ from gtm.lab.lab import Lab
 from gtm.model.errors import ConfigError, GtmError
 
 
-async def run_lab_until_signalled(lab_dir: Path, progress_fd: int, *, enable_sidecars: bool = False) -> int:
+async def run_lab_until_signalled(
+    lab_dir: Path, progress_fd: int, *, add_sidecar_workloads: bool = False
+) -> int:
     """Start the lab, write `ready` to the pipe and run until SIGTERM or SIGINT.
 
     Return the exit code, which is 2 for a configuration error.
@@ -29,7 +31,9 @@ async def run_lab_until_signalled(lab_dir: Path, progress_fd: int, *, enable_sid
                 print(text, file=pipe)
 
         try:
-            async with Lab(lab_dir, report, declare_service_capacity=True, enable_sidecars=enable_sidecars):
+            async with Lab(
+                lab_dir, report, declare_service_capacity=True, add_sidecar_workloads=add_sidecar_workloads
+            ):
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
                 pipe.close()
@@ -51,7 +55,7 @@ def main() -> None:
         sys.exit(
             asyncio.run(
                 run_lab_until_signalled(
-                    Path(sys.argv[1]), int(sys.argv[2]), enable_sidecars="--sidecars" in sys.argv[3:]
+                    Path(sys.argv[1]), int(sys.argv[2]), add_sidecar_workloads="--sidecars" in sys.argv[3:]
                 )
             )
         )

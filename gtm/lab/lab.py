@@ -23,11 +23,11 @@ from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
 from gtm.lab.context import ExitRecord, LabContext, process_start_time, record_exit
 from gtm.lab.faults.injector import FaultServer
-from gtm.lab.faults.network_partition import ClusterLinks
+from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
 from gtm.lab.readiness import is_cluster_serving, unsteady_reasons
-from gtm.lab.reaper import Reaper, data_dir, start_reaper
+from gtm.lab.reaper import LabCleanupProcess, data_dir, start_reaper
 from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
@@ -46,7 +46,7 @@ from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd
 from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 
-Progress = Callable[[str], None]
+StartupMessageCallback = Callable[[str], None]
 READY_TIMEOUT_S = 120.0
 _RETRY_S = 0.25
 _EXPLAIN_TIMEOUT_S = 5.0
@@ -60,7 +60,7 @@ class Lab:
     """A lab in `paths`. Use it as an async context manager, which stops and removes everything on exit.
 
     With `declare_service_capacity`, its services declare a capacity.
-    With `enable_sidecars`, it also runs three sidecars.
+    With `add_sidecar_workloads`, it also runs three sidecars.
     """
 
     gateway_memory_bytes = 2 << 30
@@ -71,10 +71,10 @@ class Lab:
     def __init__(
         self,
         directory: Path,
-        on_progress: Progress,
+        on_progress: StartupMessageCallback,
         *,
         declare_service_capacity: bool = False,
-        enable_sidecars: bool = False,
+        add_sidecar_workloads: bool = False,
     ) -> None:
         directory = directory.absolute()  # The processes run in other directories.
         self._with_capacity = declare_service_capacity
@@ -82,16 +82,16 @@ class Lab:
         self.paths = LabPaths(root=directory, data_dir=data_dir(self._token))
         ports = FreePorts()
         self.topology: Topology = make_topology(ports)
-        if enable_sidecars:
+        if add_sidecar_workloads:
             self.topology = with_sidecars(self.topology, ports)
         self.processes = ProcessTable(
             self._token, pid_dir=directory / "pids", on_unexpected_exit=self._report_exit
         )
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
-        self.links = ClusterLinks(self.topology, self._token)
+        self.links = NetworkPartitioner(self.topology, self._token)
         self._on_progress = on_progress
-        self._reaper: Reaper | None = None
+        self._reaper: LabCleanupProcess | None = None
         self._faults = FaultServer(self)
 
     async def __aenter__(self) -> Self:

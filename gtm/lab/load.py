@@ -139,14 +139,14 @@ class LoadGenerator:
         for caller in self._config.callers:
             connector = aiohttp.TCPConnector(limit=0)
             session = await exit_stack.enter_async_context(aiohttp.ClientSession(connector=connector))
-            group.create_task(self._pace(caller.per_second, self._make_caller(caller, session)))
+            group.create_task(self._pace(caller.per_second, self._caller_request_sender(caller, session)))
         for client in self._config.clients:
             # Gateways count clients by source address.
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls, local_addr=(client.address, 0))
             session = await exit_stack.enter_async_context(aiohttp.ClientSession(connector=connector))
-            group.create_task(self._pace(client.per_second, self._make_client(client, session)))
+            group.create_task(self._pace(client.per_second, self._client_request_sender(client, session)))
         if self._config.dns_per_second:
-            group.create_task(self._pace(self._config.dns_per_second, self._make_dns_client()))
+            group.create_task(self._pace(self._config.dns_per_second, self._dns_query_sender()))
 
     async def _pace(
         self, requests_per_second: float, send_nth_request: Callable[[int], Coroutine[Any, Any, None]]
@@ -171,7 +171,7 @@ class LoadGenerator:
         self._request_log.write(msgspec.json.encode(request).decode() + "\n")
         self._request_log.flush()
 
-    def _make_caller(
+    def _caller_request_sender(
         self, caller: EgressCaller, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
         async def call(request_index: int) -> None:
@@ -197,7 +197,7 @@ class LoadGenerator:
 
         return call
 
-    def _make_client(
+    def _client_request_sender(
         self, client: ExternalClient, session: aiohttp.ClientSession
     ) -> Callable[[int], Coroutine[Any, Any, None]]:
         resolver = self._resolver(client.address)
@@ -220,7 +220,7 @@ class LoadGenerator:
 
         return visit
 
-    def _make_dns_client(self) -> Callable[[int], Coroutine[Any, Any, None]]:
+    def _dns_query_sender(self) -> Callable[[int], Coroutine[Any, Any, None]]:
         sources = [(client.source, client.address) for client in self._config.clients if not client.pinned]
 
         async def look_up(query_index: int) -> None:

@@ -24,7 +24,7 @@ _PAUSE_S = 0.25
 
 
 @dataclass(frozen=True, slots=True)
-class Reaper:
+class LabCleanupProcess:
     """The owner's handle on the reaper process. `pipe_fd` stays open until the lab stops."""
 
     process: subprocess.Popen[bytes]
@@ -43,7 +43,7 @@ def data_dir(lab_id: str) -> Path:
     return base / f"gtm-lab-{lab_id}"
 
 
-def start_reaper(lab_id: str, lab_dir: Path) -> Reaper:
+def start_reaper(lab_id: str, lab_dir: Path) -> LabCleanupProcess:
     """Start the reaper and write the lab's token to its directory."""
     (lab_dir / _MARKER_FILE).write_text(lab_id)
     read_end, write_end = os.pipe()
@@ -56,7 +56,7 @@ def start_reaper(lab_id: str, lab_dir: Path) -> Reaper:
         start_new_session=True,
     )
     os.close(read_end)
-    return Reaper(process, write_end)
+    return LabCleanupProcess(process, write_end)
 
 
 def clean_up_leftovers(lab_dir: Path) -> bool:

@@ -18,17 +18,17 @@ from gtm.api.auth.middleware import Authenticator
 from gtm.api.auth.oidc import OidcVerifier
 from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.control.views.alerts import FleetMetrics
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
 from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, match_kinds
+from gtm.federation.identity.workload_api import WorkloadSource, svid_matcher_for_kinds
 from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.outputs.sharding import Shard, live_managers, withheld_assignment_messages
-from gtm.manager.outputs.xds import AssignmentOutput, assignment_view
+from gtm.manager.outputs.xds import AssignmentOutput, assignment_view_name
 from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
 from gtm.manager.outputs.xds_placement import PlacementService
 from gtm.manager.planning.world_cache import WorldFile, WorldSaver
@@ -39,7 +39,7 @@ from gtm.manager.tasks.bundle_refresh import BundleRefresh
 from gtm.model.ids import Position
 from gtm.routing.arrays import load_numpy
 from gtm.settings.client_options import etcd_options
-from gtm.store.etcd.compaction import Maintenance
+from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.space import Database
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.leader_election import Election
@@ -59,8 +59,8 @@ def identity_sources(settings: ManagerSettings) -> list[WorkloadSource]:
         endpoint.identity for endpoint in settings.bundle_endpoints if endpoint.identity is not None
     ]
     identities = [
-        (settings.identity, match_kinds(MANAGER, DNS)),
-        *((identity, match_kinds(BUNDLE)) for identity in endpoint_identities),
+        (settings.identity, svid_matcher_for_kinds(MANAGER, DNS)),
+        *((identity, svid_matcher_for_kinds(BUNDLE)) for identity in endpoint_identities),
     ]
     return [
         WorkloadSource(identity.spire.socket, {identity.dir: matcher}, identity.spire.timeout)
@@ -86,11 +86,11 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._access_file = AccessFileWatcher(settings.api.access_file) if settings.api.access_file else None
         etcd = EtcdStore(etcd_options(settings.etcd), registry)
         retention_s = settings.compaction.retention if settings.xds and settings.compaction.enabled else None
-        self._maintenance = Maintenance(etcd, registry, retention_s=retention_s)
+        self._maintenance = EtcdMaintenance(etcd, registry, retention_s=retention_s)
         self._world_file = WorldFile(settings.state_dir)
         self._saved_world = self._world_file.load()
         self._snapshots = SnapshotCache()
-        geography_file = GeographyFile()  # shared, because a large file is slow to read
+        geography_file = GeographyCache()  # shared, because a large file is slow to read
         self._assignments = None
         if settings.xds:
             shard = Shard(manager_name=settings.name, max_standby_clusters=settings.xds.standby_assignments)
@@ -216,7 +216,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def _identify_agent(self, peer: PeerIdentity, node: NodeInfo) -> str:
         """Return the assignment view of an agent. Only its certificate decides, never its node metadata."""
         try:
-            return assignment_view(self._cluster_of(peer.spiffe_ids))
+            return assignment_view_name(self._cluster_of(peer.spiffe_ids))
         except PermissionError as error:
             raise PermissionError(f"{node.id}: {error}") from error
 

@@ -28,7 +28,7 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Store
@@ -38,7 +38,7 @@ _INITIAL_READ_TIMEOUT_S = 15.0
 """Time limit for the initial read from etcd."""
 
 
-class FixedCallerGate(Authenticator):
+class FixedCallerAuthenticator(Authenticator):
     """Authenticates every request as `caller`. Use it only on a socket that is private to that user."""
 
     def __init__(self, caller: Caller) -> None:
@@ -169,7 +169,7 @@ class BreakGlassClient(ApiClient):
                 ]
             )
         tls = TlsFiles(ca=files.bundle_path, certificate=files.svid_path, key=files.key_path)
-        self._options = EtcdOptions(tuple(etcd_endpoints), tls=None if plaintext else tls)
+        self._options = EtcdClientConfig(tuple(etcd_endpoints), tls=None if plaintext else tls)
         self._caller = Caller(name=name, role=Role.ADMIN, auth_method=AuthMethod.BREAK_GLASS)
         self._stack = AsyncExitStack()
 
@@ -183,7 +183,7 @@ class BreakGlassClient(ApiClient):
             await backend.wait_for_first_plan()
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
             application = api_application(
-                backend, CollectorRegistry(), authenticator=FixedCallerGate(self._caller)
+                backend, CollectorRegistry(), authenticator=FixedCallerAuthenticator(self._caller)
             )
             runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
             stack.push_async_callback(runner.cleanup)

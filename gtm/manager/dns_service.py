@@ -6,11 +6,11 @@ from collections.abc import Callable, Mapping
 
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.geo.maxmind import GeographyFile
-from gtm.dns.supervisor.secondaries import Secondaries
+from gtm.dns.geo.maxmind import GeographyCache
+from gtm.dns.supervisor.secondaries import SecondaryMonitor
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.manager.outputs.dns import AnswerOutput
-from gtm.manager.outputs.local_answers import LocalAnswers
+from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.settings import witness_timing
@@ -27,7 +27,7 @@ class DnsService:
         *,
         state_age_s: Callable[[], float],
         is_etcd_connected: Callable[[], bool],
-        geography_file: GeographyFile | None,
+        geography_file: GeographyCache | None,
     ) -> None:
         dns = settings.dns
         assert dns is not None
@@ -41,7 +41,7 @@ class DnsService:
             options=dns.server_options(settings.name),
             notify_source_addresses=dns.notify_source,
         )
-        self.local_answers = LocalAnswers(
+        self.local_answers = LocalCheckTracker(
             settings.name,
             witness,
             witness_timing(settings.witness),
@@ -49,7 +49,7 @@ class DnsService:
             is_etcd_connected=is_etcd_connected,
             state_dir=settings.state_dir,
         )
-        self._secondaries = Secondaries(
+        self._secondaries = SecondaryMonitor(
             self.pool, registry, get_state_age_s=state_age_s, on_alerts=self._report_secondaries
         )
         self.answers = AnswerOutput(

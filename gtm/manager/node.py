@@ -21,8 +21,8 @@ from prometheus_client import CollectorRegistry
 from gtm.control.demand.forecaster import DemandForecaster
 from gtm.control.views.alerts import IncidentTracker
 from gtm.control.views.service_metrics import ServiceMetrics
-from gtm.dns.geo.maxmind import GeographyFile
-from gtm.dns.publish.lease import FLEET, NodeIdentity
+from gtm.dns.geo.maxmind import GeographyCache
+from gtm.dns.publish.lease import FLEET, PublisherIdentity
 from gtm.manager.dns_service import DnsService
 from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
@@ -77,7 +77,7 @@ class PlanningNode(ABC, Generic[Settings]):
         identity: "IdentityFiles | None" = None,
         saved_world: SavedWorld | None = None,
         assignment_output: "AssignmentOutput | None" = None,
-        geography_file: GeographyFile | None = None,
+        geography_file: GeographyCache | None = None,
     ) -> None:
         self.name = settings.name
         self.heartbeat_s = settings.witness.heartbeat
@@ -264,7 +264,7 @@ class PlanningNode(ABC, Generic[Settings]):
             registry=self._registry,
         )
 
-    def _make_dns(self, geography_file: GeographyFile | None) -> DnsService:
+    def _make_dns(self, geography_file: GeographyCache | None) -> DnsService:
         return DnsService(
             self._settings,
             self._witness,
@@ -279,7 +279,7 @@ class PlanningNode(ABC, Generic[Settings]):
         node = self._publisher_identity()
         return PublicationOutput(election, self._registry, lambda: self._follower.connected, node)
 
-    def _publisher_identity(self) -> NodeIdentity:
+    def _publisher_identity(self) -> PublisherIdentity:
         return FLEET
 
     def _make_notifier(self) -> Notifier:

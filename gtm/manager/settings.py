@@ -12,7 +12,14 @@ from pydantic import Field, field_validator, model_validator
 
 from gtm.api.settings import ApiSettings, RetentionSettings
 from gtm.checks.settings import CheckSettings
-from gtm.dns.config import CookieOptions, DnssecOptions, ProxiedOptions, ServerOptions, TcpLimits, TlsOptions
+from gtm.dns.config import (
+    CookieOptions,
+    EncryptedDnsOptions,
+    OnlineSigningOptions,
+    ProxyProtocolOptions,
+    ServerOptions,
+    TcpLimits,
+)
 from gtm.dns.responder.response_rate_limit import RateLimits
 from gtm.model.document_base import Label
 from gtm.model.ids import Cidr
@@ -22,10 +29,10 @@ from gtm.settings.address import ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import (
     EtcdSettings,
-    FilePath,
     IdentitySettings,
     ListenSettings,
     LogSettings,
+    SettingsRelativePath,
     WitnessSettings,
 )
 
@@ -37,7 +44,7 @@ class CookieSettings(SettingsPart):
 
     enabled: bool = True
     """Whether the server issues and verifies cookies."""
-    secret_files: tuple[FilePath, ...] = Field(default=(), max_length=8)
+    secret_files: tuple[SettingsRelativePath, ...] = Field(default=(), max_length=8)
     """Files with one secret of 32 hexadecimal digits per line, shared by all servers of an address. The first
     secret creates cookies and all are accepted. Changed files are reloaded. By default each node generates
     its own secret and rotates it daily.
@@ -101,7 +108,7 @@ class DnsTcpSettings(SettingsPart):
 class DnssecSettings(SettingsPart):
     """Signing of zones whose `DnsZone` resource enables DNSSEC."""
 
-    keys: FilePath | None = None
+    keys: SettingsRelativePath | None = None
     """Directory with the zone keys (from `gtm dns keys` or BIND). Use the same keys on every node. Changed
     keys are reloaded. If unset, this node signs nothing.
     """
@@ -120,11 +127,11 @@ class DnsTlsSettings(SettingsPart):
     """Listen addresses for DNS over QUIC, usually also on port 853."""
     https: tuple[ListenAddress, ...] = ()
     """Listen addresses for DNS over HTTPS, served at `/dns-query`."""
-    certificate: FilePath
+    certificate: SettingsRelativePath
     """The server's certificate chain (PEM). A replaced certificate and key are reloaded without closing
     connections.
     """
-    key: FilePath
+    key: SettingsRelativePath
     """Private key of the certificate."""
 
 
@@ -167,7 +174,7 @@ class DnsSettings(SettingsPart):
     """Encrypted transports. They are off by default."""
     proxied: DnsProxiedSettings | None = None
     """PROXY protocol listeners for load balancers. They are off by default."""
-    tsig_key_files: tuple[FilePath, ...] = Field(default=(), max_length=32)
+    tsig_key_files: tuple[SettingsRelativePath, ...] = Field(default=(), max_length=32)
     """TSIG key files (RFC 8945) in `tsig-keygen` format. The keys authenticate requests from secondaries and
     sign NOTIFY messages to them. Changed files are reloaded.
     """
@@ -200,22 +207,22 @@ class DnsSettings(SettingsPart):
             tcp=TcpLimits(
                 connections=tcp.connections, per_client=tcp.per_client, idle_s=tcp.idle, query_s=tcp.query
             ),
-            dnssec=DnssecOptions(
+            dnssec=OnlineSigningOptions(
                 keys=str(self.dnssec.keys.absolute()) if self.dnssec.keys else "",
                 denials_per_s=self.dnssec.denials_per_s,
             ),
         )
 
-    def _proxied_options(self) -> ProxiedOptions:
+    def _proxied_options(self) -> ProxyProtocolOptions:
         if self.proxied is None:
-            return ProxiedOptions()
+            return ProxyProtocolOptions()
         addresses = tuple([address.pair for address in self.proxied.listen])
-        return ProxiedOptions(listen=addresses, trusted=self.proxied.trusted)
+        return ProxyProtocolOptions(listen=addresses, trusted=self.proxied.trusted)
 
-    def _tls_options(self) -> TlsOptions:
+    def _tls_options(self) -> EncryptedDnsOptions:
         if self.tls is None:
-            return TlsOptions()
-        return TlsOptions(
+            return EncryptedDnsOptions()
+        return EncryptedDnsOptions(
             listen=tuple([address.pair for address in self.tls.listen]),
             quic=tuple([address.pair for address in self.tls.quic]),
             https=tuple([address.pair for address in self.tls.https]),
@@ -254,9 +261,9 @@ class BundleEndpointSettings(ListenSettings):
 
     identity: IdentitySettings | None = None
     """The endpoint's SPIFFE identity. Use the same ID on every manager, because peers expect only one."""
-    certificate: FilePath | None = None
+    certificate: SettingsRelativePath | None = None
     """A publicly trusted certificate, followed by its intermediates (PEM). It is reloaded on renewal."""
-    key: FilePath | None = None
+    key: SettingsRelativePath | None = None
     """Private key of the certificate."""
 
     @model_validator(mode="after")
@@ -307,7 +314,7 @@ class ManagerSettings(SettingsPart):
     """Listeners from which federated peers fetch this fleet's trust bundles."""
     dns: DnsSettings | None = None
     """The authoritative DNS server. If unset, this process serves no DNS queries."""
-    state_dir: FilePath
+    state_dir: SettingsRelativePath
     """Directory for the last known state, which is served while etcd is unreachable."""
     identity: IdentitySettings
     """This process's SPIFFE identity in the control plane's trust domain."""
@@ -365,7 +372,7 @@ class StandaloneSettings(SettingsPart):
 
     name: Label = "local"
     """This process's name as a witness, and its default NSID."""
-    state_dir: FilePath = Path("gtm-state")
+    state_dir: SettingsRelativePath = Path("gtm-state")
     """Directory for the database, the API token and the DNS answers. Only its owner may write to it."""
     dns: StandaloneDnsSettings = StandaloneDnsSettings()
     """The authoritative DNS server."""

@@ -51,8 +51,8 @@ Label = Annotated[str, Field(pattern=LABEL)]
 OBJECT = r"^[a-z0-9]+((-+|\.)[a-z0-9]+)*$"
 ObjectName = Annotated[str, Field(pattern=OBJECT, max_length=253)]
 Host = Annotated[str, Field(pattern=HOST, max_length=253)]
-TrustDomain = Annotated[str, Field(pattern=TRUST_DOMAIN)]
-Port = Annotated[int, Field(ge=1, le=65535)]
+ValidTrustDomainName = Annotated[str, Field(pattern=TRUST_DOMAIN)]
+ValidPortNumber = Annotated[int, Field(ge=1, le=65535)]
 HostPort = Annotated[str, Field(pattern=HOST_PORT), AfterValidator(_check_port_range)]
 """`host:port`, with an IPv6 address in brackets."""
 

@@ -4,11 +4,12 @@
 `gtm.health.gray_failure` measures an impairment, and `gtm.health.shift_steps` moves it through its states.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
 
 import msgspec
 
-from gtm.model.ids import PlanTime, WholePercent
+from gtm.model.ids import ClusterName, PlanTime, WholePercent
 
 PlanTimeAndPenalty = tuple[float, float]
 """A plan time, and the flap damping penalty at that time."""
@@ -133,3 +134,16 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
         if self.blocker is not None:
             return f"its traffic stays: {BLOCKER_SENTENCES[self.blocker]}"
         return "it keeps its whole share"
+
+
+def describe_impairment_changes(
+    recorded: Mapping[ClusterName, Impairment], proposed: Mapping[ClusterName, Impairment]
+) -> list[str]:
+    """Return a line for each cluster whose record ends or changes."""
+    ended = [f"{name} has no gray failure" for name in recorded if name not in proposed]
+    changed = [
+        f"{name} gray failure is {impairment.state}: {impairment.evidence}; {impairment.effect}"
+        for name, impairment in proposed.items()
+        if recorded.get(name) != impairment
+    ]
+    return ended + changed

@@ -16,7 +16,7 @@ from gtm.model.ids import (
 )
 from gtm.model.impairment import Impairment, PlanTimeAndPenalty
 
-WitnessRounds = dict[WitnessName, ProbeRound]
+LastProbeRoundByWitness = dict[WitnessName, ProbeRound]
 """The last completed probe round, by witness name."""
 GatewayAndSide = str
 """One listener of one gateway, as `<gateway>/<side>`."""
@@ -46,7 +46,7 @@ class HeartbeatLoss(msgspec.Struct, frozen=True, kw_only=True):
 
     at: PlanTime
     """The plan time at which the loss was recorded."""
-    rounds: WitnessRounds = {}
+    rounds: LastProbeRoundByWitness = {}
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):

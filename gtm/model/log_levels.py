@@ -13,8 +13,8 @@ MAX_DURATION_S = 3600.0
 
 LogLevel = Literal["trace", "debug", "info", "warning", "error", "critical", "off"]
 LoggerName = Annotated[str, msgspec.Meta(pattern=r"^(\*|[a-z0-9_]+)$", max_length=64)]
-Levels = Annotated[dict[LoggerName, LogLevel], msgspec.Meta(max_length=200)]
-Duration = Annotated[float, msgspec.Meta(ge=1, le=MAX_DURATION_S)]
+LogLevelByLogger = Annotated[dict[LoggerName, LogLevel], msgspec.Meta(max_length=200)]
+LogOverrideSeconds = Annotated[float, msgspec.Meta(ge=1, le=MAX_DURATION_S)]
 
 NodeId = str
 """The node ID of an Envoy."""
@@ -25,8 +25,8 @@ ReportedLoggerName = str
 class LogOverride(msgspec.Struct, frozen=True, kw_only=True):
     """`logs/<c>/<gateway>/override`: levels that last `for_s`, until `until_s` on the manager's clock."""
 
-    levels: Levels
-    for_s: Duration
+    levels: LogLevelByLogger
+    for_s: LogOverrideSeconds
     until_s: UnixTime
 
 

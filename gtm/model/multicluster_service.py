@@ -83,7 +83,7 @@ class DirectEndpoints(msgspec.Struct, frozen=True, kw_only=True):
     endpoints: tuple[HostnameAndAddress, ...]
 
 
-class PublicGatewayPort(msgspec.Struct, frozen=True, kw_only=True):
+class GatewayAddressesOnPort(msgspec.Struct, frozen=True, kw_only=True):
     """Gateway addresses that accept callers on one port."""
 
     port: int
@@ -109,4 +109,4 @@ class ImportedService(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     traffic_distribution: str = ""
     conflicts: tuple[ExportConflict, ...] = ()
     direct: dict[ExportingClusterName, DirectEndpoints] = {}
-    public: dict[ExportingClusterName, tuple[PublicGatewayPort, ...]] = {}
+    public: dict[ExportingClusterName, tuple[GatewayAddressesOnPort, ...]] = {}

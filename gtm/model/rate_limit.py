@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Literal
 
 from gtm.model.ids import HeaderName
-from gtm.model.traffic import FieldMatch
+from gtm.model.traffic import HeaderOrQueryMatch
 
-Side = Literal["egress", "public", "ingress"]
+RateLimitListener = Literal["egress", "public", "ingress"]
 ADDRESS = ""
 """Used in place of a header name to mean the client's address."""
 
@@ -23,9 +23,9 @@ class RateLimitRule:
     requests_per_window: int
     window_s: float
     burst: int
-    matches: tuple[FieldMatch, ...] = ()
+    matches: tuple[HeaderOrQueryMatch, ...] = ()
     """A request counts against the limit if it satisfies all of these."""
-    exemptions: tuple[tuple[FieldMatch, ...], ...] = ()
+    exemptions: tuple[tuple[HeaderOrQueryMatch, ...], ...] = ()
     """A request does not count if it satisfies every match of one entry."""
     bucket_key_headers: tuple[str, ...] = ()
     """Headers (or ADDRESS) whose values get separate buckets. Requests without the header share one."""
@@ -33,7 +33,7 @@ class RateLimitRule:
     """The number of requests that one request counts as."""
     bucket_group: str = ""
     """Limits in the same group share their buckets. They differ only in name, matches and cost."""
-    listeners: frozenset[Side] = frozenset({"egress", "public"})
+    listeners: frozenset[RateLimitListener] = frozenset({"egress", "public"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ from enum import StrEnum
 
 import msgspec
 
-PlaceholderName = str
+ReasonPlaceholderName = str
 """The name of a placeholder in a reason's sentence."""
 
 
@@ -121,7 +121,7 @@ class Because(msgspec.Struct, frozen=True, gc=False):
     """A reason and the values for its sentence."""
 
     reason: Reason
-    values: dict[PlaceholderName, str] = {}
+    values: dict[ReasonPlaceholderName, str] = {}
     """The values for the placeholders in the reason's sentence."""
 
     def __str__(self) -> str:

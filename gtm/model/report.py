@@ -218,7 +218,7 @@ class SideTraffic(msgspec.Struct, frozen=True, kw_only=True):
     """Rate of new requests."""
 
 
-TrafficByListener = dict[str, SideTraffic]
+GatewayTrafficByListener = dict[str, SideTraffic]
 """The traffic of each gateway listener, by the listener's name."""
 
 
@@ -233,7 +233,7 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     nacks: tuple[Nack, ...] = ()
     since_s: UnixTime = 0.0
     """The agent's wall time at which the gateway became disconnected, rejecting, lagging or synced."""
-    remaining: TrafficByListener = {}
+    remaining: GatewayTrafficByListener = {}
     """The traffic per listener, reported only while the cluster is drained."""
     assignment: Digest = ""
     """The version of the agent's current assignment, or empty if not reported."""

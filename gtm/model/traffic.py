@@ -26,7 +26,7 @@ class TextMatch:
 
 
 @dataclass(frozen=True, slots=True)
-class FieldMatch:
+class HeaderOrQueryMatch:
     """A match on a header, pseudo-header or query parameter, optionally inverted."""
 
     name: str
@@ -53,8 +53,8 @@ class Match:
 
     path: TextMatch | None = None
     ignore_case: bool = False
-    headers: tuple[FieldMatch, ...] = ()
-    query_params: tuple[FieldMatch, ...] = ()
+    headers: tuple[HeaderOrQueryMatch, ...] = ()
+    query_params: tuple[HeaderOrQueryMatch, ...] = ()
     claims: tuple[JwtClaimMatch, ...] = ()
     grpc_only: bool = False
     on_egress_listener: bool = True
@@ -77,16 +77,16 @@ class HeaderChange:
 NO_CHANGE = HeaderChange()
 
 
-class PortChoice(NamedTuple):
+class DestinationPort(NamedTuple):
     """A destination port, where 0 means the service's first port."""
 
     number: int = 0
     preserved_ports: tuple[int, ...] = ()
     """If the rule names no port, the caller ports that are kept as the destination port."""
 
-    def for_caller_port(self, called_service_port: int) -> "PortChoice":
+    def for_caller_port(self, called_service_port: int) -> "DestinationPort":
         """Return the destination port for callers of `called_service_port`."""
-        return PortChoice(called_service_port) if called_service_port in self.preserved_ports else self
+        return DestinationPort(called_service_port) if called_service_port in self.preserved_ports else self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,7 +95,7 @@ class Destination:
 
     service: ServiceKey | None
     subset: str = ""
-    port: PortChoice = PortChoice()
+    port: DestinationPort = DestinationPort()
     weight: int = 1
     request_headers: HeaderChange = NO_CHANGE
     response_headers: HeaderChange = NO_CHANGE
@@ -141,7 +141,7 @@ class Redirect:
             or self.regex_and_substitution
         ):
             return match
-        other_scheme = FieldMatch(":scheme", TextMatch("exact", self.scheme), invert=True)
+        other_scheme = HeaderOrQueryMatch(":scheme", TextMatch("exact", self.scheme), invert=True)
         return replace(match, headers=(*match.headers, other_scheme))
 
 
@@ -164,7 +164,7 @@ class Retry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InjectedHttpFault:
+class RouteFaultInjection:
     """Fault injection: the delay or error, and how many requests get it."""
 
     delay_s: float = 0.0
@@ -180,7 +180,7 @@ class Mirror:
 
     service: ServiceKey
     subset: str = ""
-    port: PortChoice = PortChoice()
+    port: DestinationPort = DestinationPort()
     per_million: int = MILLION
 
 
@@ -212,7 +212,7 @@ class Session:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Rule:
+class HttpRoutingRule:
     """The action for requests that match any of `matches`: destinations, a redirect or a direct response.
 
     A `timeout_s` of None uses the service's timeout, and 0 turns it off.
@@ -228,13 +228,13 @@ class Rule:
     response_headers: HeaderChange = NO_CHANGE
     timeout_s: float | None = None
     retry: Retry | None = None
-    fault: InjectedHttpFault | None = None
+    fault: RouteFaultInjection | None = None
     mirrors: tuple[Mirror, ...] = ()
     cors: Cors | None = None
     missing_destination_status: int = 503
     session: Session | None = None
 
-    def for_caller_port(self, called_service_port: int) -> "Rule":
+    def for_caller_port(self, called_service_port: int) -> "HttpRoutingRule":
         """Return the rule as it applies to callers of an additional port."""
         return replace(
             self,
@@ -271,4 +271,4 @@ class HostRules:
     """Ordered rules for a set of hosts. A request that matches none gets a 404."""
 
     hosts: frozenset[str]
-    rules: tuple[Rule, ...]
+    rules: tuple[HttpRoutingRule, ...]

@@ -27,7 +27,7 @@ from gtm.model.security import (
 CLUSTER_LOCAL = "cluster.local"
 """In a policy, this trust domain names the workloads of every cluster in the fleet."""
 
-CheckReplacer = Callable[[AttributeMatch, bool], Condition]
+IdentityMatchReplacer = Callable[[AttributeMatch, bool], Condition]
 """Replaces an identity check. The flag is true if a match helps the caller, and false if it harms."""
 
 _GATEWAY_PATTERN = re.compile(r"^spiffe://[^/]+/gtm/|\*/?(gtm/)?gateway/")
@@ -72,7 +72,9 @@ def names_gateway(check: AttributeMatch) -> bool:
     return "/sa/" not in check.match_value and _GATEWAY_PATTERN.search(check.match_value) is not None
 
 
-def replace_identity_checks(security: ServiceSecurity, replace_check: CheckReplacer) -> ServiceSecurity:
+def replace_identity_checks(
+    security: ServiceSecurity, replace_check: IdentityMatchReplacer
+) -> ServiceSecurity:
     """Return the policies with each identity check replaced by the result of `replace_check`."""
 
     def bind_all(policies: tuple[AccessPolicy, ...], *, match_allows: bool) -> tuple[AccessPolicy, ...]:
@@ -92,7 +94,9 @@ def replace_identity_checks(security: ServiceSecurity, replace_check: CheckRepla
     )
 
 
-def _replace_checks(condition: Condition, replace_check: CheckReplacer, *, match_allows: bool) -> Condition:
+def _replace_checks(
+    condition: Condition, replace_check: IdentityMatchReplacer, *, match_allows: bool
+) -> Condition:
     if isinstance(condition, AttributeMatch):
         return (
             replace_check(condition, match_allows)

@@ -17,7 +17,7 @@ from gtm.model.ids import DocumentKey, PlanTime, ServiceKey
 from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.message import Message, distinct_lines, one_line
+from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 
 MAX_SERVICES = 1000
 """The most service names in one message."""
@@ -40,7 +40,7 @@ class AlertCondition(NamedTuple):
     address: str = ""
 
 
-Conditions = Mapping[AlertCondition, frozenset[str]]
+ServicesByAlertCondition = Mapping[AlertCondition, frozenset[str]]
 """The affected services of each condition."""
 _NONE: frozenset[str] = frozenset()
 _OVERRIDES = (Reason.DRAINED, Reason.FORCED_DOWN)
@@ -64,13 +64,13 @@ _WORDING = {
 }
 
 
-class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
+class AlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
     """The conditions at `plan_time`, and those that began or ended but are in no message yet."""
 
     plan_time: PlanTime
-    active: Conditions = {}
-    unreported_began: Conditions = {}
-    unreported_ended: Conditions = {}
+    active: ServicesByAlertCondition = {}
+    unreported_began: ServicesByAlertCondition = {}
+    unreported_ended: ServicesByAlertCondition = {}
     reasons: Mapping[AlertCondition, tuple[str, ...]] = {}
     """Why conditions began, recorded at once because the plan forgets it when they end."""
 
@@ -85,7 +85,7 @@ class ConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
         return by_cluster
 
 
-def track_conditions(before: ConditionChanges, world: World, plan: RoutingPlan) -> ConditionChanges:
+def track_conditions(before: AlertConditionState, world: World, plan: RoutingPlan) -> AlertConditionState:
     """Add the changes since `before`. Returns `before` itself if there are none."""
     active, failed_since = _conditions(world, plan, before)
     began = dict(before.unreported_began)
@@ -106,20 +106,24 @@ def track_conditions(before: ConditionChanges, world: World, plan: RoutingPlan) 
             ended[condition] = ended.get(condition, _NONE) | recovered
     if not changed:
         return before
-    return ConditionChanges(
+    return AlertConditionState(
         plan_time=world.clock, active=active, unreported_began=began, unreported_ended=ended, reasons=reasons
     )
 
 
 def take_cluster_messages(
-    changes: ConditionChanges, cluster: str, plan: RoutingPlan
-) -> tuple[ConditionChanges, list[Message]]:
+    condition_state: AlertConditionState, cluster: str, plan: RoutingPlan
+) -> tuple[AlertConditionState, list[NotificationMessage]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
     out_of_rotation = AlertCondition(ConditionKind.OUT, cluster)
     failed_over = _NONE.union(
         *(
             conditions.get(out_of_rotation, _NONE)
-            for conditions in (changes.active, changes.unreported_began, changes.unreported_ended)
+            for conditions in (
+                condition_state.active,
+                condition_state.unreported_began,
+                condition_state.unreported_ended,
+            )
         )
     )
     messages = []
@@ -127,22 +131,22 @@ def take_cluster_messages(
         services: set[str] = set()
         details: list[str] = []
         for condition, names in sorted(
-            (changes.unreported_began if begins else changes.unreported_ended).items()
+            (condition_state.unreported_began if begins else condition_state.unreported_ended).items()
         ):
             if (condition.trouble, condition.cluster) != (trouble, cluster):
                 continue
-            affected = names if begins else names - changes.active.get(condition, _NONE)
+            affected = names if begins else names - condition_state.active.get(condition, _NONE)
             # A failover already covers what else went wrong in the cluster.
             if trouble is ConditionKind.ADDRESS:
                 affected -= failed_over
             elif trouble is ConditionKind.IMPAIRED and not begins:
-                affected -= changes.active.get(out_of_rotation, _NONE)
+                affected -= condition_state.active.get(out_of_rotation, _NONE)
             if affected:
                 services |= affected
-                details += changes.reasons.get(condition, ()) if begins else [condition.address]
+                details += condition_state.reasons.get(condition, ()) if begins else [condition.address]
         if services:
             still_out = (
-                sorted(services & changes.active.get(out_of_rotation, _NONE))
+                sorted(services & condition_state.active.get(out_of_rotation, _NONE))
                 if trouble is ConditionKind.OUT
                 else []
             )
@@ -150,27 +154,27 @@ def take_cluster_messages(
             details = [*details[:_MAX_NAMED], *splits]
             messages.append(_message(event_type, summary, cluster, sorted(services), details))
     remaining = msgspec.structs.replace(
-        changes,
+        condition_state,
         unreported_began={
-            key: names for key, names in changes.unreported_began.items() if key.cluster != cluster
+            key: names for key, names in condition_state.unreported_began.items() if key.cluster != cluster
         },
         unreported_ended={
-            key: names for key, names in changes.unreported_ended.items() if key.cluster != cluster
+            key: names for key, names in condition_state.unreported_ended.items() if key.cluster != cluster
         },
-        reasons={key: reasons for key, reasons in changes.reasons.items() if key.cluster != cluster},
+        reasons={key: reasons for key, reasons in condition_state.reasons.items() if key.cluster != cluster},
     )
     return remaining, messages
 
 
 def _message(
     event_type: str, summary_template: str, cluster: str, services: list[str], details: list[str]
-) -> Message:
+) -> NotificationMessage:
     count = len(services)
     if count > 1:
         more = f" and {count - _MAX_NAMED} more" if count > _MAX_NAMED else ""
         details = [*details, f"Services: {', '.join(services[:_MAX_NAMED])}{more}"]
     subject = services[0] if count == 1 else f"{count} services"
-    return Message(
+    return NotificationMessage(
         type=event_type,
         summary=one_line(summary_template.format(cluster=cluster, services=subject)),
         details=distinct_lines(details),
@@ -180,7 +184,9 @@ def _message(
     )
 
 
-def _conditions(world: World, plan: RoutingPlan, before: ConditionChanges) -> tuple[Conditions, Conditions]:
+def _conditions(
+    world: World, plan: RoutingPlan, before: AlertConditionState
+) -> tuple[ServicesByAlertCondition, ServicesByAlertCondition]:
     """Return the current conditions, and the failovers since `before`, even those that are over."""
     active = defaultdict[AlertCondition, set[str]](set)
     failed = defaultdict[AlertCondition, set[str]](set)

@@ -4,8 +4,8 @@
 import msgspec
 
 from gtm.drill.records import LOCK, DrillLock, State, report_key, state_key
-from gtm.notify.message import Message, distinct_lines, one_line
-from gtm.notify.records import LogHead, decode
+from gtm.notify.message import NotificationMessage, distinct_lines, one_line
+from gtm.notify.records import NotificationCheckpoint, decode
 from gtm.store import keys
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
@@ -27,7 +27,9 @@ class DrillResults:
         self._store = store
         self._idle_audit_revisions: list[int] | None = None
 
-    async def read(self, notification_head: LogHead, plan_time: float) -> tuple[LogHead, list[Message]]:
+    async def read(
+        self, notification_head: NotificationCheckpoint, plan_time: float
+    ) -> tuple[NotificationCheckpoint, list[NotificationMessage]]:
         """Return a few results that `notification_head` lacks, and the head that includes them."""
         notification_head, messages = await self._read_ended_drills(notification_head)
         lock = decode(await read_entry(self._store, LOCK), DrillLock)
@@ -38,7 +40,9 @@ class DrillResults:
                 notification_head = msgspec.structs.replace(notification_head, lost_drill=lock.drill)
         return notification_head, messages
 
-    async def _read_ended_drills(self, notification_head: LogHead) -> tuple[LogHead, list[Message]]:
+    async def _read_ended_drills(
+        self, notification_head: NotificationCheckpoint
+    ) -> tuple[NotificationCheckpoint, list[NotificationMessage]]:
         store = self._store
         audit_revisions = [
             entry.mod_revision for entry in (await store.list(_AUDIT_HEAD, keys_only=True)).entries
@@ -70,8 +74,8 @@ class DrillResults:
         return notification_head, messages
 
 
-def _message(state: State, drill_outcome: str, reason: str) -> Message:
-    return Message(
+def _message(state: State, drill_outcome: str, reason: str) -> NotificationMessage:
+    return NotificationMessage(
         type="drill.ended",
         summary=one_line(f"Drill {drill_outcome}: {state.title}"),
         details=distinct_lines(

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.notify.message import Message, distinct_lines, one_line
+from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 
 MAX_NAMES = 10
 """The most services, and the most clusters, that a stored or sent incident names."""
@@ -43,7 +43,7 @@ def bounded(incident: Incident) -> Incident:
     )
 
 
-def reports_start(message: Message, incident: Incident) -> bool:
+def reports_start(message: NotificationMessage, incident: Incident) -> bool:
     """Return whether a message about a cluster, rollout or secondary reports the incident's cause."""
     if message.type == "rollout.ended":
         is_rollback = message.outcome == "rolled-back" and incident.kind == "rollout-rolled-back"
@@ -55,7 +55,7 @@ def reports_start(message: Message, incident: Incident) -> bool:
     return incident.kind in _OPENED_BY.get(message.type, ()) and message.cluster in incident.clusters
 
 
-def reports_end(message: Message, incident: Incident) -> bool:
+def reports_end(message: NotificationMessage, incident: Incident) -> bool:
     """Return whether a message reports the end of an incident that is no longer in the list."""
     if message.type == "rollout.ended":
         return incident.kind.startswith("rollout-") and incident.services == message.services
@@ -72,12 +72,14 @@ def are_related(first: Incident, second: Incident) -> bool:
     return not set(first.clusters).isdisjoint(second.clusters)
 
 
-def opening_message(incidents: Sequence[Incident]) -> Message:
+def opening_message(incidents: Sequence[Incident]) -> NotificationMessage:
     """Return the message for new incidents of one kind, still without them. The most severe comes first."""
     return _message("incident.opened", incidents[0].severity.value.capitalize(), incidents)
 
 
-def resolution_message(incidents: Sequence[Incident], related_open_incidents: Sequence[Incident]) -> Message:
+def resolution_message(
+    incidents: Sequence[Incident], related_open_incidents: Sequence[Incident]
+) -> NotificationMessage:
     """Return the message for ended incidents of one kind.
 
     `related_open_incidents` are open in the same clusters.
@@ -87,12 +89,12 @@ def resolution_message(incidents: Sequence[Incident], related_open_incidents: Se
 
 
 def with_incidents(
-    message: Message,
+    message: NotificationMessage,
     *,
     opened: Sequence[Incident] = (),
     resolved: Sequence[Incident] = (),
     superseded_incidents: Sequence[Incident] = (),
-) -> Message:
+) -> NotificationMessage:
     """Add incidents to a message, as data and as text. The superseded ones gave way to one in `opened`.
 
     The first of `opened`, which is the most severe, becomes the summary.
@@ -115,11 +117,11 @@ def with_incidents(
     )
 
 
-def _message(event_type: str, summary_prefix: str, incidents: Sequence[Incident]) -> Message:
+def _message(event_type: str, summary_prefix: str, incidents: Sequence[Incident]) -> NotificationMessage:
     first = incidents[0]
     other_count = len(incidents) - 1
     more = f" (and {other_count} more of the kind {first.kind})" if other_count else ""
-    return Message(type=event_type, summary=one_line(f"{summary_prefix}: {first.summary}{more}"))
+    return NotificationMessage(type=event_type, summary=one_line(f"{summary_prefix}: {first.summary}{more}"))
 
 
 def _describe(incidents: Sequence[Incident], message_summary: str) -> Iterator[str]:

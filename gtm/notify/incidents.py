@@ -23,7 +23,7 @@ from gtm.notify.incident_messages import (
     resolution_message,
     with_incidents,
 )
-from gtm.notify.message import Message
+from gtm.notify.message import NotificationMessage
 from gtm.notify.records import OpenIncident
 
 MAX_OPEN = 100
@@ -39,8 +39,8 @@ class IncidentAnnouncer:
     it.
     """
 
-    def __init__(self, manager_name: str, announce_after_s: float, resolve_after_s: float) -> None:
-        self._name = manager_name
+    def __init__(self, observing_manager_name: str, announce_after_s: float, resolve_after_s: float) -> None:
+        self._name = observing_manager_name
         self._wait_s = announce_after_s
         self._quiet_s = resolve_after_s
         self._first_and_last_seen: dict[str, tuple[float, float]] = {}
@@ -54,14 +54,14 @@ class IncidentAnnouncer:
         self,
         stored_incidents: Mapping[str, OpenIncident],
         current_incidents: Sequence[Incident],
-        outgoing_messages: Sequence[Message],
+        messages_to_annotate: Sequence[NotificationMessage],
         *,
         heartbeats: Mapping[str, WitnessHeartbeat],
         clusters_with_pending_message: Collection[str],
         is_plan_settled: bool,
         monotonic_s: float,
-    ) -> tuple[dict[str, OpenIncident], list[Message]]:
-        """Return the incidents to store, and `outgoing_messages` with their incidents, then new ones.
+    ) -> tuple[dict[str, OpenIncident], list[NotificationMessage]]:
+        """Return the incidents to store, and `messages_to_annotate` with their incidents, then new ones.
 
         `clusters_with_pending_message` will soon have a message of another type, so their incidents wait for
         it.
@@ -74,7 +74,7 @@ class IncidentAnnouncer:
             for incident in current_incidents:
                 if monotonic_s >= self._first_and_last_seen[incident.id][0] + self._wait_s:
                     pending_incidents.add(incident)
-        result = [pending_incidents.attach_to(message) for message in outgoing_messages]
+        result = [pending_incidents.attach_to(message) for message in messages_to_annotate]
 
         def awaits_another_type(incident: Incident) -> bool:
             if incident.kind not in ROTATION_KINDS:
@@ -97,7 +97,7 @@ class IncidentAnnouncer:
         open_incidents: "_OpenIncidentTable",
         must_wait: Callable[[Incident], bool],
         monotonic_s: float,
-    ) -> Iterator[Message]:
+    ) -> Iterator[NotificationMessage]:
         """Yield a message for each kind that is due. Only consumed messages change `open_incidents`."""
         for kind, group in _by_kind(open_incidents.unannounced(), must_wait).items():
             pause_s = self._wait_s if group[0].severity is IncidentSeverity.CRITICAL else self._quiet_s
@@ -152,11 +152,11 @@ class _OpenIncidentTable:
         self,
         stored_incidents: Mapping[str, OpenIncident],
         current_incidents: Sequence[Incident],
-        manager_name: str,
+        observing_manager_name: str,
         heartbeats: Mapping[str, WitnessHeartbeat],
     ) -> None:
         self._current = {incident.id: incident for incident in current_incidents}
-        self._name = manager_name
+        self._name = observing_manager_name
         self._heartbeats = heartbeats
         self.entries = {key: self._with_own_sighting(entry) for key, entry in stored_incidents.items()}
 
@@ -187,7 +187,7 @@ class _OpenIncidentTable:
             if not self._live_observers(self.entries[incident.id])
         ]
 
-    def attach_to(self, message: Message) -> Message:
+    def attach_to(self, message: NotificationMessage) -> NotificationMessage:
         """Return a message of another type with the incidents whose start or end it reports."""
         for incident in self._current.values():
             if reports_start(message, incident):
@@ -199,8 +199,8 @@ class _OpenIncidentTable:
         return self.announce(message, opened[:MAX_PER_MESSAGE], resolved)
 
     def announce(
-        self, message: Message, opened: Sequence[Incident], resolved: Sequence[Incident] = ()
-    ) -> Message:
+        self, message: NotificationMessage, opened: Sequence[Incident], resolved: Sequence[Incident] = ()
+    ) -> NotificationMessage:
         """Mark incidents as announced by `message`, and end the earlier stages of their failures."""
         active = [incident for incident in opened if incident.id in self._current]
         earlier = [old for old in self._unseen_locally() if any(are_related(old, new) for new in active)]
@@ -209,7 +209,7 @@ class _OpenIncidentTable:
             self.entries[incident.id] = replace(self.entries[incident.id], incident=incident, announced=True)
         return with_incidents(message, opened=opened, resolved=resolved, superseded_incidents=replaced)
 
-    def resolve(self, ended: Sequence[Incident]) -> Message:
+    def resolve(self, ended: Sequence[Incident]) -> NotificationMessage:
         """End incidents with a message of their own."""
         related = [new for new in self._current.values() if any(are_related(old, new) for old in ended)]
         return with_incidents(resolution_message(ended, related), resolved=self._remove(ended))

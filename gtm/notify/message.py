@@ -24,7 +24,7 @@ _BARE_MARKUP = re.compile(r"(?<!\w)@(?=\w)|\](?=\()")
 """Mentions and Markdown links, which Slack-compatible servers act on even without angle brackets."""
 
 
-class Message(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class NotificationMessage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a notification says. `services` may list fewer than `service_count`."""
 
     type: str
@@ -56,7 +56,7 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     at_s: UnixTime
-    message: Message
+    message: NotificationMessage
 
 
 def one_line(text: str) -> str:

@@ -18,7 +18,7 @@ from gtm.notify.records import CURSORS, DeliveryCursor, decode
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.sender import Sender
 from gtm.notify.settings import NotificationSettings
-from gtm.notify.webhook import NotDelivered, Webhook
+from gtm.notify.webhook import NotDelivered, WebhookClient
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Store
@@ -79,7 +79,7 @@ class Notifier:
         )
         self._senders = {}
         for destination in settings.destinations:
-            webhook = Webhook(destination, allowed_networks)
+            webhook = WebhookClient(destination, allowed_networks)
             try:
                 webhook.read_files()
             except NotDelivered as error:

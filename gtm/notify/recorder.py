@@ -18,24 +18,24 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import ConditionChanges, take_cluster_messages, track_conditions
+from gtm.notify.conditions import AlertConditionState, take_cluster_messages, track_conditions
 from gtm.notify.drills import DrillResults
 from gtm.notify.incidents import IncidentAnnouncer
-from gtm.notify.message import Message, Notification
+from gtm.notify.message import Notification, NotificationMessage
 from gtm.notify.records import (
     CURSORS,
     HEAD,
     INCIDENTS,
     LOG,
     DeliveryCursor,
-    LogHead,
+    NotificationCheckpoint,
     OpenIncident,
     OpenIncidents,
     decode,
     log_key,
-    pack_condition_changes,
+    pack_condition_state,
     sequence_of,
-    unpack_condition_changes,
+    unpack_condition_state,
 )
 from gtm.notify.rollouts import last_events, rollout_results
 from gtm.notify.secondaries import secondary_changes
@@ -54,7 +54,7 @@ ListIncidents = Callable[[], Awaitable[Sequence[Incident]]]
 
 
 class Recorder:
-    """One manager's writer of the log. `clock` times only waits, on this machine.
+    """One manager's writer of the log. `monotonic_clock` times only waits, on this machine.
 
     `manager_name` is the name of the manager's heartbeat. Without `list_incidents`, no incident is recorded.
     """
@@ -63,14 +63,14 @@ class Recorder:
         self,
         store: Store,
         settings: NotificationSettings,
-        clock: Callable[[], float] = time.monotonic,
+        monotonic_clock: Callable[[], float] = time.monotonic,
         *,
         manager_name: str = "",
         list_incidents: ListIncidents | None = None,
     ) -> None:
         self._store = store
         self._settings = settings
-        self._clock = clock
+        self._clock = monotonic_clock
         self._drills = DrillResults(store)
         self._list_incidents = list_incidents
         self._list_again_at = 0.0
@@ -78,9 +78,9 @@ class Recorder:
             manager_name, settings.group_wait, MAX_GROUP_WAITS * settings.group_wait
         )
         self._incidents: dict[str, OpenIncident] = {}
-        self._head: LogHead | None = None
+        self._head: NotificationCheckpoint | None = None
         self._head_revision = 0
-        self._changes = ConditionChanges(plan_time=0.0)
+        self._changes = AlertConditionState(plan_time=0.0)
         self._unchanged_inputs: tuple[object, ...] = ()
         self._groups: dict[str, tuple[list[object], float, float]] = {}
         """By cluster: its waiting changes, and when the first and the last of them were seen."""
@@ -125,8 +125,13 @@ class Recorder:
         return True
 
     async def _add_incidents(
-        self, world: World, changes: ConditionChanges, messages: list[Message], *, is_plan_settled: bool
-    ) -> tuple[dict[str, OpenIncident], list[Message]]:
+        self,
+        world: World,
+        condition_state: AlertConditionState,
+        messages: list[NotificationMessage],
+        *,
+        is_plan_settled: bool,
+    ) -> tuple[dict[str, OpenIncident], list[NotificationMessage]]:
         began_s = self._clock()
         if self._list_incidents is None or (began_s < self._list_again_at and not messages):
             return self._incidents, messages
@@ -140,16 +145,16 @@ class Recorder:
             current,
             messages,
             heartbeats=world.heartbeats,
-            clusters_with_pending_message=changes.unreported_by_cluster().keys(),
+            clusters_with_pending_message=condition_state.unreported_by_cluster().keys(),
             is_plan_settled=is_plan_settled,
             monotonic_s=now,
         )
 
-    def _due_clusters(self, changes: ConditionChanges, *, is_plan_settled: bool) -> list[str]:
+    def _due_clusters(self, condition_state: AlertConditionState, *, is_plan_settled: bool) -> list[str]:
         now = self._clock()
         wait_s = self._settings.group_wait
         groups = {}
-        for cluster, content in changes.unreported_by_cluster().items():
+        for cluster, content in condition_state.unreported_by_cluster().items():
             previous_content, first_seen, last_seen = self._groups.get(cluster, (None, now, now))
             groups[cluster] = (content, first_seen, last_seen if previous_content == content else now)
         self._groups = groups
@@ -161,16 +166,16 @@ class Recorder:
 
     async def _append(
         self,
-        head: LogHead,
-        changes: ConditionChanges,
+        head: NotificationCheckpoint,
+        condition_state: AlertConditionState,
         incidents: dict[str, OpenIncident],
-        messages: list[Message],
+        messages: list[NotificationMessage],
     ) -> None:
         operations: list[Put | Delete] = []
         for number, message in enumerate(messages, head.sequence + 1):
             entry = Notification(id=f"msg_{uuid.uuid4().hex}", at_s=round(time.time(), 3), message=message)
             operations.append(Put(log_key(number), msgspec.json.encode(entry)))
-        stored = await asyncio.to_thread(pack_condition_changes, changes)
+        stored = await asyncio.to_thread(pack_condition_state, condition_state)
         head = replace(head, sequence=head.sequence + len(messages), changes=stored)
         if messages and (last_expired_sequence := head.sequence - self._settings.max_messages) > 0:
             oldest = (await self._store.list(LOG, limit=_DELETES_PER_WRITE, keys_only=True)).entries
@@ -185,21 +190,21 @@ class Recorder:
         operations.append(Put(HEAD, msgspec.json.encode(head)))
         committed = await self._store.commit([Compare(HEAD, self._head_revision)], operations)
         self._head = head
-        self._changes = changes
+        self._changes = condition_state
         self._head_revision = committed.revision
         self._incidents = incidents
-        waiting = changes.unreported_by_cluster()
+        waiting = condition_state.unreported_by_cluster()
         self._groups = {cluster: group for cluster, group in self._groups.items() if cluster in waiting}
         for message in messages:
             _log.info("notification_recorded", type=message.type, summary=message.summary)
 
-    async def _read_head(self, world: World) -> LogHead:
+    async def _read_head(self, world: World) -> NotificationCheckpoint:
         """Return the stored head. Create it if needed, with a cursor for each destination that has none."""
         listing = await self._store.list(HEAD, keys_only=True)
         if self._head and [entry.mod_revision for entry in listing.entries] == [self._head_revision]:
             return self._head
         entry = await read_entry(self._store, HEAD)
-        head = decode(entry, LogHead)
+        head = decode(entry, NotificationCheckpoint)
         revision = entry.mod_revision if entry else 0
         cursors = {entry.key: entry for entry in (await self._store.list(CURSORS)).entries}
         puts = []
@@ -208,10 +213,10 @@ class Recorder:
             delivered = (
                 cursor.sequence for entry in cursors.values() if (cursor := decode(entry, DeliveryCursor))
             )
-            head = LogHead(
+            head = NotificationCheckpoint(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
-                changes=pack_condition_changes(ConditionChanges(plan_time=world.clock)),
+                changes=pack_condition_state(AlertConditionState(plan_time=world.clock)),
                 rollouts=last_events(world),
                 drills_revision=listing.revision,
             )
@@ -226,7 +231,7 @@ class Recorder:
             compares = [Compare(HEAD, revision), *(Compare(put.key, 0) for put in new_cursors)]
             committed = await self._store.commit(compares, [*puts, *new_cursors])
             revision = committed.revision if puts else revision
-        changes = await asyncio.to_thread(unpack_condition_changes, head.changes)
+        changes = await asyncio.to_thread(unpack_condition_state, head.changes)
         record = decode(await read_entry(self._store, INCIDENTS), OpenIncidents) or OpenIncidents()
         self._incidents = {entry.incident.id: entry for entry in record.entries}
         self._head = head

@@ -9,7 +9,7 @@ import msgspec
 from gtm.model.ids import DrillId, PlanTime, Position, ProcessInstanceId, ServiceName, UnixTime, WitnessName
 from gtm.model.incident import Incident
 from gtm.model.vote import SecondaryAddress
-from gtm.notify.conditions import AlertCondition, ConditionChanges, Conditions
+from gtm.notify.conditions import AlertCondition, AlertConditionState, ServicesByAlertCondition
 from gtm.store import keys
 from gtm.store.protocol import Entry
 
@@ -24,8 +24,8 @@ RunIdAndEventNumber = tuple[str, int]
 """The ID of a rollout run, and the number of its last recorded event."""
 
 
-class StoredConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
-    """`ConditionChanges`, with each set of services as a hexadecimal bit mask over `services`.
+class StoredAlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
+    """`AlertConditionState`, with each set of services as a hexadecimal bit mask over `services`.
 
     Lists of names would exceed etcd's request size when many clusters fail together.
     """
@@ -39,14 +39,14 @@ class StoredConditionChanges(msgspec.Struct, frozen=True, kw_only=True):
     reasons: tuple[tuple[AlertCondition, tuple[str, ...]], ...] = ()
 
 
-class LogHead(msgspec.Struct, frozen=True, kw_only=True):
+class NotificationCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """`notifications/head`: what the log has recorded. It changes in one transaction with the log."""
 
     sequence: int
     """The number of the newest log entry."""
     position: Position
     """The state that `changes` and `rollouts` come from. A manager with an older state records nothing."""
-    changes: StoredConditionChanges
+    changes: StoredAlertConditionState
     rollouts: dict[ServiceName, RunIdAndEventNumber] = {}
     """By service, the run and the number of its last recorded event."""
     drills_revision: int = 0
@@ -113,29 +113,29 @@ def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
         return None
 
 
-def pack_condition_changes(changes: ConditionChanges) -> StoredConditionChanges:
+def pack_condition_state(condition_state: AlertConditionState) -> StoredAlertConditionState:
     affected = (
-        *changes.active.values(),
-        *changes.unreported_began.values(),
-        *changes.unreported_ended.values(),
+        *condition_state.active.values(),
+        *condition_state.unreported_began.values(),
+        *condition_state.unreported_ended.values(),
     )
     services = sorted({name for names in affected for name in names})
     bits = {name: 1 << index for index, name in enumerate(services)}
 
-    def rows(conditions: Conditions) -> _Rows:
+    def rows(conditions: ServicesByAlertCondition) -> _Rows:
         return tuple((key, f"{sum(map(bits.__getitem__, conditions[key])):x}") for key in sorted(conditions))
 
-    return StoredConditionChanges(
-        clock=changes.plan_time,
+    return StoredAlertConditionState(
+        clock=condition_state.plan_time,
         services=tuple(services),
-        active=rows(changes.active),
-        began=rows(changes.unreported_began),
-        ended=rows(changes.unreported_ended),
-        reasons=tuple(sorted(changes.reasons.items())),
+        active=rows(condition_state.active),
+        began=rows(condition_state.unreported_began),
+        ended=rows(condition_state.unreported_ended),
+        reasons=tuple(sorted(condition_state.reasons.items())),
     )
 
 
-def unpack_condition_changes(stored: StoredConditionChanges) -> ConditionChanges:
+def unpack_condition_state(stored: StoredAlertConditionState) -> AlertConditionState:
     def sets(rows: _Rows) -> Mapping[AlertCondition, frozenset[str]]:
         digits = ((key, reversed(f"{int(mask, 16):b}")) for key, mask in rows)
         return {
@@ -143,7 +143,7 @@ def unpack_condition_changes(stored: StoredConditionChanges) -> ConditionChanges
             for key, bits in digits
         }
 
-    return ConditionChanges(
+    return AlertConditionState(
         plan_time=stored.clock,
         active=sets(stored.active),
         unreported_began=sets(stored.began),

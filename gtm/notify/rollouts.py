@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from gtm.model.rollout import RolloutPhase
 from gtm.model.world import World
-from gtm.notify.message import Message, distinct_lines, one_line
+from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 
 MAX_PER_WRITE = 16
 _REPORTED = {
@@ -15,15 +15,15 @@ _REPORTED = {
     RolloutPhase.AWAITING_APPROVAL: ("rollout.awaiting_approval", "is waiting for approval"),
 }
 
-Reported = dict[str, tuple[str, int]]
+LastNotifiedEventByService = dict[str, tuple[str, int]]
 """By service, the run and the number of its last reported event."""
 
 
 def rollout_results(
     last_reported_events: Mapping[str, tuple[str, int]], world: World
-) -> tuple[Reported, list[Message]]:
+) -> tuple[LastNotifiedEventByService, list[NotificationMessage]]:
     """Return the messages for the events after `last_reported_events`, and what has then been reported."""
-    reported_events: Reported = {}
+    reported_events: LastNotifiedEventByService = {}
     messages = []
     for key, record in sorted(world.rollouts.items()):
         service = str(key)
@@ -37,7 +37,7 @@ def rollout_results(
                 continue
             kind, verb = _REPORTED[event.phase]
             versions = f"From {record.old_version} to {record.new_version}, started by {record.owner}"
-            message = Message(
+            message = NotificationMessage(
                 type=kind,
                 summary=one_line(f"Rollout {record.name} of {service} {verb}"),
                 details=distinct_lines(
@@ -55,7 +55,7 @@ def rollout_results(
     return reported_events, messages
 
 
-def last_events(world: World) -> Reported:
+def last_events(world: World) -> LastNotifiedEventByService:
     """Return a mark after every event so far, for a new log."""
     return {
         str(key): (record.run_id, record.events[-1].number)
@@ -64,9 +64,9 @@ def last_events(world: World) -> Reported:
     }
 
 
-def replaces_a_run(before: World, after: World) -> bool:
-    """Return whether a rollout's last reported event is deleted or belongs to another run in `after`."""
-    return before.rollouts is not after.rollouts and any(
-        key not in after.rollouts or after.rollouts[key].run_id != record.run_id
-        for key, record in before.rollouts.items()
+def replaces_a_run(previous_world: World, latest_world: World) -> bool:
+    """Return whether a rollout's last reported event is now deleted, or belongs to another run."""
+    return previous_world.rollouts is not latest_world.rollouts and any(
+        key not in latest_world.rollouts or latest_world.rollouts[key].run_id != record.run_id
+        for key, record in previous_world.rollouts.items()
     )

@@ -4,14 +4,14 @@
 from collections import defaultdict
 
 from gtm.model.world import World
-from gtm.notify.message import Message, distinct_lines, one_line
+from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 
 _MAX_PER_WRITE, _MAX_DETAILS = 4, 10
 
 
 def secondary_changes(
     known_failing_secondaries: tuple[str, ...], world: World
-) -> tuple[tuple[str, ...], list[Message]]:
+) -> tuple[tuple[str, ...], list[NotificationMessage]]:
     """Return the failing secondaries to record, and a message for each difference from the known ones."""
     alerts = defaultdict[str, list[str]](list)
     for node, heartbeat in sorted(world.heartbeats.items()):
@@ -25,5 +25,7 @@ def secondary_changes(
         else:
             kind, summary = "secondary.recovered", f"No DNS node reports a problem with secondary {server}"
         details = distinct_lines(alerts.get(server, [])[:_MAX_DETAILS])
-        messages.append(Message(type=kind, summary=one_line(summary), details=details, name=one_line(server)))
+        messages.append(
+            NotificationMessage(type=kind, summary=one_line(summary), details=details, name=one_line(server))
+        )
     return tuple(sorted(set(known_failing_secondaries) ^ set(changed))), messages

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from prometheus_client import Counter
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.notify.message import Message, Notification
+from gtm.notify.message import Notification, NotificationMessage
 from gtm.notify.records import (
     CURSORS,
     LOG,
@@ -25,7 +25,7 @@ from gtm.notify.records import (
     log_key,
     sequence_of,
 )
-from gtm.notify.webhook import NotDelivered, Rejected, Webhook
+from gtm.notify.webhook import NotDelivered, Rejected, WebhookClient
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Compare, Put, Store
@@ -49,7 +49,7 @@ class Sender:
         self,
         store: Store,
         destination_name: str,
-        webhook: Webhook,
+        webhook: WebhookClient,
         election: Election,
         outcome_counter: Counter,
         backoff: Backoff,
@@ -189,7 +189,7 @@ class Sender:
         return None, []
 
     def _skip_rejected(
-        self, accepted_sequence: int, rejected: list[Notification], error: Rejected
+        self, later_accepted_sequence: int, rejected: list[Notification], error: Rejected
     ) -> DeliveryCursor:
         """Report the rejected notifications as set aside, and return the cursor that skips them."""
         self._set_aside_counter.inc(len(rejected))
@@ -206,7 +206,7 @@ class Sender:
         set_aside = SkippedNotifications(
             count=len(rejected), type=first.type, error=str(error), at_s=round(time.time())
         )
-        return DeliveryCursor(sequence=accepted_sequence, set_aside=set_aside)
+        return DeliveryCursor(sequence=later_accepted_sequence, set_aside=set_aside)
 
     async def _deliver(self, log_sequence: int, notification: Notification) -> None:
         if self._last_delivered == (notification.id, log_sequence):
@@ -235,7 +235,7 @@ def _gap_notice(
 ) -> Notification:
     """Return the notice for the entries up to `last_missing_sequence`, which left the log or are corrupt."""
     count = last_missing_sequence - previous_sequence
-    message = Message(
+    message = NotificationMessage(
         type="notifications.dropped",
         summary=f"Notifications dropped: {count} could not be delivered before they left the log",
         details=("Run `gtm status` for the current state.",),

@@ -11,7 +11,7 @@ from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
 from gtm.notify.message import EVENT_TYPES
 from gtm.settings.base import SettingsPart
-from gtm.settings.sections import FilePath
+from gtm.settings.sections import SettingsRelativePath
 
 
 def url_host(url: str) -> str:
@@ -37,9 +37,9 @@ class DestinationSettings(SettingsPart):
     """`webhook` sends gtm's JSON. `slack` sends the text of a Slack incoming webhook."""
     url: str | None = None
     """The URL, if it is not secret."""
-    url_file: FilePath | None = None
+    url_file: SettingsRelativePath | None = None
     """File with the URL. Required for `slack`, because whoever knows that URL can post."""
-    secret_file: FilePath | None = None
+    secret_file: SettingsRelativePath | None = None
     """File with the signing secret, as `whsec_<base64>`, or with several on separate lines. Required for
     `webhook`.
     """

@@ -12,7 +12,7 @@ import aiohttp
 from yarl import URL
 
 from gtm.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
-from gtm.checks.resolver import Lookup, system_lookup
+from gtm.checks.resolver import BlockingHostLookup, system_lookup
 from gtm.model.errors import GtmError
 from gtm.notify.message import Notification, parse_webhook_secrets, signed_headers, slack_body, webhook_body
 from gtm.notify.settings import DestinationSettings, url_host
@@ -40,11 +40,14 @@ class Rejected(NotDelivered):
     """The response blames the message, so the destination may accept another one."""
 
 
-class Webhook:
+class WebhookClient:
     """The HTTP client of one destination. It uses no proxy and follows no redirect."""
 
     def __init__(
-        self, settings: DestinationSettings, allowed_networks: Sequence[str], lookup: Lookup = system_lookup
+        self,
+        settings: DestinationSettings,
+        allowed_networks: Sequence[str],
+        lookup: BlockingHostLookup = system_lookup,
     ) -> None:
         self._settings = settings
         self._client = AllowListClient(allowed_networks, lookup)

@@ -20,7 +20,7 @@ _MAX_FIELDS = 1000
 """The most changed fields that are listed for one resource."""
 
 
-class ChangeType(StrEnum):
+class DocumentChangeType(StrEnum):
     ADDED = "added"
     CHANGED = "changed"
     REMOVED = "removed"
@@ -48,7 +48,7 @@ class FieldChange:
 class DocumentChange:
     """A change to one resource. `fields` is empty for an added or removed resource."""
 
-    change_type: ChangeType
+    change_type: DocumentChangeType
     document: DocumentKey
     fields: tuple[FieldChange, ...] = ()
     are_fields_truncated: bool = False
@@ -79,16 +79,19 @@ def diff(old: Sequence[Document], new: Sequence[Document]) -> list[DocumentChang
     changes = []
     for key in sorted(before.keys() | after.keys()):
         if key not in before:
-            changes.append(DocumentChange(change_type=ChangeType.ADDED, document=key))
+            changes.append(DocumentChange(change_type=DocumentChangeType.ADDED, document=key))
         elif key not in after:
-            changes.append(DocumentChange(change_type=ChangeType.REMOVED, document=key))
+            changes.append(DocumentChange(change_type=DocumentChangeType.REMOVED, document=key))
         elif before[key] is not after[key] and before[key] != after[key]:
             field_changes = _diff_fields((), _to_json(before[key]), _to_json(after[key]))
             fields = tuple(islice(field_changes, _MAX_FIELDS))
             has_more = next(field_changes, None) is not None
             changes.append(
                 DocumentChange(
-                    change_type=ChangeType.CHANGED, document=key, fields=fields, are_fields_truncated=has_more
+                    change_type=DocumentChangeType.CHANGED,
+                    document=key,
+                    fields=fields,
+                    are_fields_truncated=has_more,
                 )
             )
     return changes

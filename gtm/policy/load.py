@@ -25,7 +25,7 @@ from gtm.policy.loader.locality_rules import strip_unsupported_rule_fields
 from gtm.policy.loader.other_products import other_product_notice
 from gtm.policy.loader.unsupported_fields import strip_unsupported_fields
 from gtm.settings.validation_errors import FieldError, explain_validation_error, render_path, suggest_name
-from gtm.settings.yaml_parser import MAX_DOCUMENTS, Path, Raw, TextDocument, read_text
+from gtm.settings.yaml_parser import MAX_DOCUMENTS, Path, Raw, TextDocument, parse_yaml_or_json
 
 UNSUPPORTED_KINDS: Mapping[str, frozenset[str]] = {
     "gtm.internal": frozenset(),
@@ -121,7 +121,7 @@ class LoadedManifest:
 
 def load_text(text: str) -> LoadedManifest:
     """Like `load_documents`, but keep the positions so that later findings can get line numbers."""
-    text_documents, errors = read_text(text)
+    text_documents, errors = parse_yaml_or_json(text)
     findings = [_error("", error.reason, error.fix_hint, error.line) for error in errors]
     documents: list[Document] = []
     sources: dict[str, TextDocument] = {}

@@ -17,8 +17,8 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
 from gtm.renewal.connections import KubernetesSecrets, open_etcd
 from gtm.renewal.identity_secret import DEFAULT_LIFETIME, parse_lifetime
-from gtm.renewal.job import RenewalSettings, run_renewal
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.renewal.job import SecretRenewalSettings, run_renewal
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
 
@@ -53,7 +53,7 @@ def _parse_arguments() -> argparse.Namespace:
 
 
 async def _run(arguments: argparse.Namespace) -> list[str]:
-    settings = RenewalSettings(
+    settings = SecretRenewalSettings(
         ca_secret_name=arguments.ca_secret,
         identity_secret_names=tuple(arguments.identity_secret),
         manager_secret_name=arguments.manager_secret,
@@ -61,7 +61,7 @@ async def _run(arguments: argparse.Namespace) -> list[str]:
         control_ca_secret_name=arguments.control_ca_secret,
         lifetime=arguments.lifetime,
     )
-    etcd = EtcdOptions(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
+    etcd = EtcdClientConfig(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
     open_store = partial(open_etcd, etcd, server_ca=arguments.etcd_ca)
     try:
         async with KubernetesApi(arguments.kubeconfig) as api:

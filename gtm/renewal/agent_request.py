@@ -30,7 +30,7 @@ class CertificateExchange(msgspec.Struct, frozen=True, omit_defaults=True):
     certificate: PemText = ""
 
 
-def exchange_key(cluster: str) -> str:
+def certificate_exchange_key(cluster: str) -> str:
     """`witnesses/<c>/certificate`. It is not under `clusters/<c>/`, where the agent deletes unknown keys."""
     return f"witnesses/{cluster}/certificate"
 

@@ -15,7 +15,7 @@ from gtm.files.atomic import replace_files
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Store
 
@@ -30,7 +30,7 @@ class _Secret(msgspec.Struct):
 
 
 class KubernetesSecrets:
-    """Implements `gtm.renewal.job.Secrets` with the verbs get and patch."""
+    """Implements `gtm.renewal.job.SecretReaderWriter` with the verbs get and patch."""
 
     def __init__(self, api: KubernetesApi, namespace: str) -> None:
         self._api = api
@@ -65,7 +65,7 @@ def _translate_errors() -> Iterator[None]:
 
 @asynccontextmanager
 async def open_etcd(
-    options: EtcdOptions, identity_secret: IdentitySecret, *, server_ca: Path | None = None
+    options: EtcdClientConfig, identity_secret: IdentitySecret, *, server_ca: Path | None = None
 ) -> AsyncIterator[Store]:
     """Connect with an identity. The client reads only files, so the key is in a private directory."""
     with tempfile.TemporaryDirectory() as name:

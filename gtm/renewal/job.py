@@ -30,7 +30,7 @@ StoreOpener = Callable[[IdentitySecret], AbstractAsyncContextManager[Store]]
 """Connects to etcd with an identity."""
 
 
-class Secrets(Protocol):
+class SecretReaderWriter(Protocol):
     """The Secrets of one namespace. Both methods raise GtmError."""
 
     async def read(self, name: str) -> Mapping[str, bytes]:
@@ -41,7 +41,7 @@ class Secrets(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RenewalSettings:
+class SecretRenewalSettings:
     """The Secrets of one Helm release. An empty name turns its task off."""
 
     ca_secret_name: str = ""
@@ -58,7 +58,7 @@ class RenewalSettings:
 
 
 async def run_renewal(
-    settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
+    settings: SecretRenewalSettings, secrets: SecretReaderWriter, open_store: StoreOpener, now: datetime
 ) -> list[str]:
     """Renew every certificate that is due, and return the errors that need an operator."""
     run = _RenewalRun(settings, secrets, open_store, now)
@@ -75,7 +75,11 @@ async def run_renewal(
 
 class _RenewalRun:
     def __init__(
-        self, settings: RenewalSettings, secrets: Secrets, open_store: StoreOpener, now: datetime
+        self,
+        settings: SecretRenewalSettings,
+        secrets: SecretReaderWriter,
+        open_store: StoreOpener,
+        now: datetime,
     ) -> None:
         self._settings = settings
         self._secrets = secrets
@@ -118,7 +122,7 @@ class _RenewalRun:
         prefix = keys.document(DocumentKey("Cluster", "", ""))
         for resource in (await store.list(prefix, keys_only=True)).entries:
             cluster = resource.key.removeprefix(prefix)
-            entry = await _read_exchange(store, cluster)
+            entry = await _read_certificate_exchange(store, cluster)
             if entry is None:
                 continue
             try:
@@ -143,7 +147,7 @@ class _RenewalRun:
         if self._now >= identity.not_after:
             raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
         async with self._open_store(identity) as store:
-            entry = await _read_exchange(store, cluster)
+            entry = await _read_certificate_exchange(store, cluster)
             if entry is not None:
                 renewed = agent_request.accept_response(
                     identity, entry.value, control_plane_trust_bundle, self._now
@@ -153,7 +157,7 @@ class _RenewalRun:
                 return
             identity = await self._save(name, identity, agent_request.with_pending_key(identity))
             assert identity.pending_key
-            key = agent_request.exchange_key(cluster)
+            key = agent_request.certificate_exchange_key(cluster)
             request = Put(key, agent_request.build_signing_request(identity.pending_key))
             try:
                 await store.commit([Compare(key, entry.mod_revision if entry else 0)], [request])
@@ -183,7 +187,7 @@ class _RenewalRun:
         return identity_secret
 
 
-async def _read_exchange(store: Store, cluster: str) -> Entry | None:
-    key = agent_request.exchange_key(cluster)
+async def _read_certificate_exchange(store: Store, cluster: str) -> Entry | None:
+    key = agent_request.certificate_exchange_key(cluster)
     entries = (await store.list(key, limit=1)).entries
     return entries[0] if entries and entries[0].key == key else None

@@ -28,7 +28,7 @@ def track_failures(
     now = world.clock
     updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures
-    for cluster, is_failing in _comparable_clusters(world, service, record, new_version_clusters):
+    for cluster, is_failing in _new_version_failure_states(world, service, record, new_version_clusters):
         failures = previous.get(cluster) or EndpointOutages(count=0, is_failing=False, changed_at=now)
         if is_failing != failures.is_failing:
             count = failures.count + 1 if is_failing else failures.count
@@ -38,16 +38,16 @@ def track_failures(
     return updated
 
 
-def describe_failures(outage_history: EndpointOutages, now: float) -> str:
+def describe_failures(new_version_outages: EndpointOutages, now: float) -> str:
     """Return why these failures end the rollout, or an empty string if they do not."""
-    if outage_history.count >= MAX_FAILURES:
-        return f"had no healthy endpoint {outage_history.count} times"
-    if outage_history.is_failing and now - outage_history.changed_at >= DEADLINE_S:
+    if new_version_outages.count >= MAX_FAILURES:
+        return f"had no healthy endpoint {new_version_outages.count} times"
+    if new_version_outages.is_failing and now - new_version_outages.changed_at >= DEADLINE_S:
         return f"had no healthy endpoint for {DEADLINE_S / 60:.0f} minutes"
     return ""
 
 
-def _comparable_clusters(
+def _new_version_failure_states(
     world: World, service: ServiceKey, record: RolloutRecord, new_version_clusters: Iterable[str]
 ) -> Iterator[tuple[str, bool]]:
     """Yield each cluster whose failures would be the new version's own, and whether it is failing.

@@ -187,10 +187,10 @@ def _unavailable_reasons(world: World, record: RolloutRecord, plan: ServicePlan)
 def _missing_data_reason(
     world: World,
     record: RolloutRecord,
-    new_version_clusters: Collection[str],
+    wave_serving_clusters: Collection[str],
     wave_comparison: VersionComparison,
 ) -> str:
-    silent = [name for name in new_version_clusters if name not in world.heartbeats]
+    silent = [name for name in wave_serving_clusters if name not in world.heartbeats]
     if silent:
         return f"no data from {', '.join(silent)}: no agent heartbeat"
     if not wave_comparison.new_version_sample.requests:

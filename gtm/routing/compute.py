@@ -21,7 +21,7 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.routing.eligibility import CandidateClusters, build_candidates
 from gtm.routing.impairments import needs_review, review_impairments
-from gtm.routing.inputs.cluster_limits import Ceiling, exceeds_any_ceiling
+from gtm.routing.inputs.cluster_limits import ClusterCeilingKey, exceeds_any_ceiling
 from gtm.routing.inputs.cost_matrix import CostMatrix, changed_costs, order_differs
 from gtm.routing.inputs.demand import changed_services, next_demand_expiry
 from gtm.routing.inputs.fleet import FleetInputs, changed_clusters, changed_overrides, fleet_inputs_of
@@ -46,7 +46,7 @@ class PlannedService:
     ledger_write: LedgerWrite | None
     is_complete: bool = True
     """False if only removals have been applied so far."""
-    unconstrained_load_by_ceiling: Mapping[Ceiling, float] = field(default_factory=dict)
+    unconstrained_load_by_ceiling: Mapping[ClusterCeilingKey, float] = field(default_factory=dict)
     """The service's unconstrained load against each ceiling."""
     was_solved_under_ceilings: bool = False
     """Whether shared ceilings bind."""
@@ -204,12 +204,12 @@ def _is_pending(world: World, key: ServiceKey, planned_service: PlannedService) 
 def _plan_services(
     fleet: FleetInputs,
     keys_to_replan: Iterable[ServiceKey],
-    plans_for_removals_only: Mapping[ServiceKey, PlannedService],
+    previous_plans_to_prune: Mapping[ServiceKey, PlannedService],
 ) -> dict[ServiceKey, PlannedService]:
     services = [fleet.service_inputs(key) for key in keys_to_replan]
     planned = {}
     for service, candidates in _with_candidates(services, fleet):
-        previous_result = plans_for_removals_only.get(service.key)
+        previous_result = previous_plans_to_prune.get(service.key)
         previous = (
             previous_result.plan
             if previous_result is not None and previous_result.cluster_names == service.cluster_names

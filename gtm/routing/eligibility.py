@@ -15,8 +15,8 @@ from gtm.health.fleet import ClusterView
 from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides
 from gtm.health.rotation_status import (
     IN,
-    Access,
-    RotationStatus,
+    AccessPath,
+    InRotationStatus,
     all_failing_status,
     evaluate_rotation,
     evaluate_targets,
@@ -32,7 +32,7 @@ from gtm.routing.shared_outage import is_in_shared_outage
 from gtm.routing.timing.flap_damping import reuse_at
 from gtm.routing.timing.ramp import StepRamp
 
-ACCESSES = tuple(Access)
+ACCESSES = tuple(AccessPath)
 DELIBERATE_ABSENCES = frozenset({Reason.DRAINED.value, Reason.FORCED_DOWN.value, Reason.GROUPED.value})
 """Absences caused by an operator or by a service group. Failback policy and flap damping do not apply."""
 
@@ -46,7 +46,7 @@ class RotationPhase(StrEnum):
     OUT = "out"
 
 
-class FallbackRank(IntEnum):
+class FallbackTier(IntEnum):
     """The fallback order: in rotation, then awaiting failback, then drained. NONE is not a fallback."""
 
     ABLE = 0
@@ -59,9 +59,9 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """A cluster on one access path of a service, and how much load it may take."""
 
     cluster: str
-    access: Access
+    access: AccessPath
     phase: RotationPhase
-    rotation_status: RotationStatus
+    rotation_status: InRotationStatus
     """Whether health, overrides and policy put the cluster in rotation, before the ledger applies."""
     allowed_share_percent: int
     """The ramp or drain level: 1 to 100 in rotation, otherwise 0."""
@@ -77,7 +77,7 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The weight from an active override, or else from `routing.weights`, or else 0."""
     because: Because | None = None
     """The reason for any state other than normal."""
-    rank: FallbackRank = FallbackRank.NONE
+    rank: FallbackTier = FallbackTier.NONE
     """Its fallback group: in rotation, awaiting failback, drained, or not a fallback."""
     cluster_access: str = ""
     """`<cluster>/<access>`, its key in the service's ledger."""
@@ -89,12 +89,12 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The level that its drains leave it, also while it is out of rotation."""
 
 
-CandidateClusters = Mapping[tuple[str, Access], RoutingCandidate]
+CandidateClusters = Mapping[tuple[str, AccessPath], RoutingCandidate]
 
 
-def build_candidates(service: ServiceInputs) -> dict[tuple[str, Access], RoutingCandidate]:
+def build_candidates(service: ServiceInputs) -> dict[tuple[str, AccessPath], RoutingCandidate]:
     """Return all candidates of a service as seen by a source with no failed links."""
-    candidates: dict[tuple[str, Access], RoutingCandidate] = {}
+    candidates: dict[tuple[str, AccessPath], RoutingCandidate] = {}
     weights = service.spec.routing.weights
     for cluster_name in service.cluster_names:
         if _is_fully_eligible(service, cluster_name):
@@ -146,7 +146,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
             endpoint_count=counts.total,
             healthy_endpoint_count=counts.healthy,
             weight=weight,
-            rank=FallbackRank.ABLE,
+            rank=FallbackTier.ABLE,
             cluster_access=f"{cluster_name}/{access}",
         )
         for access in ACCESSES
@@ -154,7 +154,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
 
 
 def build_candidate(
-    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
+    service: ServiceInputs, cluster_name: str, access: AccessPath, source_cluster: str | None
 ) -> RoutingCandidate:
     """Return one candidate as the cluster `source_cluster` sees it.
 
@@ -183,7 +183,7 @@ def build_candidate(
         healthy_endpoint_count=counts.healthy,
         weight=_weight(service, cluster_name, overrides),
         because=because,
-        rank=_fallback_rank(phase, healthy + degraded, because),
+        rank=_fallback_tier(phase, healthy + degraded, because),
         cluster_access=cluster_access,
         overprovisioning_percent=counts.overprovisioning_percent,
         was_last_in_rotation=phase is not RotationPhase.IN
@@ -216,12 +216,12 @@ def _apply_gray_failure_shift(
 
 
 def rotation_status(
-    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
-) -> RotationStatus:
+    service: ServiceInputs, cluster_name: str, access: AccessPath, source_cluster: str | None
+) -> InRotationStatus:
     """Return whether a cluster's health and overrides put it in rotation on one access path."""
     view = service.view(cluster_name, access)
     overrides = service.active_overrides[cluster_name]
-    destinations = service.destinations_by_cluster.get(cluster_name) if access is Access.PUBLIC else None
+    destinations = service.destinations_by_cluster.get(cluster_name) if access is AccessPath.PUBLIC else None
     if destinations is not None and destinations.are_targets:
         return evaluate_targets(view, destinations, overrides)
     status = evaluate_rotation(
@@ -238,28 +238,28 @@ def rotation_status(
 
 
 def _apply_policy(
-    service: ServiceInputs, cluster_view: ClusterView, status: RotationStatus
-) -> RotationStatus:
+    service: ServiceInputs, cluster_view: ClusterView, status: InRotationStatus
+) -> InRotationStatus:
     """Apply the service's placement policy. Even force-up cannot enable a forbidden cluster."""
     policy = service.spec.routing.policy
     if policy is None or not policy.forbids(cluster_view.name, cluster_view.region):
         return status
     rule = f"region {cluster_view.region}" if policy.forbids_region(cluster_view.region) else "clusters"
     because = Because(Reason.FORBIDDEN, {"cluster": cluster_view.name, "policy": rule})
-    return RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
+    return InRotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
 
 
-def _fallback_rank(
+def _fallback_tier(
     phase: RotationPhase, available_capacity_percent: int, because: Because | None
-) -> FallbackRank:
+) -> FallbackTier:
     if phase is RotationPhase.IN:
-        return FallbackRank.ABLE if available_capacity_percent > 0 else FallbackRank.NONE
+        return FallbackTier.ABLE if available_capacity_percent > 0 else FallbackTier.NONE
     if phase is RotationPhase.DRAINED:
-        return FallbackRank.DRAINED
+        return FallbackTier.DRAINED
     awaits_failback = (
         phase is RotationPhase.HELD and because is not None and because.reason is not Reason.RETURN_UNRECORDED
     )
-    return FallbackRank.WAITS if awaits_failback else FallbackRank.NONE
+    return FallbackTier.WAITS if awaits_failback else FallbackTier.NONE
 
 
 def drain_percent(overrides: ActiveOverrides, now: float) -> int:
@@ -287,7 +287,7 @@ def cancelled_drain_percent(
     return max(
         1,
         min(
-            ramp_percent(service, service.view(cluster_name, Access(access)), cluster_access_key),
+            ramp_percent(service, service.view(cluster_name, AccessPath(access)), cluster_access_key),
             100 - StepRamp(*drain_schedule).percent(service.now),
         ),
     )
@@ -373,7 +373,7 @@ def _phase(
     service: ServiceInputs,
     cluster_view: ClusterView,
     cluster_access_key: str,
-    status: RotationStatus,
+    status: InRotationStatus,
     overrides: ActiveOverrides,
 ) -> tuple[RotationPhase, int, Because | None]:
     if not status.is_in_rotation:

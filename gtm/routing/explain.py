@@ -8,7 +8,7 @@ import msgspec
 from immutables import Map
 
 from gtm.health.fleet import view_fleet
-from gtm.health.rotation_status import SIDES, Access
+from gtm.health.rotation_status import SIDES, AccessPath
 from gtm.model.document import GlobalService, Sidecar
 from gtm.model.ids import DocumentKey, ServiceKey, SourceName
 from gtm.model.override import Override
@@ -257,7 +257,7 @@ def _describe_expiry(override: Override, now: float) -> str:
 
 def _ledger_lines(service: ServiceInputs, cluster_name: str, now: float) -> list[ExplanationLine]:
     texts = []
-    for access in Access:
+    for access in AccessPath:
         key = ledger_key(cluster_name, access)
         if key in service.ledger.out:
             absence = service.ledger.out[key]
@@ -382,11 +382,11 @@ def _locality_hosts(
 def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Source) -> str:
     caller = source.name if source.kind is SourceKind.CLUSTER else None
     if caller is None:
-        access = Access.PUBLIC
+        access = AccessPath.PUBLIC
     elif caller == cluster_name:
-        access = Access.LOCAL
+        access = AccessPath.LOCAL
     else:
-        access = Access.INGRESS
+        access = AccessPath.INGRESS
     candidate = build_candidate(service, cluster_name, access, caller)
     rule = _deciding_rule(service, cluster_name, access, caller)
     return f"{access}: {_describe_candidate(candidate)}; decided by: {rule}"
@@ -404,7 +404,7 @@ def _describe_candidate(candidate: RoutingCandidate) -> str:
 
 
 def _deciding_rule(
-    service: ServiceInputs, cluster_name: str, access: Access, source_cluster: str | None
+    service: ServiceInputs, cluster_name: str, access: AccessPath, source_cluster: str | None
 ) -> str:
     """Return the row of the decision table in `gtm.health.rotation_status` that matched."""
     status = rotation_status(service, cluster_name, access, source_cluster)

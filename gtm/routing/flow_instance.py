@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gtm.routing.arrays import FloatArray, np
-from gtm.routing.inputs.cost_matrix import Matrix
+from gtm.routing.inputs.cost_matrix import IntMatrix
 
 UNLIMITED = 1 << 40
 
@@ -19,25 +19,25 @@ UNLIMITED = 1 << 40
 class FlowSolverInput:
     """A flow problem with integer amounts and unit costs."""
 
-    supply_by_source: Matrix
+    supply_by_source: IntMatrix
     """The units that each source sends."""
-    arc_costs: Matrix
+    arc_costs: IntMatrix
     """The unit cost from source i to cluster j. A negative cost forbids the arc."""
-    cost_step_capacities: Matrix
+    cost_step_capacities: IntMatrix
     """The units that fit into step k of cluster j."""
     step_costs: Sequence[int]
     """The unit cost of each step, in rising order."""
     unserved_cost: int
     """The cost of a unit that no cluster takes."""
-    soft_caps: Matrix | None = None
+    soft_caps: IntMatrix | None = None
     """The units on each arc above which `over_cap_cost` is added. None means no caps."""
     over_cap_cost: int = 0
-    settled_flows: Matrix | None = None
+    settled_flows: IntMatrix | None = None
     """The first units on each arc, which cost `settled_discount` less. None means no discount."""
     settled_discount: int = 0
 
 
-def total_cost(solver_input: FlowSolverInput, flows: FloatArray | Matrix) -> float:
+def total_cost(solver_input: FlowSolverInput, flows: FloatArray | IntMatrix) -> float:
     """Return the cost of these flows, including unserved units, for comparing solutions."""
     cost = float((flows * np.maximum(solver_input.arc_costs, 0)).sum())
     if solver_input.soft_caps is not None:

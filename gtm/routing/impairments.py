@@ -23,7 +23,7 @@ from gtm.model.plan import Route, SourceKind
 from gtm.model.signals import CallerClass, Signal
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
-from gtm.routing.eligibility import CandidateClusters, FallbackRank
+from gtm.routing.eligibility import CandidateClusters, FallbackTier
 from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import offered_load
 from gtm.routing.inputs.fleet import FleetInputs
@@ -61,7 +61,7 @@ def review_impairments(
         return {}
     percent_by_cluster: dict[str, int] = {}
     for (name, _), candidate in candidates.items():
-        if candidate.rank is FallbackRank.ABLE:
+        if candidate.rank is FallbackTier.ABLE:
             percent_by_cluster[name] = max(candidate.allowed_share_percent, percent_by_cluster.get(name, 0))
     signals = {
         name: signal.without_failed_latency()
@@ -197,7 +197,7 @@ class _ServiceView:
     service: ServiceInputs
     fleet: FleetInputs
     routes: Sequence[Route]
-    allowed_percent_by_cluster: Mapping[str, int]
+    in_rotation_percents: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
     signal_by_cluster: Mapping[str, Signal]
 
@@ -257,7 +257,7 @@ class _ServiceView:
         return sorted(receivers)
 
     def are_receivers_ready(self, cluster_name: str) -> bool:
-        return {self.allowed_percent_by_cluster.get(name) for name in self.receivers(cluster_name)} == {100}
+        return {self.in_rotation_percents.get(name) for name in self.receivers(cluster_name)} == {100}
 
     def min_percent_for_share(self, cluster_name: str, kept_request_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.
@@ -269,7 +269,7 @@ class _ServiceView:
         sources = [route.source for route in self._routes_to(cluster_name)]
         # DNS sends no clients to the gateway of a cluster that is out of rotation.
         source_cluster_count = sum(
-            source.kind is SourceKind.CLUSTER and source.name in self.allowed_percent_by_cluster
+            source.kind is SourceKind.CLUSTER and source.name in self.in_rotation_percents
             for source in sources
         )
         if signal is not None and source_cluster_count == 1:
@@ -295,7 +295,7 @@ class _ServiceView:
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing_clusters = [
             cluster
-            for cluster in self.allowed_percent_by_cluster
+            for cluster in self.in_rotation_percents
             if cluster == cluster_name or cluster in allowed or not routes
         ]
         receiving_clusters = [
@@ -304,7 +304,7 @@ class _ServiceView:
             if cluster != cluster_name and cluster not in excluded_receivers
         ]
         # A shift that is not in `excluded_receivers` gives way to this one, so its cluster counts in full.
-        percent_by_cluster = {**self.allowed_percent_by_cluster, **dict.fromkeys(self._shifted_clusters, 100)}
+        percent_by_cluster = {**self.in_rotation_percents, **dict.fromkeys(self._shifted_clusters, 100)}
         endpoints = {
             cluster: service.counts_by_cluster[cluster].healthy * percent_by_cluster[cluster] / 100
             for cluster in receiving_clusters

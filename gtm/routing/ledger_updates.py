@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from gtm.health.rotation_status import Access
+from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import ClusterName, PlanTime, ServiceKey
-from gtm.model.impairment import Impairment
+from gtm.model.impairment import Impairment, describe_impairment_changes
 from gtm.model.ledger import BudgetedShares, LedgerWrite, OutOfRotation, ServiceLedger
 from gtm.model.override import Override
 from gtm.model.reason import Reason
@@ -34,7 +34,7 @@ from gtm.routing.shares.panic import is_below_half_healthy, is_damped
 from gtm.routing.timing.flap_damping import (
     FORGET_BELOW,
     PENALTY_PER_FAILURE,
-    Penalty,
+    TimestampedFlapPenalty,
     decayed_penalty,
     penalty_after_failure,
 )
@@ -66,7 +66,7 @@ class _LedgerBuilder:
     service: ServiceInputs
     absence_by_cluster_access: dict[str, OutOfRotation]
     recovered_at_by_cluster_access: dict[str, PlanTime]
-    flap_penalty_by_cluster_access: dict[str, Penalty]
+    flap_penalty_by_cluster_access: dict[str, TimestampedFlapPenalty]
     paused_percent_by_cluster_access: dict[str, int]
     below_half_healthy_since: dict[ClusterName, PlanTime]
     drain_ramp_by_cluster_access: dict[str, tuple[float, float, float]]
@@ -117,8 +117,8 @@ def service_write(
         ):
             _transition(ledger_builder, candidate, candidates)
     if ledger_builder.absence_by_cluster_access:
-        for access in Access:
-            _record_shared_outage(
+        for access in AccessPath:
+            _update_shared_outage_state(
                 ledger_builder, [candidate for candidate in candidates.values() if candidate.access is access]
             )
     for name in service.cluster_names:
@@ -126,12 +126,14 @@ def service_write(
             service.counts_by_cluster[name]
         ):
             _record_below_half(
-                ledger_builder, name, any(is_damped(candidates[name, access]) for access in Access)
+                ledger_builder, name, any(is_damped(candidates[name, access]) for access in AccessPath)
             )
     record = _ledger(ledger_builder)
     if impairment_by_cluster is not None:
         record = msgspec.structs.replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
-        ledger_builder.change_reasons += _impairment_changes(old_ledger.impaired or {}, impairment_by_cluster)
+        ledger_builder.change_reasons += describe_impairment_changes(
+            old_ledger.impaired or {}, impairment_by_cluster
+        )
     if record.failed != old_ledger.failed:
         ledger_builder.change_reasons.append(
             f"addresses that fail their health check: {len(record.failed or ())}"
@@ -254,7 +256,7 @@ def _record_recovery(
         )
 
 
-def _record_shared_outage(
+def _update_shared_outage_state(
     ledger_builder: _LedgerBuilder, access_path_candidates: Sequence[RoutingCandidate]
 ) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
@@ -433,14 +435,6 @@ def _ledger(ledger_builder: _LedgerBuilder) -> ServiceLedger:
     )
 
 
-def _impairment_changes(old: Mapping[str, Impairment], new: Mapping[str, Impairment]) -> list[str]:
-    changed = {name: impairment for name, impairment in new.items() if old.get(name) != impairment}
-    return [f"{name} has no gray failure" for name in old if name not in new] + [
-        f"{name} gray failure is {impairment.state}: {impairment.evidence}; {impairment.effect}"
-        for name, impairment in changed.items()
-    ]
-
-
 def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
     addresses = (
         address for destinations in service.destinations_by_cluster.values() for address in destinations.all
@@ -459,7 +453,9 @@ def _failed_addresses(service: ServiceInputs) -> tuple[str, ...]:
 def _failed_provisionally(service: ServiceInputs, candidate: RoutingCandidate) -> bool:
     """Return whether a cluster is out only by first checks. The ledger waits until `fall` confirms them."""
     destinations = (
-        service.destinations_by_cluster.get(candidate.cluster) if candidate.access is Access.PUBLIC else None
+        service.destinations_by_cluster.get(candidate.cluster)
+        if candidate.access is AccessPath.PUBLIC
+        else None
     )
     if destinations is None or destinations.healthy or candidate.because is None:
         return False
@@ -473,7 +469,7 @@ def _others_in_rotation(
     service: ServiceInputs, candidates: CandidateClusters, recovered: RoutingCandidate
 ) -> bool:
     """Return whether another cluster is in rotation for the same callers, or is likely to be back at once."""
-    access = Access.PUBLIC if recovered.access is Access.PUBLIC else Access.INGRESS
+    access = AccessPath.PUBLIC if recovered.access is AccessPath.PUBLIC else AccessPath.INGRESS
     return any(
         candidate.phase is RotationPhase.IN
         or (

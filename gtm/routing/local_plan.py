@@ -24,12 +24,12 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.service_planner import plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 
-OwnResults = dict[DnsDestination, bool | None]
+LocalPassByDestination = dict[DnsDestination, bool | None]
 """The node's result for each destination of a cluster, or None if it has none that counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocalResults:
+class ServiceLocalCheckResults:
     """A node's own results for one service. `is_store_reachable` means that it reaches the store.
 
     `failed_gateways_by_cluster` and `passed_gateways_by_cluster` hold the names of agents' public gateways,
@@ -43,7 +43,7 @@ class LocalResults:
 
 
 def plan_with_local_results(
-    fleet: FleetInputs, key: ServiceKey, local_results: LocalResults
+    fleet: FleetInputs, key: ServiceKey, local_results: ServiceLocalCheckResults
 ) -> ServicePlan | None:
     """Return the service's plan with the node's own results applied, or None if the shared plan holds."""
     resource = fleet.services.get(key)
@@ -100,7 +100,9 @@ def plan_with_local_results(
     )
 
 
-def _own_results(service: ServiceInputs, cluster_name: str, local_results: LocalResults) -> OwnResults:
+def _own_results(
+    service: ServiceInputs, cluster_name: str, local_results: ServiceLocalCheckResults
+) -> LocalPassByDestination:
     destinations = service.destinations_by_cluster.get(cluster_name)
     passed_by_address: dict[str, bool] = {}
     if (destinations is None or not destinations.are_targets) and cluster_name in service.report_by_cluster:
@@ -128,7 +130,7 @@ def _own_result(
     destination: DnsDestination,
     gateway_passed: bool | None,
     destinations: ClusterDestinations,
-    local_results: LocalResults,
+    local_results: ServiceLocalCheckResults,
 ) -> bool | None:
     if gateway_passed is False or not destination.has_health_check:
         return bool(destination.address_or_cname) if destinations.are_targets else gateway_passed
@@ -140,7 +142,7 @@ def _own_result(
 
 def _with_own_results(
     service: ServiceInputs,
-    local_checks_by_cluster: Mapping[str, OwnResults],
+    local_checks_by_cluster: Mapping[str, LocalPassByDestination],
     clusters_in_use: set[str],
     *,
     allow_unrecorded_recovery: bool,
@@ -175,7 +177,9 @@ def _with_own_results(
     return dataclasses.replace(service, destinations_by_cluster=destinations, ledger=ledger)
 
 
-def _has_passing_address(destinations: ClusterDestinations, passed_by_destination: OwnResults) -> bool:
+def _has_passing_address(
+    destinations: ClusterDestinations, passed_by_destination: LocalPassByDestination
+) -> bool:
     passed = {address.id for address, result in passed_by_destination.items() if result}
     return any(address.healthy and address.id in passed for address in destinations.all)
 

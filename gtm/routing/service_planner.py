@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from gtm.health.rotation_status import Access
+from gtm.health.rotation_status import AccessPath
 from gtm.model.document import AllDownFallback
 from gtm.model.ids import ClusterName
 from gtm.model.ledger import BudgetedShares
@@ -20,7 +20,7 @@ from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
 from gtm.routing.eligibility import CandidateClusters, RoutingCandidate
 from gtm.routing.inputs.capacity import endpoint_rates, endpoints_needed
-from gtm.routing.inputs.cluster_limits import Ceiling, Meter, cost_per_request
+from gtm.routing.inputs.cluster_limits import CeilingQuantity, ClusterCeilingKey, ceiling_use_per_request
 from gtm.routing.inputs.demand import knows_clients, offered_load
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
@@ -28,8 +28,8 @@ from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.optimizer.bulk_sources import group_uniform_sources
 from gtm.routing.optimizer.load_cost import load_limits_of
 from gtm.routing.optimizer.problem import (
-    ConstrainedFlows,
     FlowProblem,
+    FlowsUnderCeilings,
     OptimizerSource,
     build_flow_problem,
     build_uniform_flow_problem,
@@ -40,7 +40,7 @@ from gtm.routing.service_clusters import client_routes, service_cluster, unreach
 from gtm.routing.shares.change_budget import BudgetedRoutes, apply_change_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
 from gtm.routing.shares.panic import is_in_panic
-from gtm.routing.shares.ranking import RankedCandidates, costs_of, demand_rows, rank_candidates
+from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
 from gtm.routing.shares.strategies import SOURCE_DEPENDENT, STRATEGIES, can_use_nearest_route, route_source
 from gtm.routing.shares.waterfall import RouteInputs, all_fully_eligible, is_fully_in_or_out, nearest_route
@@ -56,7 +56,7 @@ class ServicePlanResult:
     """The shares to record, if any."""
     is_complete: bool
     """False for a partial plan."""
-    load_by_ceiling: Mapping[Ceiling, float]
+    load_by_ceiling: Mapping[ClusterCeilingKey, float]
     """The service's load against each ceiling, if its demand and capacity are known."""
 
 
@@ -65,7 +65,7 @@ def plan_service(
     candidates: CandidateClusters,
     fleet: FleetInputs,
     plan_to_prune: ServicePlan | None = None,
-    constrained_flows: ConstrainedFlows | None = None,
+    constrained_flows: FlowsUnderCeilings | None = None,
 ) -> ServicePlanResult:
     """Plan one service from its candidates.
 
@@ -193,19 +193,23 @@ def service_endpoints_needed(service: ServiceInputs, fleet: FleetInputs) -> floa
 
 def _load_by_ceiling(
     service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]
-) -> dict[Ceiling, float]:
-    loads: dict[Ceiling, float] = {}
+) -> dict[ClusterCeilingKey, float]:
+    loads: dict[ClusterCeilingKey, float] = {}
     demand = _known_demand(service, fleet)
     if not demand:
         return loads
     for row, route in enumerate(routes):
         for target in route.targets:
             load = demand.get(row, 0.0) * target.weight / 100
-            meters = Meter if fleet.traffic_sources[row].caller_cluster != target.cluster else (Meter.SERVED,)
+            meters = (
+                CeilingQuantity
+                if fleet.traffic_sources[row].caller_cluster != target.cluster
+                else (CeilingQuantity.SERVED,)
+            )
             for meter in meters:
                 ceiling = (target.cluster, meter)
                 if ceiling in fleet.ceilings:
-                    counted = load * cost_per_request(service.spec.capacity, meter)
+                    counted = load * ceiling_use_per_request(service.spec.capacity, meter)
                     loads[ceiling] = loads.get(ceiling, 0.0) + counted
     return loads
 
@@ -234,7 +238,7 @@ def _routes(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    constrained_flows: ConstrainedFlows | None,
+    constrained_flows: FlowsUnderCeilings | None,
 ) -> BudgetedRoutes:
     partition = _partition_sources(service, candidates, fleet)
     routes = dict(partition.waterfall_routes_by_row)
@@ -301,7 +305,7 @@ def _route_each_source(
     candidates: CandidateClusters,
     fleet: FleetInputs,
     context: "_ServiceContext",
-    ranked: RankedCandidates,
+    ranked: CandidateRankingBySource,
 ) -> tuple[list[OptimizerSource], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
     optimizer_sources: list[OptimizerSource] = []
@@ -390,7 +394,7 @@ def _service_context(
         and not (policy is not None and policy.residency)
     )
     remote_candidates = [
-        candidate for candidate in candidates.values() if candidate.access is not Access.LOCAL
+        candidate for candidate in candidates.values() if candidate.access is not AccessPath.LOCAL
     ]
     return _ServiceContext(
         weight_override_reasons=weight_override_reasons,
@@ -404,7 +408,9 @@ def _service_context(
         can_use_nearest=has_no_special_cases
         and can_use_nearest_route(service.spec.routing, remote_candidates),
         slow_path_caller_clusters={
-            name for name in service.cluster_names if not is_fully_in_or_out(candidates[name, Access.LOCAL])
+            name
+            for name in service.cluster_names
+            if not is_fully_in_or_out(candidates[name, AccessPath.LOCAL])
         }
         | fleet.unreachable_by_caller_cluster.keys(),
     )
@@ -415,7 +421,7 @@ def _route_inputs(
     context: _ServiceContext,
     traffic_source: TrafficSource,
     candidates: tuple[RoutingCandidate, ...],
-    fallback_chain: tuple[Fallback, ...] | None,
+    precomputed_fallbacks: tuple[Fallback, ...] | None,
 ) -> RouteInputs:
     routing = service.spec.routing
     tiers: Mapping[str, int] = {}
@@ -423,7 +429,7 @@ def _route_inputs(
         tiered = assign_tiers(
             routing, traffic_source, candidates, service.cluster_views, context.weight_override_reasons
         )
-        fallback_chain = fallback_chain if tiered.candidates is candidates else None
+        precomputed_fallbacks = precomputed_fallbacks if tiered.candidates is candidates else None
         routing, candidates, tiers = tiered.routing, tiered.candidates, tiered.tier_by_cluster
     return RouteInputs(
         source=traffic_source.source,
@@ -435,8 +441,8 @@ def _route_inputs(
         and is_in_panic(candidates, service.ledger.declined, context.endpoints_needed),
         weight_override_reasons=context.weight_override_reasons,
         tier_by_cluster=tiers,
-        all_eligible=fallback_chain is not None,
-        fallback_chain=fallback_chain,
+        all_eligible=precomputed_fallbacks is not None,
+        fallback_chain=precomputed_fallbacks,
         service_has_targets=bool(service.spec.targets),
     )
 

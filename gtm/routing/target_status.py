@@ -62,7 +62,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
             facts.append("drained")
         if self.weight is not msgspec.UNSET:
             facts.append(f"weight {self.weight}" if self.weight else "weight 0 (standby)")
-        return "; ".join([*facts, *map(_describe_vote, self.votes)])
+        return "; ".join([*facts, *map(_describe_address_vote, self.votes)])
 
 
 def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
@@ -100,7 +100,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     ]
 
 
-def _describe_vote(vote: WitnessVote) -> str:
+def _describe_address_vote(vote: WitnessVote) -> str:
     witness = vote.witness if vote.counts else f"{vote.witness} (silent, not counted)"
     if not vote.healthy:
         return f"{witness}: fails ({vote.reason or 'no reason given'})"

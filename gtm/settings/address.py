@@ -11,7 +11,7 @@ from pydantic_core import CoreSchema, core_schema
 MAX_PORT = 65535
 
 
-class _Address(str):
+class _HostPort(str):
     """A `host:port` string with accessors for its parts. IPv6 hosts are in square brackets."""
 
     __slots__ = ()
@@ -59,7 +59,7 @@ class _Address(str):
         return core_schema.no_info_after_validator_function(cls.check, core_schema.str_schema())
 
 
-class DialAddress(_Address):
+class DialAddress(_HostPort):
     """`host:port` to connect to; the host may be a name."""
 
     __slots__ = ()
@@ -70,7 +70,7 @@ class DialAddress(_Address):
         return _is_loopback(self.host)
 
 
-class ListenAddress(_Address):
+class ListenAddress(_HostPort):
     """`address:port` to listen on: an IP address of this machine; port 0 takes any free one."""
 
     __slots__ = ()
@@ -95,7 +95,7 @@ class ListenAddress(_Address):
         return _is_loopback(self.host)
 
 
-class StreamAddress(ListenAddress):
+class TcpOrUnixListenAddress(ListenAddress):
     """A `ListenAddress`, or `unix:/absolute/path` for a socket file."""
 
     __slots__ = ()

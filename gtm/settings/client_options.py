@@ -2,13 +2,13 @@
 """Converts settings into the options of the etcd client, for every process type."""
 
 from gtm.settings.sections import EtcdSettings
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 
 
-def etcd_options(settings: EtcdSettings) -> EtcdOptions:
+def etcd_options(settings: EtcdSettings) -> EtcdClientConfig:
     """Return the etcd client's endpoints, credentials and timeout."""
     tls = settings.tls
-    return EtcdOptions(
+    return EtcdClientConfig(
         endpoints=tuple(settings.endpoints),
         prefix=settings.prefix,
         tls=TlsFiles(ca=tls.ca, certificate=tls.certificate, key=tls.key) if tls else None,

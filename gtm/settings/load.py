@@ -100,7 +100,7 @@ def load_with_origins(
 
     Raises ConfigError with every error in the file, environment and flags.
     """
-    merged, lines = _read_file(path) if path else ({}, {})
+    merged, lines = _read_settings_file(path) if path else ({}, {})
     errors: list[str] = []
     origins: dict[tuple[str, ...], tuple[SettingOrigin, str]] = {}
     _record_origins(merged, (), (SettingOrigin.FILE, str(path)), origins)
@@ -171,14 +171,14 @@ def _file_errors(setting_path: str, path: Path, *, is_secret: bool) -> list[str]
     return []
 
 
-def _read_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, int]]:
+def _read_settings_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, int]]:
     try:
         content = path.read_text(encoding="utf-8")
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror} (specify a readable file)"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: is not UTF-8 text: {error.reason} at byte {error.start}"]) from error
-    documents, parse_errors = yaml_parser.read_text(content)
+    documents, parse_errors = yaml_parser.parse_yaml_or_json(content)
     if parse_errors:
         raise ConfigError([_describe_parse_error(path, parse_error) for parse_error in parse_errors])
     if len(documents) > 1:
@@ -254,7 +254,7 @@ def _set_value(
 ) -> str:
     """Set one value. Return an error if it cannot be parsed or its parent is not a section."""
     if isinstance(value, str) and _is_yaml_collection(value.strip()):
-        documents, parse_errors = yaml_parser.read_text(value)
+        documents, parse_errors = yaml_parser.parse_yaml_or_json(value)
         if parse_errors:
             return f"{' '.join(origin_and_name)}: {parse_errors[0].reason} ({parse_errors[0].fix_hint})"
         value = documents[0].value if documents else None

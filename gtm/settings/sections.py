@@ -7,7 +7,7 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo, model_validator
 
 from gtm.model.syntax.quantity import Duration
-from gtm.settings.address import DialAddress, ListenAddress, StreamAddress
+from gtm.settings.address import DialAddress, ListenAddress, TcpOrUnixListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.store.keys import DEFAULT_PREFIX
 
@@ -17,18 +17,18 @@ def _resolve_relative_path(path: Path, info: ValidationInfo) -> Path:
     return directory / path if directory is not None and not path.is_absolute() else path
 
 
-FilePath = Annotated[Path, AfterValidator(_resolve_relative_path)]
+SettingsRelativePath = Annotated[Path, AfterValidator(_resolve_relative_path)]
 """A path, resolved relative to the settings file's directory. Its existence is not checked here."""
 
 
 class TlsSettings(SettingsPart):
     """PEM files for mutual TLS."""
 
-    ca: FilePath
+    ca: SettingsRelativePath
     """CA certificates that the peer's certificate must chain to."""
-    certificate: FilePath
+    certificate: SettingsRelativePath
     """This process's certificate, followed by any intermediates."""
-    key: FilePath
+    key: SettingsRelativePath
     """Private key of the certificate. Only its owner may have access to the file."""
 
 
@@ -43,7 +43,7 @@ class EtcdSettings(SettingsPart):
     """Mutual TLS files. Required unless every endpoint is a loopback address."""
     username: str | None = Field(default=None, min_length=1)
     """etcd user for password authentication. With certificates, the common name is the user."""
-    password_file: FilePath | None = None
+    password_file: SettingsRelativePath | None = None
     """File whose first line is the password."""
     request_timeout: Duration = Field(default=5.0, gt=0, le=60)
     """Timeout of one request. The client abandons a frozen member after 1.5 s if another one responds."""
@@ -68,7 +68,7 @@ def _socket_path(text: object) -> object:
     return text.removeprefix("unix://").removeprefix("unix:") if isinstance(text, str) else text
 
 
-SocketPath = Annotated[FilePath, BeforeValidator(_socket_path)]
+SocketPath = Annotated[SettingsRelativePath, BeforeValidator(_socket_path)]
 """A socket path. A `unix://` prefix, as in SPIFFE_ENDPOINT_SOCKET, is accepted."""
 
 
@@ -85,7 +85,7 @@ class IdentitySettings(SettingsPart):
     """Location of this process's SPIFFE identity: svid.pem, key.pem and bundle.pem, or a mounted Secret's
     tls.crt, tls.key and ca.crt."""
 
-    dir: FilePath
+    dir: SettingsRelativePath
     """Directory of the identity files. They may be replaced while the process runs."""
     spire: SpireSettings | None = None
     """Fetch the identity from this Workload API into `dir`. By default another program provides the files."""
@@ -101,7 +101,7 @@ class ListenSettings(SettingsPart):
 class StreamListenSettings(SettingsPart):
     """One stream listener: TCP, or a socket file."""
 
-    listen: StreamAddress
+    listen: TcpOrUnixListenAddress
     """`address:port` or `unix:/path`."""
 
 

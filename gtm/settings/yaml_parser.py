@@ -65,7 +65,7 @@ class _ParseError(Exception):
         self.parse_error = TextParseError(reason=reason, fix_hint=fix_hint, line=line)
 
 
-def read_text(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
+def parse_yaml_or_json(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
     """Return the documents that can be parsed, and an error for each one that cannot.
 
     After an error, parsing resumes at the next `---`, up to 100 times. Empty documents are skipped.

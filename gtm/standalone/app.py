@@ -18,7 +18,7 @@ from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.views.alerts import FleetMetrics
-from gtm.dns.publish.lease import NodeIdentity
+from gtm.dns.publish.lease import PublisherIdentity
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
@@ -28,7 +28,7 @@ from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone import ports
-from gtm.standalone.discovery import StandaloneInstance, announce
+from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.removed_names import RemovedNamesSaver
 from gtm.standalone.saved_state import (
@@ -65,11 +65,11 @@ async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_r
         rarely_saved_keys=(keys.CLOCK, keys.heartbeat(settings.name)),
     )
     try:
-        dns = {"listen": ports.dns_addresses(settings.dns.listen, state_dir)}
+        dns = {"listen": ports.choose_dns_addresses(settings.dns.listen, state_dir)}
         if "resolvers" not in settings.dns.model_fields_set:
             dns["resolvers"] = ports.system_resolvers()
         if settings.health:
-            ports.http_address("health.listen", settings.health.listen, state_dir)
+            ports.choose_http_address("health.listen", settings.health.listen, state_dir)
         resolved = {"state_dir": state_dir, "dns": settings.dns.model_copy(update=dns)}
         await StandaloneApp(settings.model_copy(update=resolved), store, resource_file, on_ready).run()
     finally:
@@ -132,12 +132,12 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             stack.push_async_callback(self._removed_names.save)
             await catch_up_plan_time(self.store, time.time())
             async with self.supervisor.running(self._tasks()):
-                stack.callback((await announce(instance)).close)
+                stack.callback((await serve_instance_discovery(instance)).close)
                 await self._until_answering()
                 _log.info("serving", file=instance.file, dns=",".join(instance.dns), api=instance.api)
                 self._on_ready(instance, self.world)
 
-    def _publisher_identity(self) -> NodeIdentity:
+    def _publisher_identity(self) -> PublisherIdentity:
         return node_identity(self._settings.state_dir)
 
     def _tasks(self) -> Iterator[Task]:
@@ -147,7 +147,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:
         settings = self._settings
-        address = ports.http_address("--api-listen", settings.api.listen, settings.state_dir)
+        address = ports.choose_http_address("--api-listen", settings.api.listen, settings.state_dir)
         token = load_token(settings.state_dir)
         authenticator = OwnerAuthenticator(token, self._user)
         api = api_application(self, self._registry, authenticator=authenticator, publisher=self._publications)

@@ -42,7 +42,7 @@ class StandaloneInstance(msgspec.Struct, frozen=True, kw_only=True):
     """The token that authenticates API requests."""
 
 
-async def announce(instance: StandaloneInstance) -> asyncio.Server:
+async def serve_instance_discovery(instance: StandaloneInstance) -> asyncio.Server:
     """Describe `instance` to commands until the returned server is closed."""
 
     def respond(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -75,7 +75,7 @@ def running_instances() -> list[StandaloneInstance]:
     )
 
 
-def nearby_instances(instances: Sequence[StandaloneInstance]) -> list[StandaloneInstance]:
+def instances_in_current_dir(instances: Sequence[StandaloneInstance]) -> list[StandaloneInstance]:
     """Return the instances whose file or state directory is in the current directory."""
     with suppress(FileNotFoundError):
         current_dir = Path.cwd()

@@ -46,7 +46,7 @@ class _AppliedFile(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FileChange:
+class ResourceSyncPlan:
     """What one version of the file changes. `resource_keys_in_file` lists all of its resources."""
 
     resource_keys_in_file: tuple[DocumentKey, ...]
@@ -55,9 +55,9 @@ class FileChange:
     warnings: Sequence[str]
 
 
-def plan_file_change(
+def plan_resource_sync(
     world: World, keys_in_previous_file: Sequence[DocumentKey], file_text: str
-) -> FileChange:
+) -> ResourceSyncPlan:
     """Plan replacing the `keys_in_previous_file` resources with those in `file_text`.
 
     Raises ConfigError with all errors.
@@ -80,7 +80,7 @@ def plan_file_change(
     ]
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
-    return FileChange(
+    return ResourceSyncPlan(
         resource_keys_in_file=tuple(sorted(keys)),
         documents_to_write=written,
         keys_to_delete=deleted,
@@ -119,7 +119,7 @@ class FileSync:
                 if self._applied.file:  # resources from `gtm apply` may complete this file
                     _parse(text)
                 else:
-                    plan_file_change(World(), (), text)
+                    plan_resource_sync(World(), (), text)
             except ConfigError as error:
                 raise ConfigError([f"{self._path}: {message}" for message in error.faults]) from error
 
@@ -152,7 +152,7 @@ class FileSync:
         text = await asyncio.to_thread(read_resource_file, self._path)
         world = await self._current_world()
         await self._read_record()
-        change = await asyncio.to_thread(plan_file_change, world, self._applied.resources, text)
+        change = await asyncio.to_thread(plan_resource_sync, world, self._applied.resources, text)
         if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
             return False
         applied = _AppliedFile(str(self._path), change.resource_keys_in_file)
@@ -183,7 +183,7 @@ class FileSync:
             _log.warning("file_warning", file=str(self._path), finding=warning)
         return True
 
-    def _may_be_partial(self, change: FileChange, file_text: str) -> bool:
+    def _may_be_partial(self, change: ResourceSyncPlan, file_text: str) -> bool:
         """The first part of a file is often valid YAML, without the last resources or fields."""
         return bool(change.keys_to_delete) or (
             bool(change.documents_to_write) and self.watcher.may_be_partial(self._applied_text, file_text)

@@ -13,11 +13,11 @@ _LISTEN = "--listen="
 
 
 @dataclass(frozen=True, slots=True)
-class _Worker:
+class _DiscoveredDnsWorker:
     pid: int
     state_dir: Path
     listen_addresses: list[str]
-    temporary_dir: bytes
+    tmpdir_variable: bytes
 
 
 def describe_orphaned_workers(state_dir_filter: Path | None) -> list[str]:
@@ -27,20 +27,20 @@ def describe_orphaned_workers(state_dir_filter: Path | None) -> list[str]:
     ones.
     """
     own_temporary_dir = _normalized(os.environb.get(b"TMPDIR", b""))
-    by_state_dir: dict[Path, list[_Worker]] = defaultdict(list)
+    by_state_dir: dict[Path, list[_DiscoveredDnsWorker]] = defaultdict(list)
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or belongs to another user
             worker = _read_worker(process)
             if worker is None or _is_supervised(worker.state_dir):
                 continue
             if worker.state_dir == state_dir_filter or (
-                not state_dir_filter and worker.temporary_dir == own_temporary_dir
+                not state_dir_filter and worker.tmpdir_variable == own_temporary_dir
             ):
                 by_state_dir[worker.state_dir].append(worker)
-    return [_describe(workers) for _, workers in sorted(by_state_dir.items())]
+    return [_orphaned_workers_message(workers) for _, workers in sorted(by_state_dir.items())]
 
 
-def _describe(workers: list[_Worker]) -> str:
+def _orphaned_workers_message(workers: list[_DiscoveredDnsWorker]) -> str:
     pids = " ".join(str(pid) for pid in sorted(worker.pid for worker in workers))
     return (
         f"`gtm up` is not running, but its DNS workers still answer on "
@@ -51,7 +51,7 @@ def _describe(workers: list[_Worker]) -> str:
     )
 
 
-def _read_worker(proc_dir: Path) -> _Worker | None:
+def _read_worker(proc_dir: Path) -> _DiscoveredDnsWorker | None:
     """Return the process if it is a DNS worker of `gtm up`. Raises OSError."""
     arguments = os.fsdecode((proc_dir / "cmdline").read_bytes()).split("\0")
     if len(arguments) < 5 or arguments[1:4] != _WORKER_ARGUMENTS:
@@ -64,7 +64,7 @@ def _read_worker(proc_dir: Path) -> _Worker | None:
     variables = (proc_dir / "environ").read_bytes().split(b"\0")
     temporary_dir = next((line.partition(b"=")[2] for line in variables if line.startswith(b"TMPDIR=")), b"")
     addresses = [argument.removeprefix(_LISTEN) for argument in arguments if argument.startswith(_LISTEN)]
-    return _Worker(int(proc_dir.name), state_dir, addresses, _normalized(temporary_dir))
+    return _DiscoveredDnsWorker(int(proc_dir.name), state_dir, addresses, _normalized(temporary_dir))
 
 
 def _is_supervised(state_dir: Path) -> bool:

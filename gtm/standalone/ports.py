@@ -18,7 +18,7 @@ DNS_PORT, API_PORT = 5300, 5380
 _ALTERNATIVES = 50
 
 
-def dns_addresses(
+def choose_dns_addresses(
     configured_addresses: Sequence[ListenAddress], state_dir: Path
 ) -> tuple[ListenAddress, ...]:
     """Return the addresses for DNS. Raises ConfigError.
@@ -35,7 +35,9 @@ def dns_addresses(
     )
 
 
-def http_address(flag_name: str, configured_address: ListenAddress | None, state_dir: Path) -> ListenAddress:
+def choose_http_address(
+    flag_name: str, configured_address: ListenAddress | None, state_dir: Path
+) -> ListenAddress:
     """Return the address for an HTTP listener; by default that of the API. Raises ConfigError."""
     socket_types = (socket.SOCK_STREAM,)
     if configured_address is None:

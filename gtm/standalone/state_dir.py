@@ -9,7 +9,7 @@ import zlib
 from pathlib import Path
 
 from gtm.api.auth.tokens import PREFIX, new_token
-from gtm.dns.publish.lease import NodeIdentity
+from gtm.dns.publish.lease import PublisherIdentity
 from gtm.model.errors import ConfigError
 
 DATABASE, TOKEN = "state.db", "token"
@@ -43,10 +43,10 @@ def prepare_state_dir(path: Path) -> Path:
     return resolved
 
 
-def node_identity(state_dir: Path) -> NodeIdentity:
+def node_identity(state_dir: Path) -> PublisherIdentity:
     """Return this process's identity in a hosted zone's lease. Its name is the same after a restart."""
     host = re.sub(r"[^A-Za-z0-9-]", "-", socket.gethostname().partition(".")[0])[:63]
-    return NodeIdentity(f"{host}-{zlib.crc32(os.fsencode(state_dir)):08x}", secrets.token_hex(4))
+    return PublisherIdentity(f"{host}-{zlib.crc32(os.fsencode(state_dir)):08x}", secrets.token_hex(4))
 
 
 def load_token(state_dir: Path) -> str:

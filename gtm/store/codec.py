@@ -57,7 +57,7 @@ class LeaderRecord(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[Sentence, ...] = ()
 
 
-Record = (
+StoreRecord = (
     Document
     | WitnessHeartbeat
     | Vantage
@@ -140,7 +140,7 @@ _RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
     ("elections/*", KeyKind.ELECTION, LeaderRecord),
 )
 
-_DECODERS: dict[KeyKind, msgspec.json.Decoder[Record]] = {
+_DECODERS: dict[KeyKind, msgspec.json.Decoder[StoreRecord]] = {
     kind: msgspec.json.Decoder(record_type) for _, kind, record_type in _RULES if record_type
 }
 
@@ -208,7 +208,7 @@ def _match_key_pattern(pattern_segments: tuple[str, ...], key_segments: list[str
     return tuple(names)
 
 
-def encode(record: Record) -> bytes:
+def encode(record: StoreRecord) -> bytes:
     """Return the stored form: JSON in field order, or unchanged text for bundles and counters."""
     if isinstance(record, str):
         return record.encode()
@@ -230,7 +230,7 @@ def _encode_document(document: DocumentBase) -> bytes:
     return without_defaults
 
 
-def decode(key: str, value: bytes) -> Record:
+def decode(key: str, value: bytes) -> StoreRecord:
     """Decode the record at a relative key. Raises RecordError with the key, field and reason."""
     parsed_key = parse_store_key(key)
     if parsed_key is None:
@@ -246,7 +246,7 @@ def decode_if_valid(entry: Entry | None, record_type: type[_T]) -> _T | None:
     return record if isinstance(record, record_type) else None
 
 
-def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> Record:
+def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> StoreRecord:
     """Like `decode`, for a key that is already parsed."""
     try:
         record = _decode_record(parsed_key, value)
@@ -260,7 +260,7 @@ def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> Record:
     return record
 
 
-def _decode_record(parsed_key: ParsedKey, value: bytes) -> Record:
+def _decode_record(parsed_key: ParsedKey, value: bytes) -> StoreRecord:
     match parsed_key.kind:
         case KeyKind.DOCUMENT:
             return KINDS[parsed_key.variable_segments[0]].model_validate_json(value)
@@ -281,7 +281,7 @@ def _describe_errors(error: pydantic.ValidationError) -> str:
     )
 
 
-def _validate_record(parsed_key: ParsedKey, record: Record) -> str | None:
+def _validate_record(parsed_key: ParsedKey, record: StoreRecord) -> str | None:
     """Return a validation error that types cannot catch, such as a mismatched key or impossible counts."""
     if isinstance(record, DocumentBase):
         document_key = record.key

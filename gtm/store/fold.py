@@ -27,7 +27,7 @@ from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Epoch, KeyKind, Record
+from gtm.store.codec import Epoch, KeyKind, StoreRecord
 from gtm.store.protocol import Change, Listing
 from gtm.store.world_builder import WorldBuilder
 
@@ -46,7 +46,7 @@ def fold_batch(
     for change in changes:
         if change.value is not None:
             builder.put(change.key, change.value, change.mod_revision)
-    pending_deletions = frozenset() if are_deletions_confirmed else _bulk_deletions(builder, deleted)
+    pending_deletions = frozenset() if are_deletions_confirmed else _mass_deletion_keys(builder, deleted)
     for key in deleted:
         if key in pending_deletions:
             builder.mark_pending_deletion(key, revision)
@@ -75,7 +75,7 @@ def fold_listing(world: World, listing: Listing) -> World:
         for key in (*absent, *(key for key in world.held if key not in entries)):
             builder.mark_pending_deletion(key, epoch_revision)
     else:
-        pending_deletions = _bulk_deletions(builder, absent)
+        pending_deletions = _mass_deletion_keys(builder, absent)
         for key in absent:
             if key in pending_deletions:
                 builder.mark_pending_deletion(key, listing.revision)
@@ -86,7 +86,7 @@ def fold_listing(world: World, listing: Listing) -> World:
     return builder.finish(listing.revision)
 
 
-def restore_world(world: World, records_by_key: Mapping[str, Record]) -> World:
+def restore_world(world: World, records_by_key: Mapping[str, StoreRecord]) -> World:
     """Return the state with these records added. Revisions, holds and position do not change."""
     builder = WorldBuilder(world)
     for key, record in records_by_key.items():
@@ -126,7 +126,7 @@ def _exceeds_bulk_threshold(removed_count: int, total_count: int) -> bool:
     return removed_count > BULK_COUNT and removed_count > BULK_FRACTION * total_count
 
 
-def _bulk_deletions(builder: WorldBuilder, deleted_store_keys: Iterable[str]) -> frozenset[str]:
+def _mass_deletion_keys(builder: WorldBuilder, deleted_store_keys: Iterable[str]) -> frozenset[str]:
     """Return the deleted resource keys to hold: all of them for a bulk deletion, otherwise none."""
     deleted_documents: dict[str, DocumentKey] = {}
     for key in deleted_store_keys:

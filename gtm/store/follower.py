@@ -125,7 +125,11 @@ class Follower:
             return frozenset(), False  # a batch from the lost history
         item = self._bulk.filter_batch(item)
         fold = partial(
-            fold_batch, before, item.changes, item.revision, are_deletions_confirmed=BulkView.confirms(item)
+            fold_batch,
+            before,
+            item.changes,
+            item.revision,
+            are_deletions_confirmed=BulkView.confirms_mass_deletion(item),
         )
         self._world = await _fold_without_blocking(fold, item.changes)
         if self._world is before:

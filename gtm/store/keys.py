@@ -35,8 +35,8 @@ def heartbeat(witness: str) -> str:
     return f"witnesses/{witness}/heartbeat"
 
 
-def vantage(witness: str, cluster: str) -> str:
-    return f"witnesses/{witness}/vantage/{cluster}"
+def vantage(witness: str, probed_cluster: str) -> str:
+    return f"witnesses/{witness}/vantage/{probed_cluster}"
 
 
 def target_votes(witness: str, service: ServiceKey) -> str:

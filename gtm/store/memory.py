@@ -20,9 +20,9 @@ from gtm.store.protocol import (
     Entry,
     Listing,
     Member,
-    Operation,
     Put,
     RevisionBatch,
+    WriteOperation,
     reject_conflicting_operations,
 )
 
@@ -97,7 +97,7 @@ class MemoryStore:
             last_revision = batch.revision
             yield batch
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         reject_conflicting_operations(operations)
         self._require_reachable()
         for compare in compares:
@@ -194,7 +194,7 @@ class MemoryStore:
                 return RevisionBatch(changes, batch.revision)
         return None
 
-    def _apply(self, operations: Sequence[Operation]) -> None:
+    def _apply(self, operations: Sequence[WriteOperation]) -> None:
         revision = self._revision + 1
         changes: list[Change] = []
         for operation in operations:

@@ -100,7 +100,7 @@ class Committed:
     cluster_id: int
 
 
-Operation = Put | Delete | DeletePrefix
+WriteOperation = Put | Delete | DeletePrefix
 
 
 class Store(Protocol):
@@ -143,7 +143,7 @@ class Store(Protocol):
         """
         ...
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         """Apply all operations in one revision if all compares succeed.
 
         Raises StaleWrite if a compare fails or a lease has expired, and RecordError if the request is too
@@ -180,7 +180,7 @@ class Store(Protocol):
         ...
 
 
-def reject_conflicting_operations(operations: Sequence[Operation]) -> None:
+def reject_conflicting_operations(operations: Sequence[WriteOperation]) -> None:
     """Raise ValueError if the operations touch a key twice or delete an empty prefix."""
     touched = [operation.key for operation in operations if not isinstance(operation, DeletePrefix)]
     prefixes = [operation.prefix for operation in operations if isinstance(operation, DeletePrefix)]

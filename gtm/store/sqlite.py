@@ -17,7 +17,7 @@ import structlog
 
 from gtm.model.errors import NotSaved, StoreUnavailable
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Committed, Compare, DeletePrefix, Operation, RevisionBatch
+from gtm.store.protocol import Committed, Compare, DeletePrefix, RevisionBatch, WriteOperation
 from gtm.store.sqlite_file import SqliteFile
 from gtm.waiting import wait_for_event
 
@@ -68,7 +68,7 @@ class SqliteStore(MemoryStore):
         self.save_error = ""
         """Why the latest changes are not on disk, or empty."""
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         """See Store. Raises NotSaved if the disk rejects the write."""
         committed = await super().commit(compares, operations)
         keys = (

@@ -17,7 +17,7 @@ from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey, StoreKey, StoreRevision
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Record
+from gtm.store.codec import StoreRecord
 from gtm.store.fold import restore_world
 
 _MAGIC = "gtm-world"
@@ -25,7 +25,7 @@ _VERSION = 1
 _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
 
-EncodedRecord = str
+EncodedRecordText = str
 """A record in the encoding that the store uses."""
 
 
@@ -35,7 +35,7 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     epoch_cluster_id: int
     """The ID of the etcd cluster that the `epoch` record names."""
     clock: PlanTime
-    records: dict[StoreKey, EncodedRecord]
+    records: dict[StoreKey, EncodedRecordText]
     """The store encoding of each record, by store key."""
     revisions: dict[StoreKey, StoreRevision]
     """The mod revision of each store key."""
@@ -143,7 +143,7 @@ def load_world(data: bytes) -> World:
         saved = msgspec.json.decode(body, type=_StateFileBody)
     except msgspec.MsgspecError as error:
         raise RecordError(f"saved state: {error}") from error
-    records_by_key: dict[str, Record] = {}
+    records_by_key: dict[str, StoreRecord] = {}
     rejected = dict(saved.rejected)
     for key, text in saved.records.items():
         try:
@@ -171,7 +171,7 @@ def _by_document(create_revision_by_key: dict[str, int]) -> dict[DocumentKey, in
     }
 
 
-def records_of(world: World) -> Iterator[tuple[str, Record]]:
+def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     """Yield every record of the state with its relative key."""
     yield from ((keys.document(key), document) for key, document in world.documents.items())
     yield from ((keys.heartbeat(witness), record) for witness, record in world.heartbeats.items())

@@ -11,7 +11,7 @@ from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.signals import SignalReport
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import DeletionApproval, Epoch, KeyKind, ParsedKey, Record
+from gtm.store.codec import DeletionApproval, Epoch, KeyKind, ParsedKey, StoreRecord
 
 _FIELDS: dict[KeyKind, str] = {
     KeyKind.DOCUMENT: "documents",
@@ -34,10 +34,10 @@ _FIELDS: dict[KeyKind, str] = {
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
 
-_Path = tuple[object] | tuple[object, object]
+_WorldMapKeys = tuple[object] | tuple[object, object]
 
 
-def _path(parsed_key: ParsedKey) -> _Path:
+def _world_map_keys(parsed_key: ParsedKey) -> _WorldMapKeys:
     """Return the map keys of a record within its `World` field."""
     names = parsed_key.variable_segments
     match parsed_key.kind:
@@ -72,7 +72,7 @@ class WorldBuilder:
         if parsed_key is None:
             return
         if parsed_key.kind is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
-            self._set("created", _path(parsed_key), create_revision or mod_revision)
+            self._set("created", _world_map_keys(parsed_key), create_revision or mod_revision)
         self._edit("revisions")[key] = mod_revision
         self._discard("held", key)
         try:
@@ -93,9 +93,9 @@ class WorldBuilder:
             self._index_signals(parsed_key, SignalReport())
         field_name = _FIELDS.get(parsed_key.kind)
         if field_name is not None:
-            self._drop(field_name, _path(parsed_key))
+            self._drop(field_name, _world_map_keys(parsed_key))
         if parsed_key.kind is KeyKind.DOCUMENT:
-            self._drop("created", _path(parsed_key))
+            self._drop("created", _world_map_keys(parsed_key))
 
     def mark_pending_deletion(self, key: str, revision: int) -> None:
         """Mark a deletion as pending. Heartbeats, signals and keys without a valid record are removed."""
@@ -112,13 +112,13 @@ class WorldBuilder:
         self._discard("rejected", key)
         self._edit("held")[key] = revision
 
-    def apply_confirmation(self, confirm_json: bytes, mod_revision: int) -> None:
+    def apply_confirmation(self, deletion_approval_json: bytes, mod_revision: int) -> None:
         """Carry out the pending deletions that a confirmation covers.
 
         `put` reports an unreadable one.
         """
         try:
-            record = codec.decode(keys.CONFIRM, confirm_json)
+            record = codec.decode(keys.CONFIRM, deletion_approval_json)
         except RecordError:
             return
         if isinstance(record, DeletionApproval):
@@ -140,7 +140,7 @@ class WorldBuilder:
             **self._finished_maps,
         )
 
-    def store(self, parsed_key: ParsedKey, record: Record) -> None:
+    def store(self, parsed_key: ParsedKey, record: StoreRecord) -> None:
         if parsed_key.kind is KeyKind.CLOCK and isinstance(record, float):
             self._clock = max(self._clock, record)
         elif isinstance(record, Epoch):
@@ -149,7 +149,7 @@ class WorldBuilder:
         elif parsed_key.kind in _FIELDS:
             if isinstance(record, SignalReport):
                 self._index_signals(parsed_key, record)
-            self._set(_FIELDS[parsed_key.kind], _path(parsed_key), record)
+            self._set(_FIELDS[parsed_key.kind], _world_map_keys(parsed_key), record)
 
     def _index_signals(self, parsed_key: ParsedKey, report: SignalReport) -> None:
         """Update `World.signals` for a shard that is about to be replaced by `report`."""
@@ -162,30 +162,30 @@ class WorldBuilder:
             if before.get(service) != signal:
                 self._set("signals", (ServiceKey.parse(service), cluster), signal)
 
-    def _set(self, world_field: str, path: _Path, record: object) -> None:
-        existing = self.view(world_field).get(path[0])
-        if len(path) == 1:
+    def _set(self, world_field: str, map_keys: _WorldMapKeys, record: object) -> None:
+        existing = self.view(world_field).get(map_keys[0])
+        if len(map_keys) == 1:
             if existing != record:
-                self._edit(world_field)[path[0]] = record
+                self._edit(world_field)[map_keys[0]] = record
             return
         inner: Map[object, object] = existing if isinstance(existing, Map) else Map()
-        if inner.get(path[1]) != record:
-            self._edit(world_field)[path[0]] = inner.set(path[1], record)
+        if inner.get(map_keys[1]) != record:
+            self._edit(world_field)[map_keys[0]] = inner.set(map_keys[1], record)
 
-    def _drop(self, world_field: str, path: _Path) -> None:
-        if len(path) == 1:
-            self._discard(world_field, path[0])
+    def _drop(self, world_field: str, map_keys: _WorldMapKeys) -> None:
+        if len(map_keys) == 1:
+            self._discard(world_field, map_keys[0])
             return
-        inner = self.view(world_field).get(path[0])
-        if isinstance(inner, Map) and path[1] in inner:
-            rest = inner.delete(path[1])
+        inner = self.view(world_field).get(map_keys[0])
+        if isinstance(inner, Map) and map_keys[1] in inner:
+            rest = inner.delete(map_keys[1])
             if rest:
-                self._edit(world_field)[path[0]] = rest
+                self._edit(world_field)[map_keys[0]] = rest
             else:
-                self._discard(world_field, path[0])
+                self._discard(world_field, map_keys[0])
 
     def has(self, parsed_key: ParsedKey) -> bool:
-        path = _path(parsed_key)
+        path = _world_map_keys(parsed_key)
         existing = self.view(_FIELDS[parsed_key.kind]).get(path[0])
         if len(path) > 1 and isinstance(existing, Map):
             return path[1] in existing

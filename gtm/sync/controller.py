@@ -24,7 +24,15 @@ from gtm.model.ids import DocumentKey
 from gtm.retry import Backoff
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
 from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
-from gtm.sync.reconcile import IN_EFFECT, JsonObject, SyncDiff, SyncResult, compare, key_of, source_of
+from gtm.sync.reconcile import (
+    IN_EFFECT,
+    JsonObject,
+    SyncDiff,
+    SyncResult,
+    compute_sync_diff,
+    key_of,
+    source_of,
+)
 from gtm.sync.rollouts import (
     START,
     conflicting_rollouts,
@@ -111,7 +119,9 @@ class SyncController:
             cache.kind.name for cache in self._caches if cache.availability is KindAvailability.KNOWN
         } - undetermined
         stored = await self._managers.get("documents")
-        diff = compare([manifest for _, manifest in objects], stored, self._source_cluster, served_kinds)
+        diff = compute_sync_diff(
+            [manifest for _, manifest in objects], stored, self._source_cluster, served_kinds
+        )
         results = dict(diff.known_results) | await self._write(diff)
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
         await self._delete(diff.to_delete)

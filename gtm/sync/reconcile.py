@@ -8,12 +8,12 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from gtm.control.views.fleet import View
+from gtm.control.views.fleet import JsonView
 from gtm.model.ids import DocumentKey
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
 
-JsonObject = View
+JsonObject = JsonView
 
 SOURCE = "gtm.internal/source"
 """Resource annotation that names the cluster from which it is synced."""
@@ -62,7 +62,7 @@ def key_of(manifest: JsonObject) -> DocumentKey:
     return DocumentKey(str(manifest.get("kind")), metadata.get("namespace") or "", str(metadata.get("name")))
 
 
-def compare(
+def compute_sync_diff(
     kubernetes_manifests: Collection[JsonObject],
     stored_resources: Iterable[JsonObject],
     source_cluster: str,
@@ -96,7 +96,9 @@ def compare(
                 to_write[key] = desired_resource
         else:
             results[key] = SyncResult(
-                accepted=False, reason_code="Conflict", message=_conflict_message(key, stored_resource)
+                accepted=False,
+                reason_code="Conflict",
+                message=_ownership_conflict_message(key, stored_resource),
             )
     deleted = [
         key
@@ -166,7 +168,7 @@ def _may_adopt(manifest: JsonObject, desired_resource: JsonObject, stored_resour
     )
 
 
-def _conflict_message(key: DocumentKey, stored_resource: JsonObject) -> str:
+def _ownership_conflict_message(key: DocumentKey, stored_resource: JsonObject) -> str:
     source = source_of(stored_resource)
     origin = f"it is synced from cluster {source}" if source else "it was applied directly"
     return f"{key}: {origin}. Delete it there, or take it over with the annotation {ADOPT}: 'true'"

@@ -12,13 +12,13 @@ from typing import Literal
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
-Level = Literal["debug", "info", "warning", "error"]
+ProcessLogLevel = Literal["debug", "info", "warning", "error"]
 
 _SECRET_WORDS = ("password", "secret", "private_key", "key_pem", "token", "authorization")
 _BLANK = "[secret]"
 
 
-def configure_logging(level: Level = "info", use_json: bool = False) -> None:
+def configure_logging(level: ProcessLogLevel = "info", use_json: bool = False) -> None:
     """Configure structlog and the standard library's logging. Call it once at process start."""
     min_level = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(

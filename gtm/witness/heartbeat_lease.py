@@ -19,7 +19,7 @@ from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.vote import DroppedDnsAddresses, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
-from gtm.store.protocol import Committed, Compare, Operation, Put, Store
+from gtm.store.protocol import Committed, Compare, Put, Store, WriteOperation
 
 _log = structlog.get_logger()
 
@@ -120,7 +120,9 @@ class HeartbeatLease:
         """
         return await self.write((), with_heartbeat=True)
 
-    async def write(self, operations: Sequence[Operation], *, with_heartbeat: bool = False) -> Committed:
+    async def write(
+        self, fenced_operations: Sequence[WriteOperation], *, with_heartbeat: bool = False
+    ) -> Committed:
         """Commit the operations in one transaction, with the next heartbeat if `with_heartbeat` is true.
 
         Raises TakenOver, or StoreUnavailable if the outcome of the write is unknown.
@@ -131,24 +133,26 @@ class HeartbeatLease:
                 if self._taken_over:
                     raise TakenOver(f"{self._key}: another instance has taken this name over")
                 try:
-                    return await self._attempt(operations, with_heartbeat=with_heartbeat)
+                    return await self._attempt(fenced_operations, with_heartbeat=with_heartbeat)
                 except StaleWrite:
                     self._revision = None
             raise StaleWrite(
                 f"{self._key}: changed {_MAX_ATTEMPTS} times in a row while it was being compared"
             )
 
-    async def _attempt(self, operations: Sequence[Operation], *, with_heartbeat: bool) -> Committed:
+    async def _attempt(
+        self, fenced_operations: Sequence[WriteOperation], *, with_heartbeat: bool
+    ) -> Committed:
         revision = self._revision
         if revision is None:
             revision, is_own_heartbeat = await self._read_heartbeat()
             with_heartbeat = with_heartbeat or not is_own_heartbeat
         compares = (Compare(self._key, revision),)
         if not with_heartbeat:
-            return await self._store.commit(compares, operations)
+            return await self._store.commit(compares, fenced_operations)
         self._revision = None  # until the outcome is known
         await self._renew()
-        committed = await self._store.commit(compares, (self._next_beat(), *operations))
+        committed = await self._store.commit(compares, (self._next_beat(), *fenced_operations))
         self._revision = self._last_own_revision = committed.revision
         self._heartbeats_counter.inc()
         return committed

@@ -25,7 +25,7 @@ HANDSHAKE_EVERY_S = 300.0
 _MAX_HEAD_BYTES = 16384
 _MAX_BODY_BYTES = 65536
 _STATUS, _LENGTH = re.compile("[0-9]{3}"), re.compile("[0-9]{1,9}")
-_Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_ReaderAndWriter = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class ReadyConnection:
@@ -39,7 +39,7 @@ class ReadyConnection:
         self._port = port
         self._server_name = server_name
         self._context = context
-        self._stream: _Stream | None = None
+        self._stream: _ReaderAndWriter | None = None
         self._opened_at = 0.0
 
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
@@ -54,7 +54,7 @@ class ReadyConnection:
     async def _probe(self) -> float:
         if self._stream and time.monotonic() - self._opened_at < HANDSHAKE_EVERY_S:
             try:
-                return await get_ready(self._stream, self._server_name)
+                return await request_readiness(self._stream, self._server_name)
             except (OSError, EOFError):
                 pass  # the idle connection was closed: reconnect before counting a failure
         self.close()
@@ -66,7 +66,7 @@ class ReadyConnection:
             limit=_MAX_HEAD_BYTES,
         )
         self._opened_at = time.monotonic()
-        return await get_ready(self._stream, self._server_name)
+        return await request_readiness(self._stream, self._server_name)
 
 
 class PublicProbe:
@@ -109,7 +109,7 @@ class PublicProbe:
     async def _probe_once(self, context: ssl.SSLContext | None) -> float:
         stream = await asyncio.open_connection(self._address, self._port, ssl=context, limit=_MAX_HEAD_BYTES)
         try:
-            return await get_ready(stream, self._address)
+            return await request_readiness(stream, self._address)
         finally:
             stream[1].transport.abort()
 
@@ -153,7 +153,7 @@ def _unverified_context(only_curve: str | None = None) -> ssl.SSLContext:
     return context
 
 
-async def get_ready(stream: _Stream, host_header: str) -> float:
+async def request_readiness(stream: _ReaderAndWriter, host_header: str) -> float:
     """Return the response time in seconds. Raises OSError, EOFError or WireError unless the status is 200."""
     reader, writer = stream
     sent_at = time.monotonic()

@@ -14,7 +14,7 @@ from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import ListenerTarget
 from gtm.witness.votes import WitnessProbeResult
 
-GatewayResults = Mapping[str, Mapping[str, AddressVote]]
+GatewayHealthByCluster = Mapping[str, Mapping[str, AddressVote]]
 """The health of gateways after rise and fall, by cluster and gateway name.
 
 A cluster is missing until its probes have decided something, and the plan's verdict applies meanwhile.
@@ -53,7 +53,9 @@ def _witness_reaches_gateway(world: World, witness: str, cluster: str, gateway: 
 class LocalGatewayProbes:
     """Probes public listeners for the DNS node `witness_name`, starting from `saved_results`."""
 
-    def __init__(self, witness_name: str, settings: WitnessTiming, saved_results: GatewayResults) -> None:
+    def __init__(
+        self, witness_name: str, settings: WitnessTiming, saved_results: GatewayHealthByCluster
+    ) -> None:
         self._name = witness_name
         self._thresholds = settings.thresholds
         self._prober = Prober(None, settings.probe_timeout_s)

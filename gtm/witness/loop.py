@@ -24,7 +24,7 @@ from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.codec import decode, encode
-from gtm.store.protocol import Delete, Operation, Put, Store
+from gtm.store.protocol import Delete, Put, Store, WriteOperation
 from gtm.waiting import until_tick_s
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.witness.prober import ListenerOrPeerTarget, Prober
@@ -258,7 +258,7 @@ class WitnessLoop:
                 reason="; ".join(sorted(reasons)),
             )
 
-    def _pending_vote_writes(self) -> list[Operation]:
+    def _pending_vote_writes(self) -> list[WriteOperation]:
         """Return the writes that sync the votes to etcd, or none while etcd's contents are unknown."""
         if self._stored_by_etcd_key is None:
             return []
@@ -271,7 +271,7 @@ class WitnessLoop:
             if self._inherited_vote_keys and time.monotonic() < self._inherited_until
             else set()
         )
-        puts: list[Operation] = [
+        puts: list[WriteOperation] = [
             Put(key, value) for key, value in desired.items() if self._stored_by_etcd_key.get(key) != value
         ]
         return puts + [
@@ -366,7 +366,7 @@ class WitnessLoop:
         self._round = max(self._round, newest_round)
 
 
-def _first_transaction(operations: list[Operation]) -> list[Operation]:
+def _first_transaction(operations: list[WriteOperation]) -> list[WriteOperation]:
     """Return as many operations as etcd accepts in one transaction."""
     size = 0
     for count, operation in enumerate(operations):
@@ -388,10 +388,10 @@ def _by_cluster(
         listener_key = (target.gateway, target.listener)
         best = merged[target.cluster].get(listener_key)
         merged[target.cluster][listener_key] = (
-            outcome if best is None else min(best, outcome, key=_result_sort_key)
+            outcome if best is None else min(best, outcome, key=_best_result_first)
         )
     return dict(merged)
 
 
-def _result_sort_key(outcome: WitnessProbeResult) -> tuple[bool, float]:
+def _best_result_first(outcome: WitnessProbeResult) -> tuple[bool, float]:
     return not outcome.ok, outcome.round_trip_ms or 0.0

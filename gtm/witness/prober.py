@@ -12,7 +12,7 @@ from gtm.federation.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import Side
 from gtm.witness.http_probe import PortProbe, PublicProbe, ReadyConnection
-from gtm.witness.targets import ListenerTarget, PeerTarget
+from gtm.witness.targets import ListenerTarget, PeerWitnessTarget
 from gtm.witness.votes import WitnessProbeResult
 
 if TYPE_CHECKING:
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger()
 
-ListenerOrPeerTarget = ListenerTarget | PeerTarget
-WitnessProbe = ReadyConnection | PublicProbe | PortProbe
+ListenerOrPeerTarget = ListenerTarget | PeerWitnessTarget
+WitnessProbeClient = ReadyConnection | PublicProbe | PortProbe
 
 PEER_SERVER_NAME = "witness.gtm.internal"
 PROBE_STAGGER_S = 0.002
@@ -38,12 +38,16 @@ class Prober:
     """
 
     def __init__(
-        self, identity: "IdentityFiles | None", timeout_s: float, *, stagger_s: float = PROBE_STAGGER_S
+        self,
+        identity: "IdentityFiles | None",
+        timeout_s: float,
+        *,
+        gap_between_probes_s: float = PROBE_STAGGER_S,
     ) -> None:
-        self._stagger_s = stagger_s
+        self._stagger_s = gap_between_probes_s
         self._identity = identity
         self._timeout_s = timeout_s
-        self._probes: dict[ListenerOrPeerTarget, WitnessProbe] = {}
+        self._probes: dict[ListenerOrPeerTarget, WitnessProbeClient] = {}
         self.local_errors: dict[ListenerOrPeerTarget, str] = {}
         """The probes of the last round that this process could not run, with the reason."""
 
@@ -79,9 +83,9 @@ class Prober:
             if target not in self._probes and (probe := self._create_probe(target)):
                 self._probes[target] = probe
 
-    def _create_probe(self, target: ListenerOrPeerTarget) -> WitnessProbe | None:
+    def _create_probe(self, target: ListenerOrPeerTarget) -> WitnessProbeClient | None:
         try:
-            if isinstance(target, PeerTarget):
+            if isinstance(target, PeerWitnessTarget):
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
             if target.is_tcp_check_only:
                 return PortProbe(target.address, target.port)

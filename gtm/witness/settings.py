@@ -3,7 +3,7 @@
 
 from dataclasses import dataclass
 
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.settings import sections
 
 
@@ -21,9 +21,9 @@ class WitnessTiming:
     """How long a starting witness keeps votes on services that it does not check, while it loads state."""
 
     @property
-    def thresholds(self) -> Thresholds:
+    def thresholds(self) -> RiseFallThresholds:
         """The consecutive failures or successes that change a listener's health."""
-        return Thresholds(rise=self.healthy_threshold, fall=self.unhealthy_threshold)
+        return RiseFallThresholds(rise=self.healthy_threshold, fall=self.unhealthy_threshold)
 
 
 def witness_timing(settings: sections.WitnessSettings) -> WitnessTiming:

@@ -15,7 +15,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.allow_list import why_outside_allow_list
-from gtm.checks.resolver import HostResolution, Lookup, Resolver
+from gtm.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.checks.scheduler import CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth as CheckResult
@@ -30,10 +30,10 @@ _log = structlog.get_logger()
 
 _MIN_UPDATE_INTERVAL_S = 0.1
 _ServiceAndTarget = tuple[ServiceKey, str]
-_VotesByAddress = dict[str, AddressVote]
+_OwnVoteByAddress = dict[str, AddressVote]
 
 
-class _Inputs(NamedTuple):
+class _CheckSelectionInputs(NamedTuple):
     """The parts of the state that select the checks. They are compared by identity."""
 
     documents: object
@@ -55,18 +55,18 @@ class TargetChecker:
         get_world: Callable[[], World],
         settings: CheckSettings,
         registry: CollectorRegistry,
-        lookup: Lookup | None = None,
+        lookup: BlockingHostLookup | None = None,
     ) -> None:
         self.change_callbacks: list[Callable[[], None]] = []
         self.saved_votes: dict[ServiceKey, TargetVotes] = {}
         self._name = witness_name
         self._get_world = get_world
         self._allowed_networks = settings.allowed_networks
-        self._inputs: _Inputs | None = None
+        self._inputs: _CheckSelectionInputs | None = None
         self._exporters: dict[ServiceKey, set[ClusterName]] = {}
         self._has_new_inputs = asyncio.Event()
         self._checked_services: list[ServiceKey] = []
-        self._results: dict[ServiceKey, dict[str, _VotesByAddress]] = {}
+        self._results: dict[ServiceKey, dict[str, _OwnVoteByAddress]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
         self._changed_services: set[ServiceKey] = set()
         self._errors: dict[_ServiceAndTarget, str] = {}
@@ -79,7 +79,7 @@ class TargetChecker:
             self._on_check_change,
             on_outcome=lambda result: counters[result].inc(),
             lookup=lookup,
-            group_of=operator.itemgetter(0),
+            failure_group_of=operator.itemgetter(0),
         )
         addresses = Gauge(
             "gtm_witness_target_addresses",
@@ -158,7 +158,7 @@ class TargetChecker:
             for service, checks in wanted_checks(world, self._name).items()
             for check in checks
         }
-        results: dict[ServiceKey, dict[str, _VotesByAddress]] = {}
+        results: dict[ServiceKey, dict[str, _OwnVoteByAddress]] = {}
         for (service, target), check in checks_by_key.items():
             results.setdefault(service, {})[target] = self._last_known_results(world, service, check)
         self._changed_services |= results.keys() | self._results.keys()
@@ -187,7 +187,7 @@ class TargetChecker:
         self._scheduler.update(checked, known)
         self._notify()
 
-    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _VotesByAddress:
+    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _OwnVoteByAddress:
         target = check.target_key
         if target in self._results.get(service, ()):
             return self._results[service][target]
@@ -240,7 +240,7 @@ class TargetChecker:
         else:
             self._errors.pop(key, None)
 
-    def _set_results(self, key: _ServiceAndTarget, results: _VotesByAddress) -> None:
+    def _set_results(self, key: _ServiceAndTarget, results: _OwnVoteByAddress) -> None:
         service, target = key
         before = self._results[service][target]
         if results == before:
@@ -274,8 +274,8 @@ class TargetChecker:
         return counts
 
 
-def _inputs_of(world: World) -> _Inputs:
-    return _Inputs(world.documents, world.profiles, world.cluster_ledgers, world.services)
+def _inputs_of(world: World) -> _CheckSelectionInputs:
+    return _CheckSelectionInputs(world.documents, world.profiles, world.cluster_ledgers, world.services)
 
 
 def _check_target(check: WantedCheck) -> CheckTarget | None:
@@ -284,5 +284,5 @@ def _check_target(check: WantedCheck) -> CheckTarget | None:
     return CheckTarget(check.check, check.address_or_host_name, check.port)
 
 
-def _health_of(results: _VotesByAddress) -> dict[str, tuple[bool, bool]]:
+def _health_of(results: _OwnVoteByAddress) -> dict[str, tuple[bool, bool]]:
     return {address: (health.healthy, health.provisional) for address, health in results.items()}

@@ -36,7 +36,7 @@ class ListenerTarget:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PeerTarget:
+class PeerWitnessTarget:
     """Another witness that answers `GET /.gtm/ready` over mutual TLS."""
 
     witness: str
@@ -49,7 +49,7 @@ class WitnessTargets:
     """Everything to probe in one round."""
 
     listeners: tuple[ListenerTarget, ...] = ()
-    peer_witnesses: tuple[PeerTarget, ...] = ()
+    peer_witnesses: tuple[PeerWitnessTarget, ...] = ()
     clusters: tuple[str, ...] = ()
 
 
@@ -70,7 +70,7 @@ def find_targets(
             target for resource in clusters for target in _cluster_listener_targets(world, resource)
         ),
         peer_witnesses=tuple(
-            PeerTarget(witness=peer.name, address=address, port=port)
+            PeerWitnessTarget(witness=peer.name, address=address, port=port)
             for peer in world.witnesses().values()
             if peer.ready and peer.name != witness_name and peer.site != witness_site
             for address, port in [_split_host_port(peer.ready)]

@@ -8,7 +8,7 @@ round-trip time leaves its tolerance band. A stable fleet therefore writes no vo
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
-from gtm.health.hysteresis import UNKNOWN, ProbeState, Thresholds, next_probe_state
+from gtm.health.hysteresis import UNKNOWN, ProbeState, RiseFallThresholds, next_probe_state
 from gtm.model.ids import GatewayName, Side
 from gtm.model.vote import GatewayReachability, Vantage
 
@@ -88,7 +88,7 @@ def apply_probe_round(
     gateway_listener_pairs: Collection[tuple[str, Side]],
     results: ClusterProbeResults,
     round_number: int,
-    thresholds: Thresholds,
+    thresholds: RiseFallThresholds,
 ) -> ClusterProbeTally:
     """Return the tally after one more round.
 

@@ -20,15 +20,22 @@ from gtm.model.document.istio.destination_rule import MergedTrafficPolicy
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart, EndpointPolicyPart
 from gtm.model.document.resilience import AdaptiveConcurrency, ServiceRetryBudget
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.rate_limit import ServiceLimits, Side
+from gtm.model.rate_limit import RateLimitListener, ServiceLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
-from gtm.model.traffic import ConnectionRule, Destination, HostRules, Rule, Session
+from gtm.model.traffic import ConnectionRule, Destination, HostRules, HttpRoutingRule, Session
 from gtm.model.workload_identity import WorkloadTrust
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
-from gtm.xds.ir.port import Backend, Port, PortProtocol, Security, ServiceTimeouts
-from gtm.xds.ir.service import Callers, Hosts, PortKey, RouteDestinationSettings, Service, SessionPersistence
+from gtm.xds.ir.port import BackendSettings, PortProxyMode, Security, ServicePortConfig, ServiceTimeouts
+from gtm.xds.ir.service import (
+    CallerIdentification,
+    RouteDestinationSettings,
+    Service,
+    ServiceAndPortId,
+    ServiceHostNames,
+    SessionPersistence,
+)
 from gtm.xds.resource import Resource
 from gtm.xds.resources import wildcard_hosts
 from gtm.xds.resources.cluster.clusters import build_egress_and_local_clusters, local_cluster_name
@@ -89,13 +96,13 @@ _PORT_FIELDS = {
     "entrance": "security.ingress_gateway",
     "plaintext": "security.accepts_plaintext",
 }
-"""Where each of the other fields is in a `Port`."""
+"""Where each of the other fields is in a `ServicePortConfig`."""
 _NESTED_TYPES: Mapping[str, Callable[..., object]] = {
-    "hosts": Hosts,
-    "callers": Callers,
+    "hosts": ServiceHostNames,
+    "callers": CallerIdentification,
     "destinations": RouteDestinationSettings,
     "session_persistence": SessionPersistence,
-    "backend": Backend,
+    "backend": BackendSettings,
     "security": Security,
 }
 
@@ -111,17 +118,17 @@ class ServicePolicy:
     strays: frozenset[str] = frozenset()
     fail_open: bool = True
     http2: bool = False
-    speaks: PortProtocol = "http"
+    speaks: PortProxyMode = "http"
     port: int = 80
     listens_at: int = 0
     further: bool = False
     numbered: bool = False
-    unnamed: frozenset[Side] = frozenset()
+    unnamed: frozenset[RateLimitListener] = frozenset()
     passes: bool = False
     waits: ServiceTimeouts = ServiceTimeouts()
     retry_budget: ServiceRetryBudget | None = None
     adaptive_concurrency: AdaptiveConcurrency | None = None
-    patience: tuple[tuple[PortKey, ServiceTimeouts], ...] = ()
+    patience: tuple[tuple[ServiceAndPortId, ServiceTimeouts], ...] = ()
     localities: tuple[str, ...] = ()
     outside: ExternalEndpoints | None = None
     treatment: MergedTrafficPolicy = MergedTrafficPolicy()
@@ -144,11 +151,11 @@ class ServicePolicy:
     sessions: tuple[Session, ...] = ()
     session_clusters: tuple[str, ...] = ()
     identity: WorkloadTrust | None = None
-    closed: frozenset[PortKey] = frozenset()
+    closed: frozenset[ServiceAndPortId] = frozenset()
 
     @cached_property
     def ir(self) -> Service:
-        ports = tuple(_to_ir(Port, policy, _PORT_FIELDS) for policy in (self, *self.others))
+        ports = tuple(_to_ir(ServicePortConfig, policy, _PORT_FIELDS) for policy in (self, *self.others))
         return _to_ir(partial(Service, ports=ports), self, _SERVICE_FIELDS)
 
     # These let a policy replace a `Service` in the released functions that kept their names.
@@ -157,7 +164,7 @@ class ServicePolicy:
     ports = property(lambda self: self.ir.ports)
     session_persistence = property(lambda self: self.ir.session_persistence)
 
-    def with_ports(self, ports: Iterable[Port]) -> "ServicePolicy":
+    def with_ports(self, ports: Iterable[ServicePortConfig]) -> "ServicePolicy":
         return _from_ir(self.ir.with_ports(ports))
 
     beyond = property(lambda self: self.ports[0].id)
@@ -267,7 +274,7 @@ def to_services(policies: Mapping[ServiceKey, ServicePolicy]) -> Mapping[Service
     return {key: to_service(policy) for key, policy in policies.items()}
 
 
-def _unpack(policy: ServicePolicy | Service) -> tuple[Service, Port]:
+def _unpack(policy: ServicePolicy | Service) -> tuple[Service, ServicePortConfig]:
     service = to_service(policy)
     return service, service.ports[0]
 
@@ -346,7 +353,7 @@ def confine_destination(way: Destination, policy: ServicePolicy, *, is_egress: b
     return wildcard_hosts.restrict_destination(way, *_unpack(policy), is_egress=is_egress)
 
 
-def confine_rule(rule: Rule, policy: ServicePolicy, *, is_egress: bool) -> Rule:
+def confine_rule(rule: HttpRoutingRule, policy: ServicePolicy, *, is_egress: bool) -> HttpRoutingRule:
     return wildcard_hosts.restrict_rule(rule, *_unpack(policy), is_egress=is_egress)
 
 
@@ -369,6 +376,6 @@ def with_target_filters(resource: Resource) -> Resource:
     return resource
 
 
-def set_fault_and_cors(rule: Rule, route: Route) -> None:
+def set_fault_and_cors(rule: HttpRoutingRule, route: Route) -> None:
     fault.configure_route(route, rule)
     cors.configure_route(route, rule)

@@ -28,7 +28,7 @@ from gtm.xds.resource import (
 )
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, PEER_LABEL
-from gtm.xds.resources.cluster.peer_pool import PeerPool, pool_resources, pool_suffix_for_timeout
+from gtm.xds.resources.cluster.peer_pool import PeerConnectionPool, pool_resources, pool_suffix_for_timeout
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
 from gtm.xds.resources.listener import internal
 from gtm.xds.resources.listener.pool_selection import choose_pool
@@ -39,10 +39,10 @@ _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
 @dataclass(frozen=True, slots=True)
-class _InternalHopSettings:
+class _EndpointRedirectSettings:
     """How one cluster's endpoints are redirected. Without a limiter, local endpoints are unchanged."""
 
-    limiter_listener: str
+    concurrency_limiter_name: str
     uses_consistent_hash: bool
 
 
@@ -52,12 +52,12 @@ class _RewrittenResource:
 
     original: Resource
     rewritten: Resource
-    redirect_settings: _InternalHopSettings | None = None
+    redirect_settings: _EndpointRedirectSettings | None = None
     required_resources: tuple[Resource, ...] = ()
 
 
 @dataclass
-class InternalHops:
+class InternalHopInserter:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
     _source_clusters: ResourcesByName | None = None
@@ -106,7 +106,8 @@ class InternalHops:
             is_unchanged = (
                 before
                 and before.original == resource
-                and bool(before.redirect_settings and before.redirect_settings.limiter_listener) == is_limited
+                and bool(before.redirect_settings and before.redirect_settings.concurrency_limiter_name)
+                == is_limited
             )
             self._clusters[name] = (
                 before
@@ -154,18 +155,18 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
     for index in reversed(range(len(matches))):
         peer = matches[index].match.fields[PEER_LABEL].string_value
         if peer != names.LOCAL_ZONE:
-            dependencies += pool_resources(PeerPool(peer, timeout_s))
+            dependencies += pool_resources(PeerConnectionPool(peer, timeout_s))
             del matches[index]
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_suffix_for_timeout(timeout_s))
     limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
-    redirect_settings = _InternalHopSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
+    redirect_settings = _EndpointRedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
     return _RewrittenResource(
         resource, make_resource(CLUSTER, cluster.name, cluster), redirect_settings, tuple(dependencies)
     )
 
 
-def _rewrite_assignment(resource: Resource, redirect_settings: _InternalHopSettings) -> Resource:
+def _rewrite_assignment(resource: Resource, redirect_settings: _EndpointRedirectSettings) -> Resource:
     message = endpoint_pb2.ClusterLoadAssignment.FromString(resource.body)
     groups = [
         _rewrite_locality(group.SerializeToString(deterministic=True), redirect_settings)
@@ -178,19 +179,23 @@ def _rewrite_assignment(resource: Resource, redirect_settings: _InternalHopSetti
 
 
 @lru_cache(maxsize=1 << 12)
-def _rewrite_locality(serialised_locality_endpoints: bytes, redirect_settings: _InternalHopSettings) -> bytes:
+def _rewrite_locality(
+    serialised_locality_endpoints: bytes, redirect_settings: _EndpointRedirectSettings
+) -> bytes:
     """Rewrite one locality. Most services list the same peers, so the result is cached."""
     group = endpoint_components_pb2.LocalityLbEndpoints.FromString(serialised_locality_endpoints)
     for endpoint in group.lb_endpoints:
         owner = internal.peer_label_of(endpoint)
         if owner != names.LOCAL_ZONE:
             internal.redirect(
-                endpoint, PeerPool(owner).name, uses_consistent_hash=redirect_settings.uses_consistent_hash
+                endpoint,
+                PeerConnectionPool(owner).name,
+                uses_consistent_hash=redirect_settings.uses_consistent_hash,
             )
-        elif redirect_settings.limiter_listener:
+        elif redirect_settings.concurrency_limiter_name:
             internal.redirect(
                 endpoint,
-                redirect_settings.limiter_listener,
+                redirect_settings.concurrency_limiter_name,
                 uses_consistent_hash=redirect_settings.uses_consistent_hash,
             )
     return as_field(endpoint_pb2.ClusterLoadAssignment.ENDPOINTS_FIELD_NUMBER, group)

@@ -41,7 +41,7 @@ from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.index.hosts import index_service_hosts
 from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.translate.authorization import (
-    Targeting,
+    SelectingDocumentT,
     by_target,
     ingress_gateway_security,
     security_of,
@@ -59,14 +59,14 @@ from gtm.policy.translate.service_entry import (
     translate_service_entries,
 )
 from gtm.policy.translate.telemetry import Providers, read_providers, telemetry_of
-from gtm.xds.ir.port import Backend, Port, PortProtocol, Security, ServiceTimeouts
-from gtm.xds.ir.service import Callers, Hosts, Service
+from gtm.xds.ir.port import BackendSettings, PortProxyMode, Security, ServicePortConfig, ServiceTimeouts
+from gtm.xds.ir.service import CallerIdentification, Service, ServiceHostNames
 from gtm.xds.resources.route_destinations import add_destination_settings
 from gtm.xds.resources.session_policies import add_session_persistence
 from gtm.xds.service_routes import TranslatedRoutes, translate_routes
 
 _NO_SECURITY = ServiceSecurity()
-PORT_PROTOCOLS: Mapping[str, PortProtocol] = {"TCP": "tcp", "TLS": "tls"}
+PORT_PROTOCOLS: Mapping[str, PortProxyMode] = {"TCP": "tcp", "TLS": "tls"}
 """The port protocols that gateways do not proxy as HTTP."""
 
 
@@ -93,7 +93,7 @@ class _PolicyIndexes(TrackedTables):
     mixer: MixerResources
 
 
-class _AppliedPolicies(NamedTuple):
+class _AppliedIstioResources(NamedTuple):
     destination_rules: tuple[DestinationRule, ...]
     authorization_policies: tuple[AuthorizationPolicy, ...]
     request_authentications: tuple[RequestAuthentication, ...]
@@ -235,8 +235,8 @@ def _index_policies(
 
 
 def _index_security_resources(
-    policy_class: type[Targeting], by_kind: DocumentsByKind, memo: Memo
-) -> tuple[Index[GlobalService, Targeting], list[Targeting]]:
+    policy_class: type[SelectingDocumentT], by_kind: DocumentsByKind, memo: Memo
+) -> tuple[Index[GlobalService, SelectingDocumentT], list[SelectingDocumentT]]:
     documents, name = by_kind.by_key(policy_class), policy_class.__name__
     index = memo.call(
         name, by_target, documents, memo.map_items(selector_index_keys, documents, cache_name=name)
@@ -244,12 +244,12 @@ def _index_security_resources(
     return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, cache_name=name))
 
 
-def _if_for_ingress_gateway(policy: Targeting) -> Targeting | None:
+def _if_for_ingress_gateway(policy: SelectingDocumentT) -> SelectingDocumentT | None:
     return policy if selects_ingress_gateway(policy) else None
 
 
-def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _AppliedPolicies:
-    return _AppliedPolicies(
+def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _AppliedIstioResources:
+    return _AppliedIstioResources(
         destination_rules=indexes.destination_rules.of(document),
         authorization_policies=indexes.authorization_policies.of(document),
         request_authentications=indexes.request_authentications.of(document),
@@ -259,7 +259,7 @@ def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _Appl
     )
 
 
-def _subsets(applied_policies: _AppliedPolicies) -> frozenset[str] | None:
+def _subsets(applied_policies: _AppliedIstioResources) -> frozenset[str] | None:
     return (
         frozenset(
             subset.name for rule in applied_policies.destination_rules for subset in rule.spec.subsets or ()
@@ -270,7 +270,7 @@ def _subsets(applied_policies: _AppliedPolicies) -> frozenset[str] | None:
 
 def _build_service(
     document: GlobalService,
-    resources_by_service: Mapping[ServiceKey, _AppliedPolicies],
+    resources_by_service: Mapping[ServiceKey, _AppliedIstioResources],
     routes: TranslatedRoutes,
     fleet_settings: _FleetSettings,
     public_hosts: Mapping[ServiceKey, tuple[str, ...]],
@@ -282,9 +282,9 @@ def _build_service(
     public, attached = public_hosts[key], routes.lacks_backend_by_attached_host.get(key, {})
     plaintext = plaintext_ports(document, resources.peer_authentications)
 
-    def build_port(single_port_service: GlobalService) -> Port:
+    def build_port(single_port_service: GlobalService) -> ServicePortConfig:
         spec = single_port_service.spec.ports[0]
-        return Port(
+        return ServicePortConfig(
             number=spec.port,
             protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
             is_additional=spec is not document.spec.ports[0],
@@ -304,14 +304,14 @@ def _build_service(
 
     return Service(
         key=key,
-        hosts=Hosts(
+        hosts=ServiceHostNames(
             domains=(*document.inner_hosts, *public),
             public=public,
             attached=tuple(attached),
             without_backend=frozenset(filter(attached.get, attached)),
         ),
         ports=tuple(map(build_port, document.by_port())),
-        callers=Callers(
+        callers=CallerIdentification(
             workload_trust=fleet_settings.workload_trust,
             partner_ids=tuple(
                 caller for partner in fleet_settings.partners for caller in partner.callers_of(key)
@@ -333,10 +333,12 @@ def build_timeouts(document: GlobalService) -> ServiceTimeouts:
     return ServiceTimeouts(timeouts.request or 0.0, timeouts.per_try, timeouts.idle, hedge_methods)
 
 
-def _build_backend(single_port_service: GlobalService, applied_policies: _AppliedPolicies) -> Backend:
+def _build_backend(
+    single_port_service: GlobalService, applied_policies: _AppliedIstioResources
+) -> BackendSettings:
     """Build the backend of `single_port_service`, a copy of a service with only one of its ports."""
     spec, port = single_port_service.spec, single_port_service.spec.ports[0]
-    return Backend(
+    return BackendSettings(
         fail_open=spec.routing.all_down == "failOpen",
         use_http2=port.protocol in {"GRPC", "HTTP2"},
         traffic_policy=merge_traffic_policies(single_port_service, applied_policies.destination_rules),
@@ -351,7 +353,7 @@ def _build_backend(single_port_service: GlobalService, applied_policies: _Applie
 def _build_security(
     document: GlobalService,
     single_port_service: GlobalService,
-    applied_policies: _AppliedPolicies,
+    applied_policies: _AppliedIstioResources,
     fleet_settings: _FleetSettings,
     accepts_plaintext: bool,
 ) -> Security:

@@ -15,7 +15,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.security import ServiceSecurity
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
-from gtm.xds.assignment.receiver import AssignmentMarker, marker_of, write_marker
+from gtm.xds.assignment.receiver import AssignmentEndMarker, compute_marker, write_marker
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -38,7 +38,7 @@ from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
-from gtm.xds.sidecar.injected_service import GatewayUse
+from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.service_parts import ServiceParts
@@ -76,7 +76,7 @@ class AssembledAssignment:
     scoped_catalog: ScopedCatalog | None = None
     unscoped_translation: TranslationInput | None = None
     """The input before it was narrowed to the cluster's scope."""
-    marker: AssignmentMarker | None = None
+    marker: AssignmentEndMarker | None = None
 
 
 def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> XdsSnapshot:
@@ -171,7 +171,7 @@ def _with_new_shares(
     old = resources[ENDPOINT]
     if changed := changed_load_assignments(narrowed, cluster, replanned, old):
         digest = updated_digest(marker.resources_digest, old, changed)
-        marker = AssignmentMarker(
+        marker = AssignmentEndMarker(
             position=position,
             resources_digest=digest,
             imports_digest=marker.imports_digest,
@@ -202,32 +202,38 @@ def _scope_translation(
         return translation, None
     peers = {
         key: translation.service_peers[key]
-        for key in scoped.catalog.services
+        for key in scoped.narrowed_catalog.services
         if key in translation.service_peers
     }
     imports = scoped.imports(
         translation.import_resources, previous.translation.import_resources if previous else None
     )
     return replace(
-        translation, catalog=scoped.catalog, service_peers=peers, import_resources=imports, splits=None
+        translation,
+        catalog=scoped.narrowed_catalog,
+        service_peers=peers,
+        import_resources=imports,
+        splits=None,
     ), scoped
 
 
 def add_marker(position: Position, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
     """Return a snapshot with its marker, which an agent waits for before it applies the assignment."""
     return _with_marker(
-        marker_of(XdsSnapshot(position=position, resources=resources_by_type)), resources_by_type
+        compute_marker(XdsSnapshot(position=position, resources=resources_by_type)), resources_by_type
     )
 
 
-def _with_marker(marker: AssignmentMarker, resources_by_type: Mapping[str, ResourcesByName]) -> XdsSnapshot:
+def _with_marker(
+    marker: AssignmentEndMarker, resources_by_type: Mapping[str, ResourcesByName]
+) -> XdsSnapshot:
     with_marker = {**resources_by_type, ASSIGNMENT: {names.MARKER: write_marker(marker)}}
     return XdsSnapshot(position=marker.position, resources=with_marker)
 
 
 def _finish_snapshot(
     position: Position, resources_by_type: Mapping[str, ResourcesByName], previous: AssembledAssignment | None
-) -> tuple[XdsSnapshot, AssignmentMarker | None]:
+) -> tuple[XdsSnapshot, AssignmentEndMarker | None]:
     # A type that is absent now, such as SIDECAR, is a change too.
     if (
         previous is not None
@@ -235,7 +241,7 @@ def _finish_snapshot(
         and all(by_name is previous.snapshot.of(type_url) for type_url, by_name in resources_by_type.items())
     ):
         return XdsSnapshot(position=position, resources=previous.snapshot.resources), previous.marker
-    marker = marker_of(XdsSnapshot(position=position, resources=resources_by_type))
+    marker = compute_marker(XdsSnapshot(position=position, resources=resources_by_type))
     return _with_marker(marker, resources_by_type), marker
 
 
@@ -376,21 +382,25 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
     return {SIDECAR: resources} if resources else {}
 
 
-def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> GatewayUse:
+def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> SidecarGatewayRequirement:
     key = parts.service.key
     policy = catalog.routing_settings[key].policy if key in catalog.routing_settings else None
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
-        return GatewayUse.REQUIRED
+        return SidecarGatewayRequirement.REQUIRED
     if not parts.hosts.egress_route_config_fragment:
-        return GatewayUse.NEVER
+        return SidecarGatewayRequirement.NEVER
     if catalog.plugins.by_service.get(key) or parts.applied_patches:
-        return GatewayUse.REQUIRED
-    return GatewayUse.PREFERRED
+        return SidecarGatewayRequirement.REQUIRED
+    return SidecarGatewayRequirement.PREFERRED
 
 
 def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
-    findings = (*catalog.problem_messages, *catalog.unserved_findings, *map(str, catalog.patch_problems))
+    findings = (
+        *catalog.problem_messages,
+        *catalog.missing_endpoint_findings,
+        *map(str, catalog.patch_problems),
+    )
     if catalog.trust_bundles.fleet_pem_by_domain or cluster in catalog.inputs.dns_only_clusters:
         return findings
     return (*findings, f"{cluster}: no ingress listener, because no trust bundle is available")

@@ -56,7 +56,7 @@ def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None)
     endpoints. `last_valid` is an earlier snapshot of the same kind. Resources that are unchanged from it, and
     whose dependencies are unchanged, are not checked again.
     """
-    if last_valid is not None and (updated := _updated_endpoints(snapshot, last_valid)) is not None:
+    if last_valid is not None and (updated := _endpoint_changes_since(snapshot, last_valid)) is not None:
         return list(_check_assignments(snapshot, updated))
     to_check = _resources_to_check(snapshot, last_valid or XdsSnapshot())
     messages = [
@@ -71,10 +71,10 @@ def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None)
 
 
 ResourcesByName = Mapping[str, Resource]
-Groups = Sequence["_LocalityGroup"]
+LocalityGroups = Sequence["_LocalityGroup"]
 
 
-def _updated_endpoints(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> ResourcesByName | None:
+def _endpoint_changes_since(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> ResourcesByName | None:
     """Return the changed load assignments, or None if any other resource may have changed."""
     current, before = snapshot.resources, last_valid.resources
     if current.keys() != before.keys():
@@ -208,7 +208,7 @@ _read_part = lru_cache(maxsize=1 << 14)(_parse_assignment)
 """Cached, because the assignments of all clusters share a few parts."""
 
 
-def _passes_quick_check(locality_groups: Groups) -> bool:
+def _passes_quick_check(locality_groups: LocalityGroups) -> bool:
     """Return true if a quick check shows that the priorities and addresses have no error.
 
     It requires that only the first priority has several localities, and that all addresses are distinct.
@@ -226,7 +226,7 @@ def _passes_quick_check(locality_groups: Groups) -> bool:
     return len(all_addresses) == sum(map(len, addresses)) and b"" not in all_addresses
 
 
-class _EndpointSet(NamedTuple):
+class _LocalityAddresses(NamedTuple):
     """The owners and addresses of a locality's endpoints."""
 
     peer_labels: frozenset[str]
@@ -235,9 +235,9 @@ class _EndpointSet(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _endpoint_set(peer_labels: frozenset[str], serialised_addresses: tuple[bytes, ...]) -> _EndpointSet:
+def _endpoint_set(peer_labels: frozenset[str], serialised_addresses: tuple[bytes, ...]) -> _LocalityAddresses:
     """Share one object across all weights and priorities of a locality, so that it stays in the CPU cache."""
-    return _EndpointSet(peer_labels, serialised_addresses, frozenset(serialised_addresses))
+    return _LocalityAddresses(peer_labels, serialised_addresses, frozenset(serialised_addresses))
 
 
 class _LocalityGroup(NamedTuple):
@@ -246,7 +246,7 @@ class _LocalityGroup(NamedTuple):
     priority: int
     locality: RegionZoneAndSubZone
     weight: int
-    endpoints: _EndpointSet
+    endpoints: _LocalityAddresses
     errors: tuple[str, ...]
 
 
@@ -276,7 +276,7 @@ def _peer_label(endpoint: endpoint_components_pb2.LbEndpoint) -> str | None:
     return intern(labels.fields[PEER_LABEL].string_value) if labels is not None else None
 
 
-def _check_priorities(locality_groups: Groups) -> Iterator[str]:
+def _check_priorities(locality_groups: LocalityGroups) -> Iterator[str]:
     """Check that priorities have no gaps, localities are unique in each, and weights are set and in range."""
     priorities = {group.priority for group in locality_groups}
     if priorities != set(range(len(priorities))):
@@ -299,7 +299,7 @@ def _check_priorities(locality_groups: Groups) -> Iterator[str]:
             yield f"weights of priority {priority} sum to {total}, above {MAX_WEIGHTS}"
 
 
-def _check_addresses(locality_groups: Groups) -> Iterator[str]:
+def _check_addresses(locality_groups: LocalityGroups) -> Iterator[str]:
     for body, count in Counter(
         body for group in locality_groups for body in group.endpoints.serialised_addresses
     ).items():
@@ -397,7 +397,7 @@ _TRAITS = SizeBoundedMemo(_read_cluster_settings)
 
 
 def _check_against_cluster(
-    envoy_cluster_name: str, locality_groups: Groups, cluster_settings: _ClusterSettings
+    envoy_cluster_name: str, locality_groups: LocalityGroups, cluster_settings: _ClusterSettings
 ) -> Iterator[str]:
     """Check a load assignment for anything that its Envoy cluster would reject or ignore."""
     peers = {group.endpoints.peer_labels for group in locality_groups}

@@ -41,7 +41,7 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
-from gtm.xds.phased_updates.phases import PhaseState, advance_rollout
+from gtm.xds.phased_updates.phases import XdsUpdateState, advance_xds_update
 from gtm.xds.snapshot import AssembledAssignment, TranslationInput, assemble_assignment, prepare_translation
 from gtm.xds.validation import check_snapshot
 from tests.benchmarks.routing_worlds import Size, large_world
@@ -211,20 +211,20 @@ def merge(cluster: str, before: AssembledAssignment, after: AssembledAssignment)
     filled = add_local_endpoints(before.snapshot, services)
     held = build_gateway_snapshot(filled, gateway, keys)
     assert not check_snapshot(held)
-    first = advance_rollout(PhaseState(), held, {}, 0.0)
+    first = advance_xds_update(XdsUpdateState(), held, {}, 0.0)
     first_ms = (time.process_time() - start) * 1000
     acknowledged = {
         type_url: {name: resource.version for name, resource in named.items()}
         for type_url, named in first.snapshot_to_publish.resources.items()
     }
-    state = advance_rollout(first.next_state, held, acknowledged, 0.0).next_state
+    state = advance_xds_update(first.next_state, held, acknowledged, 0.0).next_state
     durations = []
     for _ in range(20):
         start = time.process_time()
         target = build_gateway_snapshot(add_local_endpoints(after.snapshot, services, filled), gateway, keys)
         assert not check_snapshot(target, held)
         assert (
-            advance_rollout(state, target, acknowledged, 0.0).snapshot_to_publish
+            advance_xds_update(state, target, acknowledged, 0.0).snapshot_to_publish
             is not first.snapshot_to_publish
         )
         durations.append(time.process_time() - start)

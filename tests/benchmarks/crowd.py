@@ -26,7 +26,7 @@ from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
-from gtm.store.codec import Record, encode
+from gtm.store.codec import StoreRecord, encode
 from gtm.store.protocol import Put, Store
 from gtm.store.state_file import records_of
 from tests.benchmarks.routing_worlds import Size, large_world
@@ -116,7 +116,7 @@ class Crowd:
             await asyncio.sleep(1 / CHANGES_PER_S)
 
 
-def _answered(record: Record, doors: Iterator[IPv4Address]) -> Record:
+def _answered(record: StoreRecord, doors: Iterator[IPv4Address]) -> StoreRecord:
     """Services with a host that the lab's DNS nodes answer for, gateways where somebody answers."""
     if isinstance(record, ClusterProfile):
         there = tuple(
@@ -139,7 +139,7 @@ async def _ready(reader: StreamReader, writer: StreamWriter) -> None:
     writer.close()
 
 
-async def _put(store: Store, records: Mapping[str, Record]) -> int:
+async def _put(store: Store, records: Mapping[str, StoreRecord]) -> int:
     puts, revision = [Put(key, encode(record)) for key, record in records.items()], 0
     for start in range(0, len(puts), AT_ONCE):
         revision = (await store.commit((), puts[start : start + AT_ONCE])).revision

@@ -39,7 +39,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.config import ServerOptions
-from gtm.dns.dnssec.keyfile import KeyPair
+from gtm.dns.dnssec.keyfile import ZoneKeyPair
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.responder.response_rate_limit import RateLimits
 from gtm.dns.supervisor.standalone import WorkerPool
@@ -137,7 +137,7 @@ def queries(load: str) -> Iterable[bytes]:
     return [message("www")]
 
 
-def our_table(pairs: Sequence[KeyPair] = ()) -> AnswerTable:
+def our_table(pairs: Sequence[ZoneKeyPair] = ()) -> AnswerTable:
     """The weighted name and the one steered by network, in the zone that all servers have; signed by
     `pairs`."""
     clusters = {name: gateways((f"{name}-1", (text,))) for name, text in ADDRESSES.items()}

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import DnssecOptions, ServerOptions
+from gtm.dns.config import OnlineSigningOptions, ServerOptions
 from gtm.dns.dnssec.key_dir import write_keys
 from gtm.dns.supervisor.standalone import WorkerPool
 from tests.benchmarks.dns_peers import Samples, message, our_table, queries, require_programs
@@ -76,7 +76,9 @@ async def start(stack: AsyncExitStack, folder: Path, denials_per_s: int) -> Serv
     """A worker with the signed zone."""
     pair = active_pair("bench.test")
     write_keys(folder / "keys", [pair], 3600)
-    options = ServerOptions(dnssec=DnssecOptions(keys=str(folder / "keys"), denials_per_s=denials_per_s))
+    options = ServerOptions(
+        dnssec=OnlineSigningOptions(keys=str(folder / "keys"), denials_per_s=denials_per_s)
+    )
     port = free_port()
     listen = [("127.0.0.1", port)]
     pool = await stack.enter_async_context(

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import aiohttp
 import yaml
 
-from gtm.lab.lab import Lab, Progress
+from gtm.lab.lab import Lab, StartupMessageCallback
 from gtm.lab.setup.config_files import FreePorts
 from gtm.lab.setup.manifests import render_services
 from gtm.lab.stub_resolver import StubResolver
@@ -36,7 +36,7 @@ class DefaultTimersLab(Lab):
     Each of these services has a backend process of its own in eu, so that it can fail independently.
     """
 
-    def __init__(self, folder: Path, progress: Progress, services: int) -> None:
+    def __init__(self, folder: Path, progress: StartupMessageCallback, services: int) -> None:
         super().__init__(folder, progress)
         self.eu, self.ap = self.topology.cluster("eu"), self.topology.cluster("ap")
         self.backends: dict[str, BackendLayout] = {}

@@ -16,7 +16,7 @@ from prometheus_client import generate_latest
 
 from gtm.control.demand.forecaster import DemandForecaster
 from gtm.control.demand.history_file import HistoryFile
-from gtm.forecast.series import Series
+from gtm.forecast.series import DemandSeries
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.routing.compute import compute_plan
 from gtm.store.memory import MemoryStore
@@ -47,7 +47,7 @@ async def run(size, folder):
     file, random = HistoryFile(folder / "demand.db"), np.random.default_rng(1)
     for service in manager.plan.services:
         rates = random.gamma(20, 50, HISTORY_STEPS)
-        file.replace_seed(service, 1, Series(step_at(time.time()) - HISTORY_STEPS, rates))
+        file.replace_seed(service, 1, DemandSeries(step_at(time.time()) - HISTORY_STEPS, rates))
     forecaster = DemandForecaster(manager, folder)
     await measure("control", asyncio.to_thread(spin, 2))
     await measure("predict", forecaster.predict())

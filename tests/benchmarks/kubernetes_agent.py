@@ -20,7 +20,7 @@ from prometheus_client import CollectorRegistry
 from gtm.kubernetes.client import MERGE, KubernetesApi
 from gtm.model.ids import ServiceKey
 from gtm.store import codec, keys
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Listing, Put
 from tests.benchmarks.kubernetes_source import FLIPS, SERVICES, SLICES, endpoints, fill, idle_cores
@@ -99,7 +99,7 @@ async def measure(api: KubernetesApi, store: EtcdStore, pid: int, began: float) 
 async def main() -> None:
     async with EtcdCluster() as etcd:
         await fill(etcd, "bench")
-        store = EtcdStore(EtcdOptions(etcd.endpoints), CollectorRegistry())
+        store = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry())
         async with ControlPlane("bench", etcd.endpoints) as plane:
             api, pid = KubernetesApi(plane.kubeconfig()), 0
             try:

@@ -16,10 +16,10 @@ from prometheus_client import CollectorRegistry
 
 from gtm.kubernetes.client import MERGE, KubernetesApi
 from gtm.model.ids import ServiceKey
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Put
-from gtm_agent.services import Services
+from gtm_agent.services import DiscoveredServices
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.support.etcd import EtcdCluster
 from tests.support.kubernetes import ControlPlane
@@ -54,7 +54,7 @@ async def idle_cores(cpu_s: Callable[[], float]) -> float:
 
 async def fill(etcd: EtcdCluster, cluster: str) -> None:
     """All objects as an API server would have stored them; to make them through one takes minutes."""
-    options = EtcdOptions(etcd.endpoints, prefix=f"/kubernetes/{cluster}/")
+    options = EtcdClientConfig(etcd.endpoints, prefix=f"/kubernetes/{cluster}/")
     store = EtcdStore(options, CollectorRegistry())
     for first in range(0, SERVICES, AT_ONCE):
         puts = []
@@ -79,7 +79,7 @@ async def fill(etcd: EtcdCluster, cluster: str) -> None:
 
 async def measure(api: KubernetesApi) -> None:
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    told: asyncio.Queue[Services] = asyncio.Queue()
+    told: asyncio.Queue[DiscoveredServices] = asyncio.Queue()
     began = time.monotonic()
     running = asyncio.create_task(KubernetesSource(api, CollectorRegistry()).run(told.put_nowait))
     services = await told.get()

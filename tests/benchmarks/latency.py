@@ -53,7 +53,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode, encode
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Compare, Delete, Put
 from gtm.telemetry.log import configure_logging
@@ -245,7 +245,7 @@ class Speaker:
         files = lab.paths.identity("root")
         tls = TlsFiles(ca=files / "bundle.pem", certificate=files / "svid.pem", key=files / "key.pem")
         endpoints = tuple(lab.topology.etcd_endpoints)
-        self.store = EtcdStore(EtcdOptions(endpoints=endpoints, tls=tls), CollectorRegistry())
+        self.store = EtcdStore(EtcdClientConfig(endpoints=endpoints, tls=tls), CollectorRegistry())
 
     async def run(self) -> None:
         """Beat until cancelled."""

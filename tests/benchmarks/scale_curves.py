@@ -36,7 +36,7 @@ from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.vote import GatewayReachability, Vantage
 from gtm.model.world import World
 from gtm.store import keys
-from gtm.store.codec import Record, encode
+from gtm.store.codec import StoreRecord, encode
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import Change
 from gtm.store.state_file import dump_world, records_of
@@ -182,7 +182,7 @@ def measure(clusters: int, services: int, exporters: int) -> Figures:
     return {key: round(value, 4) for key, value in (found | {"cpu_s": time.process_time()}).items()}
 
 
-def _records(clusters: int, services: int, exporters: int) -> Iterator[tuple[str, Record]]:
+def _records(clusters: int, services: int, exporters: int) -> Iterator[tuple[str, StoreRecord]]:
     """Yield a healthy fleet's records. Each cluster reports load for the services that it runs."""
     world = reachable_world(Size(services=services, clusters=clusters, presence=exporters / clusters))
     yield keys.CLOCK, world.clock

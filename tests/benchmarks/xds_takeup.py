@@ -22,7 +22,7 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
-from gtm.xds.internal_hops import InternalHops
+from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import CLUSTER, ENDPOINT, XdsSnapshot
 from gtm.xds.snapshot import assemble_assignment, prepare_translation
 from tests.benchmarks.assignments import reachable_world
@@ -57,7 +57,7 @@ async def measure(size: Size, *, pools: bool = True) -> tuple[float, float]:
     """Print and return the CPU time in seconds and the memory in MiB."""
     with tempfile.TemporaryDirectory() as folder:
         target = large_target(size, Path(folder))
-        target = InternalHops().apply(target) if pools else target
+        target = InternalHopInserter().apply(target) if pools else target
         async with running() as harness:
             gateway = Phased(harness)
             async with run_proxy(Path(folder), harness.port, delta=True, node_id=NODE) as envoy:

@@ -66,7 +66,7 @@ class Fleet(Lab):
     ready_timeout_s = DEADLINE_S
 
     def __init__(self, folder: Path, progress: Callable[[str], None]) -> None:
-        super().__init__(folder, progress, enable_sidecars=True)
+        super().__init__(folder, progress, add_sidecar_workloads=True)
         pick = FreePorts()
         self.backends = {}
         for cluster in self.topology.clusters:

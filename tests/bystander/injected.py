@@ -15,7 +15,7 @@ from gtm.model.interception import CaptureRules, ClusterService
 from gtm.settings.load import load_settings
 from gtm.xds.sidecar.node import SidecarOptions
 from gtm_agent.gateways.assignment_cache import AssignmentCache
-from gtm_agent.identities import Identities
+from gtm_agent.identities import AgentIdentities
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sidecars.packet_rules import install_nftables_rules
 from gtm_agent.sidecars.server import SidecarXdsServer
@@ -48,7 +48,7 @@ async def injected_caller(fleet):
     """Run the sidecar, and yield the path through it. The lab must run in `intercepted_network`."""
     site, address = fleet.topology.cluster("eu"), f"127.0.0.1:{free_port()}"
     settings = load_settings(AgentSettings, fleet.paths.config("agent-eu"), {})
-    identities, cache = Identities(settings), AssignmentCache(settings.state_dir)
+    identities, cache = AgentIdentities(settings), AssignmentCache(settings.state_dir)
     server = SidecarXdsServer(
         settings.sidecars.model_copy(update={"listen": address}),
         "eu",

@@ -19,7 +19,7 @@ import dns.rdatatype
 import dns.rrset
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
 from tests.conformance.compare import Record, record_of
@@ -166,7 +166,7 @@ def test_knot_signs_the_same(tmp_path: Path) -> None:
     ]
     pairs = [active_pair(draft.origin) for draft in drafts]
     zones = signed([parse_zone(draft.text(), draft.origin) for draft in drafts], pairs)
-    tables, secrets = [compile_table([zone]) for zone in zones], Secrets(signer=signer(pairs))
+    tables, secrets = [compile_table([zone]) for zone in zones], ResponderSettings(signer=signer(pairs))
     with knot({draft.origin: draft.text() for draft in drafts}, tmp_path, signs=True) as port:
         responses = ask_all(port, [query for *_, query in asked])
     used: Counter[str] = Counter()

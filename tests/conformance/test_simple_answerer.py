@@ -8,7 +8,7 @@ import dns.name
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
@@ -28,7 +28,7 @@ def test_both_answerers_agree(seed: int) -> None:
     drafts.append(random_zone(rng, "z1.test"))
     table = compile_table([parse_zone(draft.text(), draft.origin) for draft in drafts])
     simple = SimpleAnswerer([SimpleZone.parse(draft.text(), draft.origin) for draft in drafts])
-    hot = ResponseCache(table, Secrets(), lambda _: 0)
+    hot = ResponseCache(table, ResponderSettings(), lambda _: 0)
     for draft in drafts:
         for name, rtype in random_questions(rng, draft, 12):
             dnssec_ok = rng.random() < 0.3

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gtm.store import codec
-from gtm.store.codec import KeyKind, Record
+from gtm.store.codec import KeyKind, StoreRecord
 from tests.support.records import examples
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -30,7 +30,7 @@ def test_every_slot_has_an_example() -> None:
 
 
 def test_every_golden_file_is_still_read() -> None:
-    def read(path: Path) -> Record:
+    def read(path: Path) -> StoreRecord:
         return codec.decode(path.stem.replace(".", "/"), path.read_bytes().rstrip(b"\n"))
 
     for path in sorted(GOLDEN.glob("*.json")):

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Change, Compare, Delete, DeletePrefix, Listing, Put, RevisionBatch, Store
 from gtm.store.sqlite import SqliteStore
@@ -20,7 +20,7 @@ from tests.support.etcd import EtcdCluster
 async def opened(request, tmp_path, etcd_prefix) -> AsyncIterator[tuple[Store, EtcdCluster | None]]:
     if request.param == "etcd":
         etcd = request.getfixturevalue("shared_etcd")
-        options = EtcdOptions(etcd.endpoints, prefix=etcd_prefix)
+        options = EtcdClientConfig(etcd.endpoints, prefix=etcd_prefix)
         async with aclosing_store(EtcdStore(options, CollectorRegistry())) as store:
             yield store, etcd
         return

@@ -18,10 +18,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient, ApiUnreachable
-from gtm.drill.manager_api import ManagerStatus
+from gtm.drill.manager_api import DrillFleetStatus
 from gtm.lab.lab import Lab
 from gtm.lab.topology import Topology
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from tests.support.command import Command
 
@@ -58,7 +58,9 @@ class World:
         files = TlsFiles(
             ca=identity / "bundle.pem", certificate=identity / "svid.pem", key=identity / "key.pem"
         )
-        options = EtcdOptions(endpoints=tuple(self.topology.etcd_endpoints), tls=files, request_timeout_s=5.0)
+        options = EtcdClientConfig(
+            endpoints=tuple(self.topology.etcd_endpoints), tls=files, request_timeout_s=5.0
+        )
         store = EtcdStore(options, CollectorRegistry())
         try:
             yield store
@@ -137,7 +139,7 @@ class World:
         """Wait until no incident blocks a drill. Earlier errors stay in the signals for a minute."""
 
         async def has_no_incident() -> bool:
-            statuses = [msgspec.convert(status, ManagerStatus) for status in await self.statuses()]
+            statuses = [msgspec.convert(status, DrillFleetStatus) for status in await self.statuses()]
             return not any(status.blocking_alerts(status.incidents) for status in statuses)
 
         await self.reached()

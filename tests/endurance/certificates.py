@@ -34,8 +34,8 @@ from gtm.lab.process import ProcessTable
 from gtm.lab.reaper import start_reaper
 from gtm.model.errors import GtmError
 from gtm.renewal.connections import open_etcd
-from gtm.renewal.job import RenewalSettings, run_renewal
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.renewal.job import SecretRenewalSettings, run_renewal
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.rbac import bootstrap_etcd
 from gtm.telemetry.log import configure_logging
 from tests.endurance.cut_off import Outcome, count_requests, restart_gateways, send_load
@@ -48,12 +48,12 @@ from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until_answered
 
 JOB_RUNS_PER_LIFETIME = 30
-MANAGER_JOB = RenewalSettings(
+MANAGER_JOB = SecretRenewalSettings(
     ca_secret_name="gtm-ca",
     identity_secret_names=("gtm-manager-identity", "gtm-etcd-identity", "gtm-operator-identity", "gtm-root"),
     manager_secret_name="gtm-manager-identity",
 )
-AGENT_JOB = RenewalSettings(
+AGENT_JOB = SecretRenewalSettings(
     ca_secret_name="edge-ca",
     identity_secret_names=("edge-cluster", "edge-gateway"),
     agent_secret_name="edge-control",
@@ -162,7 +162,7 @@ async def create_world(stack, pki, processes):
 
 
 async def run_jobs(consumers, store, lifetime, errors):
-    open_store = partial(open_etcd, EtcdOptions(consumers.world.etcd.endpoints, request_timeout_s=60))
+    open_store = partial(open_etcd, EtcdClientConfig(consumers.world.etcd.endpoints, request_timeout_s=60))
     while True:
         for cluster, job in ((HOME, AGENT_JOB), (AWAY, AGENT_JOB), (AWAY, MANAGER_JOB)):
             settings = replace(job, lifetime=lifetime)

@@ -29,7 +29,7 @@ from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import Position
 from gtm.retry import Backoff
 from gtm.store import keys
-from gtm.store.etcd.compaction import Maintenance
+from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.error_codes import Compacted
 from tests.endurance import soak_fleet as fleet
 from tests.integration.manager.stage import open_stage, running, started
@@ -84,7 +84,7 @@ class Soak:
         self.hour = self.changes = self.written_bytes = 0
         self.start_s = round(time.time(), 3)
         self.change_times, self.change_cpu_s = [], 0.0
-        self.maintenance = Maintenance(
+        self.maintenance = EtcdMaintenance(
             stage.store,
             CollectorRegistry(),
             retention_s=fleet.HOUR_S if audit_records else None,

@@ -8,7 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Compare, Delete, Put
 from tests.support.etcd import EtcdCluster
 from tests.support.tcp_proxy import TcpProxy
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
 
 
 def _store(*endpoints: str, request_timeout_s: float = 5.0) -> EtcdStore:
-    return EtcdStore(EtcdOptions(endpoints, request_timeout_s=request_timeout_s), CollectorRegistry())
+    return EtcdStore(EtcdClientConfig(endpoints, request_timeout_s=request_timeout_s), CollectorRegistry())
 
 
 async def test_a_write_whose_answer_is_lost_counts_as_written_once() -> None:

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import DeletionApproval
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Put
 from gtm.store.state_file import dump_world, load_world
@@ -33,7 +33,7 @@ def _put(name: str, region: str = "eu") -> Put:
 async def _following(
     etcd: EtcdCluster, initial: World | None = None
 ) -> AsyncIterator[tuple[EtcdStore, Follower, Seen]]:
-    store, seen = EtcdStore(EtcdOptions(etcd.endpoints), CollectorRegistry()), Seen()
+    store, seen = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry()), Seen()
     follower = Follower(store, initial_world=initial, registry=CollectorRegistry())
     task = asyncio.create_task(follower.run(seen))
     try:

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
-from gtm.store.etcd.channel import EtcdChannelPool, EtcdOptions
+from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Listing, Put, RevisionBatch
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.integration
 
 
 def _store(*endpoints: str) -> EtcdStore:
-    return EtcdStore(EtcdOptions(endpoints), CollectorRegistry())
+    return EtcdStore(EtcdClientConfig(endpoints), CollectorRegistry())
 
 
 class _Writer:
@@ -95,7 +95,7 @@ async def _follower_first(etcd: EtcdCluster) -> tuple[EtcdMember, tuple[str, ...
 async def test_a_frozen_member_costs_one_time_out_and_loses_nothing() -> None:
     async with EtcdCluster(3) as etcd:
         frozen, endpoints = await _follower_first(etcd)
-        store = EtcdStore(EtcdOptions(endpoints, request_timeout_s=20), CollectorRegistry())
+        store = EtcdStore(EtcdClientConfig(endpoints, request_timeout_s=20), CollectorRegistry())
         async with asyncio.timeout(120), aclosing(store.follow()) as items:
             assert isinstance(await anext(items), Listing)
             first = await store.commit([], [Put("k", b"0")])
@@ -115,7 +115,7 @@ async def test_those_that_wait_for_a_frozen_member_turn_from_it_once() -> None:
     async with EtcdCluster(3) as etcd:
         registry = CollectorRegistry()
         frozen, endpoints = await _follower_first(etcd)
-        links = EtcdChannelPool(EtcdOptions(endpoints, request_timeout_s=20), registry)
+        links = EtcdChannelPool(EtcdClientConfig(endpoints, request_timeout_s=20), registry)
         read = partial(links.request, "Range", etcdrpc.RangeRequest(key=b"k"), is_idempotent=True)
         await read()
         assert links.preferred_index("requests") == 0
@@ -131,7 +131,7 @@ async def test_those_that_wait_for_a_frozen_member_turn_from_it_once() -> None:
 async def test_without_a_majority_nothing_is_known_and_afterwards_all_of_it() -> None:
     async with EtcdCluster(3) as etcd:
         store, seen = (
-            EtcdStore(EtcdOptions(etcd.endpoints, request_timeout_s=2.0), CollectorRegistry()),
+            EtcdStore(EtcdClientConfig(etcd.endpoints, request_timeout_s=2.0), CollectorRegistry()),
             Seen(),
         )
         follower = Follower(store, registry=CollectorRegistry())

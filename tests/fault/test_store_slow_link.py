@@ -7,7 +7,7 @@ from contextlib import aclosing
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Put
 from tests.support.etcd import EtcdCluster
 from tests.support.tcp_proxy import TcpProxy
@@ -18,7 +18,9 @@ MEGABYTE = b"x" * 1_000_000
 
 
 def _store(*endpoints, timeout_s=30.0, registry=None):
-    return EtcdStore(EtcdOptions(endpoints, request_timeout_s=timeout_s), registry or CollectorRegistry())
+    return EtcdStore(
+        EtcdClientConfig(endpoints, request_timeout_s=timeout_s), registry or CollectorRegistry()
+    )
 
 
 async def test_a_listing_many_times_larger_than_one_request_can_carry_arrives() -> None:

@@ -12,8 +12,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
-from gtm.store.etcd.compaction import Maintenance
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.compaction import EtcdMaintenance
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Put, RevisionBatch
 from tests.integration.identity.conftest import TlsEtcd
 from tests.integration.identity.test_rights import store_as
@@ -40,7 +40,7 @@ class Clock:
 
 @asynccontextmanager
 async def _store(*endpoints, timeout_s=30.0):
-    store = EtcdStore(EtcdOptions(endpoints, request_timeout_s=timeout_s), CollectorRegistry())
+    store = EtcdStore(EtcdClientConfig(endpoints, request_timeout_s=timeout_s), CollectorRegistry())
     try:
         yield store
     finally:
@@ -48,7 +48,7 @@ async def _store(*endpoints, timeout_s=30.0):
 
 
 def _maintenance(store, clock, retention_s=HOUR):
-    return Maintenance(store, CollectorRegistry(), retention_s=retention_s, clock=clock)
+    return EtcdMaintenance(store, CollectorRegistry(), retention_s=retention_s, clock=clock)
 
 
 async def _write(store, size=1):

@@ -8,7 +8,7 @@ from contextlib import aclosing
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Listing, Put, RevisionBatch, Store
 from tests.support.etcd import EtcdCluster
 from tests.support.tcp_proxy import TcpProxy
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.integration
 
 
 def _store(*endpoints: str) -> EtcdStore:
-    return EtcdStore(EtcdOptions(endpoints, request_timeout_s=3.0), CollectorRegistry())
+    return EtcdStore(EtcdClientConfig(endpoints, request_timeout_s=3.0), CollectorRegistry())
 
 
 async def _write(store: Store, revisions: int, keys: int = 1, size: int = 8) -> list[int]:
@@ -131,7 +131,7 @@ async def test_a_compaction_past_the_followers_revision_means_a_new_listing() ->
 async def test_a_quiet_watch_stays_open() -> None:
     async with EtcdCluster() as etcd:
         registry = CollectorRegistry()
-        store = EtcdStore(EtcdOptions(etcd.endpoints), registry)
+        store = EtcdStore(EtcdClientConfig(etcd.endpoints), registry)
         async with asyncio.timeout(40), aclosing(store.follow()) as items:
             assert isinstance(await anext(items), Listing)
             waiting = asyncio.ensure_future(anext(items))

@@ -25,14 +25,14 @@ if importlib.util.find_spec("atheris") is None:
 import atheris
 
 with atheris.instrument_imports(include=["gtm"]):
-    from gtm.dns.answer import Secrets, answer
+    from gtm.dns.answer import ResponderSettings, answer
     from gtm.dns.cache.response_cache import CACHE_LIMIT, ResponseCache
     from gtm.dns.protocol.cookies import CookieSecrets
     from gtm.dns.protocol.message import MalformedMessageError
     from gtm.dns.protocol.proxy_protocol import read_proxy_header
     from gtm.dns.protocol.tsig import TsigKey, TsigSigner
     from gtm.dns.table import compile_table
-    from gtm.dns.transfer.journal import Journal
+    from gtm.dns.transfer.journal import ZoneJournals
     from gtm.dns.transfer.xfr import transfer
     from gtm.dns.transport.tls import pad_response
     from gtm.dns.zone import ZoneError, parse_zone
@@ -47,9 +47,9 @@ CLIENT = ip_address("10.1.2.3")
 NOW = 1_700_000_000
 TABLE = table()
 SECRETS = (
-    Secrets(),
-    Secrets(nsid=b"n", cookies=CookieSecrets((bytes(16),))),
-    Secrets(cookies=CookieSecrets((bytes(16),)), require_cookie=True, nocookie_size=600),
+    ResponderSettings(),
+    ResponderSettings(nsid=b"n", cookies=CookieSecrets((bytes(16),))),
+    ResponderSettings(cookies=CookieSecrets((bytes(16),)), require_cookie=True, nocookie_size=600),
 )
 HEAD = "$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n"
 NAMES = (
@@ -126,10 +126,10 @@ def one_zone(data: bytes) -> None:
 
 
 KEY = TsigKey(b"\1k\0", "hmac-sha256", b"secret")
-SIGNING = Secrets(tsig_keys={KEY.name: KEY})
+SIGNING = ResponderSettings(tsig_keys={KEY.name: KEY})
 RULES = TransferPart.model_validate({"allow": [{"key": "k"}]})
 GUARDED = compile_table([replace(parse_zone(ZONE, "example.com"), transfer=RULES)])
-JOURNAL = Journal()
+JOURNAL = ZoneJournals()
 JOURNAL.record_table(GUARDED)
 
 

@@ -191,7 +191,7 @@ def _held(catalog: Catalog) -> list[object]:
         catalog.patch_problems,
         catalog.telemetry,
         catalog.trust_secrets,
-        catalog.unserved_findings,
+        catalog.missing_endpoint_findings,
     ]
 
 

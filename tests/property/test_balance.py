@@ -17,7 +17,7 @@ from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.inputs.service import all_service_inputs
 from gtm.routing.optimizer.min_cost_flow import solve_flow
 from gtm.routing.service_planner import build_service_problem
-from gtm.routing.simulation.cluster_load import ServiceLoads, plan_loads
+from gtm.routing.simulation.cluster_load import PlannedServiceLoad, plan_loads
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import world
@@ -49,7 +49,7 @@ def load(name: str, rate: float) -> Map[str, LoadReport]:
     return Map({"0": LoadReport(loads=(row,))})
 
 
-def loads(now: World) -> ServiceLoads | None:
+def loads(now: World) -> PlannedServiceLoad | None:
     return plan_loads(now, compute_plan(now)[0]).get(str(WEB))
 
 

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.steering import interleave
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import CACHE_LIMIT, ResponseCache
@@ -35,11 +35,11 @@ HOSTS = ["10.1.2.3", "198.51.100.7", "2001:db8:e::1"]
 NOW = 1_700_000_000
 COOKIES = CookieSecrets((bytes(16),))
 PAIRS = [active_pair("example.com")]
-SECRETS = Secrets(nsid=b"node-1", cookies=COOKIES, signer=signer(PAIRS))
-STRICT = Secrets(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=signer(PAIRS))
+SECRETS = ResponderSettings(nsid=b"node-1", cookies=COOKIES, signer=signer(PAIRS))
+STRICT = ResponderSettings(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=signer(PAIRS))
 
 
-def hot_path(answers: object = TABLE, start: int = 0, secrets: Secrets = SECRETS) -> ResponseCache:
+def hot_path(answers: object = TABLE, start: int = 0, secrets: ResponderSettings = SECRETS) -> ResponseCache:
     hot = ResponseCache(answers, secrets, lambda length: start % length)  # type: ignore[arg-type]
     hot.now = NOW
     return hot
@@ -123,11 +123,11 @@ def with_options(draw: st.DrawFn) -> bytes:
     st.lists(with_options(), min_size=1, max_size=4),
     st.sampled_from(HOSTS),
     st.integers(0, 20),
-    st.sampled_from([SECRETS, STRICT, Secrets()]),
+    st.sampled_from([SECRETS, STRICT, ResponderSettings()]),
     st.sampled_from(["udp", "tcp"]),
 )
 def test_replies_with_options_are_the_oracles(
-    asked: list[bytes], host: str, start: int, secrets: Secrets, transport: str
+    asked: list[bytes], host: str, start: int, secrets: ResponderSettings, transport: str
 ) -> None:
     agrees(hot_path(start=start, secrets=secrets), [*asked, *asked], host, transport)
 
@@ -140,12 +140,12 @@ SIGNED = compile_table(signed([parse_zone(ZONE, "example.com")], PAIRS), plan(),
 @given(
     st.lists(with_options(), min_size=1, max_size=4),
     st.sampled_from(HOSTS),
-    st.sampled_from([SECRETS, STRICT, Secrets(nsid=b"n" * 400)]),
+    st.sampled_from([SECRETS, STRICT, ResponderSettings(nsid=b"n" * 400)]),
     st.sampled_from([STALE, DEAF, SIGNED]),
     st.sampled_from(["udp", "tcp"]),
 )
 def test_extended_errors_and_ignored_subnets_are_the_oracles(
-    asked: list[bytes], host: str, secrets: Secrets, answers: AnswerTable, transport: str
+    asked: list[bytes], host: str, secrets: ResponderSettings, answers: AnswerTable, transport: str
 ) -> None:
     agrees(hot_path(answers, secrets=secrets), [*asked, *asked], host, transport, answers)
 
@@ -221,7 +221,7 @@ def test_counters_go_on_over_a_swap_that_leaves_the_name_as_it_was() -> None:
 
 @pytest.mark.faults
 def test_floods_of_names_and_options_do_not_grow_memory() -> None:
-    hot = hot_path(secrets=Secrets(nsid=b"node-1"))
+    hot = hot_path(secrets=ResponderSettings(nsid=b"node-1"))
     base = dns.message.make_query("x.example.com", "A", id=1, use_edns=-1).to_wire()
     steered = dns.message.make_query("web.shop.example.com", "A", id=1, use_edns=-1).to_wire()
     subnet = struct.pack("!BHHIHHHHBB", 0, 41, 1232, 0, 12, 8, 8, 1, 32, 0)
@@ -245,7 +245,7 @@ def test_a_set_of_thousands_is_kept_in_a_few_orders() -> None:
         [parse_zone(f"@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n{lines}", "e.test")]
     )
     query = dns.message.make_query("many.e.test", "A", flags=0).to_wire()
-    hot = ResponseCache(answers, Secrets(), lambda count: 0)
+    hot = ResponseCache(answers, ResponderSettings(), lambda count: 0)
     replies = {hot.answer(query, HOSTS[0], "tcp") for _ in range(3000)}
     assert 16 <= len(replies) <= 64
 

@@ -20,10 +20,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import ResponseCache
-from gtm.dns.dnssec.keyfile import KeyPair
+from gtm.dns.dnssec.keyfile import ZoneKeyPair
 from gtm.dns.native.loop import CompiledLoop, load_library
 from gtm.dns.protocol.cookies import CookieSecrets, make_cookie
 from gtm.dns.protocol.name import name_from_text
@@ -53,10 +53,10 @@ COOKIES = CookieSecrets((bytes(16), bytes(range(16))))
 PAIRS = [active_pair("example.com"), active_pair("sub.example.com"), active_pair("a.test")]
 SIGNER = signer(PAIRS)
 SECRETS = (
-    Secrets(nsid=b"node-1", cookies=COOKIES, signer=SIGNER),
-    Secrets(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=SIGNER),
-    Secrets(cookies=COOKIES, nocookie_size=300, signer=SIGNER),
-    Secrets(),
+    ResponderSettings(nsid=b"node-1", cookies=COOKIES, signer=SIGNER),
+    ResponderSettings(cookies=COOKIES, require_cookie=True, nocookie_size=600, signer=SIGNER),
+    ResponderSettings(cookies=COOKIES, nocookie_size=300, signer=SIGNER),
+    ResponderSettings(),
 )
 MORE = """\
 one   A 192.0.2.1
@@ -86,7 +86,7 @@ def zones(deaf: bool) -> list[Zone]:
 
 
 def make_table(
-    deaf: bool = False, missing: tuple[str, ...] = (), stale: bool = False, pairs: Sequence[KeyPair] = ()
+    deaf: bool = False, missing: tuple[str, ...] = (), stale: bool = False, pairs: Sequence[ZoneKeyPair] = ()
 ) -> AnswerTable:
     decided = plan(
         web=service(route("east", eu=60, us=40), route("west", us=100)),
@@ -181,7 +181,9 @@ def some_query(chance: random.Random, host: str) -> bytes:
 class Pair:
     """Python alone, and Python behind the compiled loop."""
 
-    def __init__(self, table: AnswerTable, secrets: Secrets, start: int, entry_octets: int = 1 << 24) -> None:
+    def __init__(
+        self, table: AnswerTable, secrets: ResponderSettings, start: int, entry_octets: int = 1 << 24
+    ) -> None:
         self.loop = CompiledLoop(LIBRARY, 7, cache_bytes=entry_octets)
         self.alone = ResponseCache(table, secrets, lambda length: start % length)
         self.behind = ResponseCache(table, secrets, lambda length: start % length, self.loop)
@@ -203,7 +205,7 @@ class Pair:
 @settings(max_examples=tries(60))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), st.integers(0, 20))
 def test_responses_and_counts_are_those_of_python_alone(
-    seed: int, table: AnswerTable, secrets: Secrets, start: int
+    seed: int, table: AnswerTable, secrets: ResponderSettings, start: int
 ) -> None:
     chance = random.Random(seed)
     pair = Pair(table, secrets, start, chance.choice((2000, 1 << 24)))
@@ -314,7 +316,7 @@ def test_random_zones_are_answered_as_by_python_alone(seed: int) -> None:
 def test_localities_and_scopes_are_those_of_python(spec: ClientMapSpec, numbers: list[int]) -> None:
     decided = plan(web=service(route("a", eu=1), route("b", us=1), route("c", eu=1, us=1)))
     table = compile_table([parse_zone(ZONE, "example.com")], decided, spec)
-    pair = Pair(table, Secrets(), 0)
+    pair = Pair(table, ResponderSettings(), 0)
     wire = name_from_text("web.shop.example.com.") + b"\0\1\0\1"
     for number in numbers * 2:
         option = struct.pack("!HHHBBI", 8, 8, 1, 32, 0, number)

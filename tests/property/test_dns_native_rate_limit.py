@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.config import ServerOptions
@@ -51,7 +51,7 @@ LIMITS = st.builds(
 class LimitedPair:
     """Python alone, and Python behind the compiled loop, with the same limits."""
 
-    def __init__(self, table: AnswerTable, secrets: Secrets, limits: RateLimits) -> None:
+    def __init__(self, table: AnswerTable, secrets: ResponderSettings, limits: RateLimits) -> None:
         self.pair = pair = Pair(table, secrets, 1)
         self.alone = RateLimitedResponder(pair.alone, limits)
         self.behind = RateLimitedResponder(pair.behind, limits, CompiledRateLimiter(pair.loop, limits))
@@ -78,7 +78,7 @@ def query_for(name: str, qtype: int = 1, flags: int = 0, cookie: bytes = b"") ->
 @settings(max_examples=tries(40))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), LIMITS)
 def test_limited_responses_and_counts_are_those_of_python_alone(
-    seed: int, table: AnswerTable, secrets: Secrets, limits: RateLimits
+    seed: int, table: AnswerTable, secrets: ResponderSettings, limits: RateLimits
 ) -> None:
     chance, second = random.Random(seed), 1000
     limited = LimitedPair(table, secrets, limits)

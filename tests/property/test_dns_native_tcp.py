@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.config import TcpLimits
@@ -116,7 +116,7 @@ def framed(query: bytes) -> bytes:
 @settings(max_examples=tries(20))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), st.sampled_from(HOSTS))
 def test_streams_and_counts_are_those_of_python_alone(
-    seed: int, table: AnswerTable, secrets: Secrets, host: str
+    seed: int, table: AnswerTable, secrets: ResponderSettings, host: str
 ) -> None:
     chance = random.Random(seed)
     secrets = replace(secrets, cookies=None)  # on a socket, C dates cookies by the real clock

@@ -8,7 +8,7 @@ import dns.message
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.table import compile_table
 from gtm.dns.tools.client import QueryFailed, parse_reply
@@ -76,7 +76,7 @@ def test_random_bytes(query: bytes, client: object, transport: str, draw: int) -
 
 @given(queries(), CLIENTS, st.sampled_from(["udp", "tcp"]), st.integers(0, 1000))
 def test_mutated_queries(query: bytes, client: object, transport: str, draw: int) -> None:
-    secrets = Secrets(nsid=b"n", signer=SIGNER)
+    secrets = ResponderSettings(nsid=b"n", signer=SIGNER)
     for answers in (TABLE, SIGNED, TABLE.with_servfail()):
         wire = answer(query, client, answers, transport=transport, draw=draw, secrets=secrets)  # type: ignore[arg-type]
         check(query, wire, transport)

@@ -4,7 +4,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.transfer.journal import Journal
+from gtm.dns.transfer.journal import ZoneJournals
 from tests.support.dns import ZONE, plan, route, service
 from tests.support.dns_transfer import content, fresh, transfer_into, worker_table
 from tests.support.effort import tries
@@ -21,7 +21,7 @@ STATES = st.lists(st.tuples(st.integers(0, 3), LINES, WEIGHTS), min_size=1, max_
 def test_steps_lead_where_everything_leads(
     states: list[tuple[int, list[str], dict[str, int]]], asks: list[bool]
 ) -> None:
-    journal, copy, has = Journal(), fresh(), None
+    journal, copy, has = ZoneJournals(), fresh(), None
     serial = 0xFFFFFFF8  # the last of them lie behind the serials' turn (RFC 1982)
     for (rise, lines, weights), ask in zip(states, asks, strict=False):
         serial = (serial + 1 + rise) & 0xFFFFFFFF

@@ -10,7 +10,7 @@ from gtm.model.ids import Position
 from gtm.model.report import HeadlessEndpointShard
 from gtm.model.world import World
 from gtm.store import codec
-from gtm.store.codec import Epoch, Record
+from gtm.store.codec import Epoch, StoreRecord
 from gtm.store.fold import changed_keys, fold_batch, fold_listing
 from gtm.store.protocol import Change, Entry, Listing
 from gtm.store.state_file import dump_world, load_world, records_of, without_signals
@@ -19,7 +19,7 @@ from tests.support.records import cluster, examples, heartbeat, report, service
 
 CLUSTER_ID = 17
 _EXAMPLES = examples()
-_VALUES: dict[str, list[Record]] = {
+_VALUES: dict[str, list[StoreRecord]] = {
     **{key: [record] for key, record in _EXAMPLES.items() if key not in ("clock", "epoch", "confirm")},
     "config/cluster/_/us-1": [cluster("us-1"), cluster("us-1", region="us")],
     "config/globalservice/shop/api": [service("api"), service("api", "api.example.org")],

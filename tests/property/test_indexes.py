@@ -14,7 +14,7 @@ from gtm.model.document.istio.mixer_quota import QuotaSpecBinding
 from gtm.model.document_base import DocumentBase
 from gtm.policy.translate.authorization import by_target, selects_service
 from gtm.policy.translate.mixer_quota import binds_service, read_mixer
-from gtm.xds.patches.patch import Patch, index_patches, patch_target_of, scope_of
+from gtm.xds.patches.patch import Patch, index_patches, patchable_service_of, scope_of
 from tests.support.effort import tries
 
 
@@ -130,7 +130,7 @@ def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFi
     ]
     _check(
         index_patches(patches),
-        list(map(patch_target_of, services)),
+        list(map(patchable_service_of, services)),
         patches,
         lambda one, patch: patch.covers(one),
     )

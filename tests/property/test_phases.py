@@ -4,7 +4,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.xds.phased_updates.phases import PhaseState
+from gtm.xds.phased_updates.phases import XdsUpdateState
 from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import CLUSTER, ENDPOINT, PUSH_ORDER, ROUTE, XdsSnapshot
 from tests.support.effort import tries
@@ -115,7 +115,7 @@ def test_an_agent_that_starts_anew_beside_a_running_gateway_settles(
 ) -> None:
     run = Run(wanted=first)
     run.settle()
-    run.state, run.wanted = PhaseState(), second
+    run.state, run.wanted = XdsUpdateState(), second
     run.settle()
     bodies_equal(run.step().snapshot_to_publish, second)
     assert not run.gateway.dangling()

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.xds.protocol.subscription import ClientKind, Variant, XdsResponse
+from gtm.xds.protocol.subscription import ClientImplementation, Variant, XdsResponse
 from gtm.xds.resource import CLUSTER, ENDPOINT, ROUTE
 from tests.support.effort import tries
 from tests.support.xds_model import BAD, ClientModel
@@ -78,7 +78,7 @@ operations = st.lists(
 @settings(max_examples=tries(400), deadline=None)
 @given(
     variants,
-    st.sampled_from(list(ClientKind)),
+    st.sampled_from(list(ClientImplementation)),
     st.sampled_from([CLUSTER, ROUTE, ENDPOINT]),
     contents,
     subscriptions,
@@ -86,7 +86,7 @@ operations = st.lists(
 )
 def test_after_any_dialogue_a_client_holds_exactly_what_it_asked_for(
     variant: Variant,
-    dialect: ClientKind,
+    dialect: ClientImplementation,
     type_url: str,
     content: dict[str, str],
     names: frozenset[str],

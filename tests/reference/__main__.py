@@ -32,13 +32,13 @@ from gtm.model.document_base import API_VERSION, HOST, LABEL, TRUST_DOMAIN, Part
 from gtm.model.syntax.quantity import (
     parse_duration,
     parse_fraction,
+    parse_health_check_duration,
     parse_seconds,
-    parse_short_seconds,
     render_duration,
 )
 from gtm.policy.analysis.rules import RULES
 from gtm.policy.load import UNSUPPORTED_KINDS
-from gtm.settings.address import DialAddress, ListenAddress, StreamAddress
+from gtm.settings.address import DialAddress, ListenAddress, TcpOrUnixListenAddress
 from gtm.settings.load import NOT_SETTINGS
 from gtm_agent.settings import AgentSettings, StaticServices
 from tests.reference.api_page import heading_anchor
@@ -61,12 +61,12 @@ WORDS: dict[object, str] = {
     JsonValue: "anything",
     DialAddress: "`host:port`",
     ListenAddress: "`address:port`",
-    StreamAddress: "`address:port` or `unix:/path`",
+    TcpOrUnixListenAddress: "`address:port` or `unix:/path`",
 }
 QUANTITIES = {
     parse_duration: "duration",
     parse_seconds: "duration or seconds",
-    parse_short_seconds: "duration or seconds",
+    parse_health_check_duration: "duration or seconds",
     parse_fraction: "share",
 }
 PATTERNS = {

@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from gtm.model.locality import Locality
-from gtm.xds.gateway.bootstrap import SpireAgent, render_bootstrap, render_file_secrets
+from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 from gtm.xds.gateway.overload_manager import render_overload_manager
 from tests.reference.crds import definitions
 
@@ -53,7 +53,7 @@ def gateway_files() -> dict[str, str]:
     mounted = PurePath("/identity")
     files = {
         "bootstrap.json": _bootstrap(mounted),
-        "bootstrap-spire.json": _bootstrap(SpireAgent(PurePath("/run/spire/@SOCKET@"))),
+        "bootstrap-spire.json": _bootstrap(SpireAgentSocket(PurePath("/run/spire/@SOCKET@"))),
         # The template replaces the two limits.
         "overload-manager.json": json.dumps(render_overload_manager(0), indent=2) + "\n",
         **render_file_secrets(
@@ -63,7 +63,7 @@ def gateway_files() -> dict[str, str]:
     return {f"deploy/helm/gtm-cluster-agent/files/{name}": text for name, text in files.items()}
 
 
-def _bootstrap(identity: PurePath | SpireAgent) -> str:
+def _bootstrap(identity: PurePath | SpireAgentSocket) -> str:
     return render_bootstrap(
         node_id="$(NODE)",
         cluster=CLUSTER,

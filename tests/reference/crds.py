@@ -21,8 +21,8 @@ from gtm.model.syntax.quantity import (
     DURATION_PATTERN,
     parse_duration,
     parse_fraction,
+    parse_health_check_duration,
     parse_seconds,
-    parse_short_seconds,
     render_duration,
 )
 from gtm.sync.reconcile import plural_of
@@ -33,7 +33,7 @@ HEAD = """# SPDX-License-Identifier: Apache-2.0
 # Written by `make reference` from gtm/model/document.
 """
 
-DURATIONS = (parse_duration, parse_seconds, parse_short_seconds)
+DURATIONS = (parse_duration, parse_seconds, parse_health_check_duration)
 GROUP, VERSION = API_VERSION.split("/")
 ANYTHING = {"x-kubernetes-preserve-unknown-fields": True}
 KEPT = ("type", "enum", "pattern", "minimum", "maximum", "maxLength", "minLength", "maxItems", "minItems")

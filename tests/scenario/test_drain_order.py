@@ -3,7 +3,7 @@
 
 from gtm.model.override import Action, Override
 from gtm.xds.resource import LISTENER
-from gtm.xds.resources.listener.drain import is_drained_listener
+from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.snapshot import build_snapshot
 from tests.simulation.scripted import ScriptedFleet
 
@@ -12,7 +12,7 @@ def _closes(fleet: ScriptedFleet, cluster: str) -> bool:
     """Whether its gateways are told to let go; their listeners stay, for clients that come late."""
     listeners = build_snapshot(fleet.world, fleet.plan, cluster).of(LISTENER)
     assert listeners
-    return any(map(is_drained_listener, listeners.values()))
+    return any(map(has_drain_chain_prefix, listeners.values()))
 
 
 def test_gateways_let_go_only_once_no_share_is_left_and_stop_when_it_is_undone() -> None:

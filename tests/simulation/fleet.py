@@ -10,7 +10,7 @@ import random
 from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.target_quorum import with_provisional_passes
 from gtm.incidents.compute import compute_incidents
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, narrow_plan
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.override import Action, Override
@@ -136,7 +136,7 @@ class Fleet(ControlPlane):
 
     def read_incidents(self):
         """Return the incident list, as a manager computes it for `gtm status`."""
-        facts = ProcessFacts(previous_incidents=self.incidents)
+        facts = LocalProcessHealth(previous_incidents=self.incidents)
         self.incidents = compute_incidents(self.cycle.world, self.cycle.plan, facts)
         return self.incidents
 

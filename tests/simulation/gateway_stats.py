@@ -33,7 +33,7 @@ def load_report(rates, attempts=(), interval_s=INTERVAL_S):
     """`rates` holds the offered load by client region, which is empty for the cluster's own callers."""
     return GatewayLoad(
         interval_s=interval_s,
-        requests_per_second={SERVICE: sum(rates.values())},
+        total_rps_by_service={SERVICE: sum(rates.values())},
         public_rps_by_locality={(SERVICE, region): rate for region, rate in rates.items() if region},
         attempts=attempts,
         attempts_interval_s=interval_s,

@@ -6,7 +6,7 @@ import math
 from prometheus_client import CollectorRegistry
 
 from gtm.checks.settings import CheckSettings
-from gtm.health.hysteresis import UNKNOWN, Thresholds, next_probe_state
+from gtm.health.hysteresis import UNKNOWN, RiseFallThresholds, next_probe_state
 from gtm.model.ids import Side
 from gtm.model.signals import signal_shard
 from gtm.model.vote import WitnessHeartbeat
@@ -24,7 +24,7 @@ from tests.simulation.store import Publisher
 TIMING = WitnessTiming()
 EPOCH_S = 1_000_000.0
 """The wall time at second 0."""
-_ENDPOINT_THRESHOLDS = Thresholds(rise=3, fall=2)
+_ENDPOINT_THRESHOLDS = RiseFallThresholds(rise=3, fall=2)
 """The agent's defaults, with one check per second."""
 
 

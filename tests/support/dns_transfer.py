@@ -12,10 +12,10 @@ import dns.tsig
 import dns.xfr
 import dns.zone
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.table import compile_table
-from gtm.dns.transfer.journal import Journal
+from gtm.dns.transfer.journal import ZoneJournals
 from gtm.dns.transfer.xfr import transfer
 from gtm.dns.zone import Zone, parse_zone
 from gtm.model.document import TransferPart
@@ -42,18 +42,20 @@ def worker_table(
 def transfer_into(
     secondary_zone: dns.zone.Zone,
     answers: AnswerTable,
-    journal: Journal,
+    journal: ZoneJournals,
     *,
     serial: int | None = None,
     key: dns.tsig.Key | None = None,
-    secrets: Secrets | None = None,
+    secrets: ResponderSettings | None = None,
 ) -> int | None:
     """Update a secondary's zone. Return the number of records sent, or None if the transfer is refused."""
     query, requested_serial = dns.xfr.make_query(
         secondary_zone, serial=serial, keyring=key, keyalgorithm=key.algorithm if key else ""
     )
     wire = query.to_wire()
-    messages = transfer(wire, CLIENT, answers, journal, now=time.time(), secrets=secrets or Secrets())
+    messages = transfer(
+        wire, CLIENT, answers, journal, now=time.time(), secrets=secrets or ResponderSettings()
+    )
     if messages is None:
         return None
     count, context = 0, None

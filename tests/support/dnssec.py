@@ -14,7 +14,7 @@ import dns.rrset
 from gtm.dns.dnssec.algorithms import signing_functions
 from gtm.dns.dnssec.apex import SignedZones
 from gtm.dns.dnssec.key_timing import KeyTimes
-from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair
+from gtm.dns.dnssec.keyfile import ZoneKeyPair, generate_key_pair
 from gtm.dns.dnssec.records import Algorithm
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.key_set import VALIDITY_S
@@ -29,7 +29,7 @@ def active_pair(
     is_entry_point: bool = True,
     algorithm: Algorithm = Algorithm.ECDSAP256SHA256,
     now: int = NOW,
-) -> KeyPair:
+) -> ZoneKeyPair:
     """Return a key that has been active for 30 days."""
     since = now - 30 * 86400
     offer = since if is_entry_point else None
@@ -37,13 +37,13 @@ def active_pair(
     return generate_key_pair(zone, algorithm, times, is_ksk=is_entry_point)
 
 
-def signed(zones: Sequence[Zone], pairs: Sequence[KeyPair], now: float = NOW) -> list[Zone]:
+def signed(zones: Sequence[Zone], pairs: Sequence[ZoneKeyPair], now: float = NOW) -> list[Zone]:
     """The zones with these keys, as they are at `now`."""
     zones_to_sign = [replace(zone, validity_s=VALIDITY_S) for zone in zones]
     return SignedZones().sign(zones_to_sign, [pair.key for pair in pairs], now)
 
 
-def signer(pairs: Sequence[KeyPair], now: float = NOW) -> Signer:
+def signer(pairs: Sequence[ZoneKeyPair], now: float = NOW) -> Signer:
     """Return a server's signer for these keys."""
     return Signer(signing_functions(pairs), now)
 

@@ -18,7 +18,7 @@ from typing import Self
 
 from prometheus_client import CollectorRegistry
 
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from tests.support.ports import free_port
 
@@ -30,7 +30,7 @@ _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL") if shutil.which("setpriv")
 def patient_store(endpoints, **options):
     """A test's own client. The product's timeout of 5 s would fail the test whenever the machine stalls."""
     return EtcdStore(
-        EtcdOptions(endpoints, request_timeout_s=START_DEADLINE_S, **options), CollectorRegistry()
+        EtcdClientConfig(endpoints, request_timeout_s=START_DEADLINE_S, **options), CollectorRegistry()
     )
 
 

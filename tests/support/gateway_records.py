@@ -2,7 +2,7 @@
 """One example of each Gateway API resource kind, with every section filled in."""
 
 from gtm.model.document import Gateway, GRPCRoute, HTTPRoute, ReferenceGrant, TCPRoute, TLSRoute
-from gtm.store.codec import Record
+from gtm.store.codec import StoreRecord
 
 
 def http_route() -> HTTPRoute:
@@ -78,7 +78,7 @@ def gateway_with_listeners() -> Gateway:
     )
 
 
-def gateway_kinds() -> dict[str, Record]:
+def gateway_kinds() -> dict[str, StoreRecord]:
     """Return all examples by store key."""
     return {
         "config/httproute/shop/web": http_route(),

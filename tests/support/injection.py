@@ -3,11 +3,13 @@
 
 import msgspec
 
-from gtm.injection.config import AgentConnection, PodConfig, SidecarTemplate
+from gtm.injection.config import ClusterSidecarSettings, PodConfig, SidecarAgentConnection
 from tests.support.helm import expand
 
-TEMPLATE = SidecarTemplate(
-    agent=AgentConnection(address="127.0.0.1:18003", cluster="eu", trust_domain="eu.test", bundle_pem=""),
+TEMPLATE = ClusterSidecarSettings(
+    agent=SidecarAgentConnection(
+        address="127.0.0.1:18003", cluster="eu", trust_domain="eu.test", bundle_pem=""
+    ),
     gtm_namespace="gtm",
     init_image="agent",
     envoy_image="envoy",

@@ -10,7 +10,7 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import Position
-from gtm.xds.phased_updates.phases import PhaseState, RolloutStep, advance_rollout
+from gtm.xds.phased_updates.phases import XdsUpdateState, XdsUpdateStep, advance_xds_update
 from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import (
     CLUSTER,
@@ -125,12 +125,12 @@ class Run:
 
     wanted: XdsSnapshot
     gateway: Gateway = field(default_factory=Gateway)
-    state: PhaseState = field(default_factory=PhaseState)
+    state: XdsUpdateState = field(default_factory=XdsUpdateState)
     now: float = 1000.0
 
-    def step(self) -> RolloutStep:
+    def step(self) -> XdsUpdateStep:
         """Decide and publish."""
-        step = advance_rollout(self.state, self.wanted, self.gateway.acknowledged, self.now)
+        step = advance_xds_update(self.state, self.wanted, self.gateway.acknowledged, self.now)
         self.state = step.next_state
         return step
 

@@ -79,7 +79,7 @@ from gtm.model.signals import Signal, SignalReport
 from gtm.model.vote import AddressVote, GatewayReachability, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.policy.load import load_documents
 from gtm.store import keys
-from gtm.store.codec import DeletionApproval, Epoch, LeaderRecord, Record
+from gtm.store.codec import DeletionApproval, Epoch, LeaderRecord, StoreRecord
 from tests.support.bookinfo import LEGACY_QUOTAS, QUOTAS
 from tests.support.gateway_records import gateway_kinds
 
@@ -121,7 +121,7 @@ def destination_rule() -> DestinationRule:
     )
 
 
-def security() -> dict[str, Record]:
+def security() -> dict[str, StoreRecord]:
     """Return Istio's security resources by store key, with every section filled in."""
     metadata = {"name": "web", "namespace": "shop"}
     source = {"principals": ["td/ns/a/sa/b"], "notIpBlocks": ["10.0.0.0/8"]}
@@ -251,13 +251,13 @@ def report(healthy: int = 3, total: int = 4, subset: str = "") -> ServiceReport:
     )
 
 
-def quotas() -> dict[str, Record]:
+def quotas() -> dict[str, StoreRecord]:
     """Return Mixer's quota resources in both formats."""
     documents = [document for text in (LEGACY_QUOTAS, QUOTAS) for document in load_documents(text)[0]]
     return {keys.document(document.key): document for document in documents}
 
 
-def dns_kinds() -> dict[str, Record]:
+def dns_kinds() -> dict[str, StoreRecord]:
     """Return the DNS resources by store key."""
     zone = DnsZone(
         metadata=Metadata(name="example"),
@@ -294,7 +294,7 @@ def dns_kinds() -> dict[str, Record]:
     }
 
 
-def own_kinds() -> dict[str, Record]:
+def own_kinds() -> dict[str, StoreRecord]:
     """Return the resources of gtm's own kinds by store key."""
     regions = RegionTable(
         metadata=Metadata(name="regions"),
@@ -343,7 +343,7 @@ def own_kinds() -> dict[str, Record]:
     }
 
 
-def others_kinds() -> dict[str, Record]:
+def others_kinds() -> dict[str, StoreRecord]:
     """Return the Istio and Gateway API resources by store key."""
     return {
         "config/destinationrule/shop/web": destination_rule(),
@@ -369,7 +369,7 @@ def others_kinds() -> dict[str, Record]:
     }
 
 
-def reported_records() -> dict[str, Record]:
+def reported_records() -> dict[str, StoreRecord]:
     """Return the records that agents and witnesses write, by store key."""
     profile = ClusterProfile(
         gateways=(
@@ -431,7 +431,7 @@ def reported_records() -> dict[str, Record]:
     }
 
 
-def decision_records() -> dict[str, Record]:
+def decision_records() -> dict[str, StoreRecord]:
     """Return the records that operators and planners write, by store key."""
     drain = Override(
         cluster="eu-1",
@@ -471,7 +471,7 @@ def decision_records() -> dict[str, Record]:
     }
 
 
-def rollouts() -> dict[str, Record]:
+def rollouts() -> dict[str, StoreRecord]:
     """A Rollout and its progress, by key."""
     spec = {"service": "web", "subsets": {"from": "v1", "to": "v2"}, "waves": [{"clusters": ["eu-1"]}]}
     record = RolloutRecord(
@@ -489,6 +489,6 @@ def rollouts() -> dict[str, Record]:
     return {"config/rollout/shop/web-v2": resource, "rollouts/shop/web": record}
 
 
-def examples() -> dict[str, Record]:
+def examples() -> dict[str, StoreRecord]:
     """Return an example of every kind of record, by store key."""
     return {**own_kinds(), **others_kinds(), **reported_records(), **decision_records(), **rollouts()}

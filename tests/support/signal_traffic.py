@@ -63,7 +63,7 @@ def report(attempts):
     for counts in attempts:
         rates[counts.service] += sum(counts.success_latency_buckets) / INTERVAL_S
     return GatewayLoad(
-        interval_s=INTERVAL_S, requests_per_second=rates, attempts=attempts, attempts_interval_s=INTERVAL_S
+        interval_s=INTERVAL_S, total_rps_by_service=rates, attempts=attempts, attempts_interval_s=INTERVAL_S
     )
 
 

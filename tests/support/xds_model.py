@@ -7,7 +7,7 @@ and names that resource if real clients do.
 
 from collections.abc import Mapping
 
-from gtm.xds.protocol.subscription import ClientKind, ParsedXdsRequest, Variant
+from gtm.xds.protocol.subscription import ClientImplementation, ParsedXdsRequest, Variant
 from gtm.xds.resource import CLUSTER, ROUTE
 
 BAD = "bad"
@@ -16,7 +16,9 @@ BAD = "bad"
 class ClientModel:
     """Tracks the version of each resource. Methods that change its state return the request to send."""
 
-    def __init__(self, variant: Variant, type_url: str, dialect: ClientKind = ClientKind.OTHER) -> None:
+    def __init__(
+        self, variant: Variant, type_url: str, dialect: ClientImplementation = ClientImplementation.OTHER
+    ) -> None:
         self.type_url = type_url
         self.names: frozenset[str] = frozenset()
         self.versions: dict[str, str] = {}

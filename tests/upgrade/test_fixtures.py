@@ -22,7 +22,7 @@ from gtm.dns.ipc.state_dir import load_cookie_secrets, load_table
 from gtm.forecast.steps import step_at
 from gtm.manager.planning.world_cache import WorldFile
 from gtm.notify.message import Notification
-from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, LogHead
+from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, NotificationCheckpoint
 from gtm.store import codec
 from gtm.store.bulk.stored_format import read_previous, undo_prefix
 from gtm.store.memory import MemoryStore
@@ -243,7 +243,11 @@ def test_the_records_include_signals_demand_and_an_active_rollout(records):
 
 @since_0_2_0
 def test_the_notification_log_opens_whole(records):
-    for prefix, record_type in ((HEAD, LogHead), (LOG, Notification), (CURSORS, DeliveryCursor)):
+    for prefix, record_type in (
+        (HEAD, NotificationCheckpoint),
+        (LOG, Notification),
+        (CURSORS, DeliveryCursor),
+    ):
         stored = {key: value for key, value in records.items() if key.startswith(prefix)}
         assert stored, prefix
         for key, value in stored.items():

@@ -14,11 +14,11 @@ import structlog
 
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
-from gtm.model.multicluster_service import PublicGatewayPort
+from gtm.model.multicluster_service import GatewayAddressesOnPort
 from gtm.model.report import Gateway, GatewayLimits, GatewayPorts
 from gtm.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
-from gtm_agent.kubernetes.core_types import Service
+from gtm_agent.kubernetes.core_types import KubeService
 from gtm_agent.settings import GatewaySettings
 
 _log = structlog.get_logger()
@@ -38,7 +38,7 @@ class GatewayAddressTracker:
     def __init__(
         self,
         settings: Sequence[GatewaySettings],
-        find_service: Callable[[ServiceKey], Service | None],
+        find_service: Callable[[ServiceKey], KubeService | None],
         on_change: Callable[[], None],
     ) -> None:
         self._settings = settings
@@ -83,7 +83,7 @@ class GatewayAddressTracker:
         if changed:
             self._on_change()
 
-    async def _refresh_gateway(self, gateway: GatewaySettings, service: Service) -> bool:
+    async def _refresh_gateway(self, gateway: GatewaySettings, service: KubeService) -> bool:
         addresses: set[str] = set()
         for ingress_point in service.status.load_balancer.ingress or ():
             if ingress_point.ip:
@@ -125,7 +125,7 @@ def egress_addresses(
 
 def egress_endpoints(
     settings: Sequence[GatewaySettings], ready_addresses_of: Callable[[ServiceKey], tuple[str, ...]]
-) -> tuple[PublicGatewayPort, ...] | None:
+) -> tuple[GatewayAddressesOnPort, ...] | None:
     """Return the egress endpoints for imported Services, or None if no gateway has an egress listener.
 
     Loopback and link-local addresses are omitted, because Kubernetes rejects them as endpoints.
@@ -137,7 +137,7 @@ def egress_endpoints(
         if _is_valid_endpoint_address(address):
             addresses_by_port.setdefault(port, set()).add(address)
     return tuple(
-        PublicGatewayPort(port=port, addresses=tuple(sorted(port_addresses)))
+        GatewayAddressesOnPort(port=port, addresses=tuple(sorted(port_addresses)))
         for port, port_addresses in sorted(addresses_by_port.items())
     )
 
@@ -157,7 +157,7 @@ def _is_valid_endpoint_address(ip_text: str) -> bool:
     )
 
 
-def _load_balancer_port(service: Service, target_port: int) -> int:
+def _load_balancer_port(service: KubeService, target_port: int) -> int:
     """Return the load balancer port that targets `target_port`, or `target_port` if there is none."""
     for service_port in service.spec.ports:
         if target_port and service_port.target_port == target_port:

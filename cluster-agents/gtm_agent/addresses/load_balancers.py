@@ -28,7 +28,7 @@ LINGER_S = 60.0
 """How long an unused load balancer stays in the profile, so that no report names a missing one."""
 
 
-class LoadBalancerTracker:
+class ExternalLoadBalancerTracker:
     """Tracks external load balancers and calls `on_change` when `gateways` or `names` changes."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:

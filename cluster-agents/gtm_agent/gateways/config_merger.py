@@ -36,7 +36,7 @@ from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.public_certs import PemKeyPair, PublicCertificateWatcher
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.settings import GatewaySettings
-from gtm_agent.wasm.modules import WasmModules
+from gtm_agent.wasm.modules import WasmModuleProvider
 
 _log = structlog.get_logger()
 
@@ -61,7 +61,7 @@ class ConfigMerger:
         gateway_identity: IdentityFiles,
         cache: AssignmentCache,
         registry: CollectorRegistry,
-        wasm_modules: WasmModules | None = None,
+        wasm_modules: WasmModuleProvider | None = None,
         *,
         allows_drill_faults: bool = False,
     ) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.waiting import wait_for_event
-from gtm.xds.gateway.grpc_clients import GatewaySockets, build_grpc_client_snapshot
+from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses, build_grpc_client_snapshot
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
@@ -27,7 +27,7 @@ class GrpcClientXdsServer:
 
     def __init__(
         self,
-        egress_addresses: Callable[[], GatewaySockets],
+        egress_addresses: Callable[[], GatewayEgressAddresses],
         domains_known_to_gateways: Callable[[], Collection[str]],
         registry: CollectorRegistry,
     ) -> None:

@@ -19,13 +19,19 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.log_levels import EnvoyLogLevels, GatewayLogLevels, LogOverride
 from gtm.store import keys
 from gtm.store.protocol import Change, Entry, Listing, Store
-from gtm.xds.gateway.log_control import LOG_CONTROL, METHOD, SERVICE, poll_reply, read_poll
+from gtm.xds.gateway.log_control import (
+    LOG_CONTROL,
+    METHOD,
+    SERVICE,
+    log_level_poll_reply,
+    parse_log_level_poll,
+)
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 
 _log = structlog.get_logger()
 
-_Publish = Callable[[str, bytes], None]
+_PublishToEtcd = Callable[[str, bytes], None]
 _POLL_TIMEOUT_S = 10.0
 _OLD_BOOTSTRAP = EnvoyLogLevels(
     error="its bootstrap has no log control; regenerate it with `gtm xds bootstrap`, or upgrade the Helm "
@@ -77,11 +83,11 @@ class LogLevelService:
         methods = {METHOD: grpc.unary_unary_rpc_method_handler(self._poll)}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, methods),))
 
-    async def run(self, store: Store, publish_levels_report: _Publish) -> None:
+    async def run(self, store: Store, publish_levels_report: _PublishToEtcd) -> None:
         """Follow the requests in etcd until cancelled, and store each response under its key."""
         async with asyncio.TaskGroup() as group:
             for name in self._gateways:
-                group.create_task(self._respond(name, publish_levels_report))
+                group.create_task(self._publish_level_reports(name, publish_levels_report))
             async for event in store.follow(keys.log_requests(self._cluster)):
                 changes = event.entries if isinstance(event, Listing) else event.changes
                 for change in changes:
@@ -105,7 +111,7 @@ class LogLevelService:
             gateway.levels_by_node_id = {}
             gateway.request_or_reply_received.set()
 
-    async def _respond(self, gateway_name: str, publish_levels_report: _Publish) -> None:
+    async def _publish_level_reports(self, gateway_name: str, publish_levels_report: _PublishToEtcd) -> None:
         gateway = self._gateways[gateway_name]
         while True:
             await gateway.request_or_reply_received.wait()
@@ -140,7 +146,7 @@ class LogLevelService:
 
     async def _poll(self, envoy_poll_bytes: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
-            poll = read_poll(envoy_poll_bytes)
+            poll = parse_log_level_poll(envoy_poll_bytes)
             peer = PeerIdentity(spiffe_ids=peer_spiffe_ids_from_grpc(context))
             gateway = self._gateways[gateway_of(self._identify(peer, NodeInfo(id=poll.node_id)))]
         except (ValueError, KeyError, PermissionError) as error:
@@ -153,7 +159,7 @@ class LogLevelService:
             gateway.levels_by_node_id[poll.node_id] = EnvoyLogLevels(levels=poll.levels_by_logger)
             gateway.request_or_reply_received.set()
         override = gateway.active_override
-        return poll_reply(gateway.open_request_revision, override.levels if override else {})
+        return log_level_poll_reply(gateway.open_request_revision, override.levels if override else {})
 
 
 def _read_override(etcd_change: Entry | Change) -> LogOverride | None:

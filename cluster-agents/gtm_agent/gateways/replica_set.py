@@ -12,7 +12,7 @@ from functools import partial, reduce
 import msgspec
 
 from gtm.model.report import GatewayStatus, SideTraffic
-from gtm.xds.gateway.drill_faults import Settings, with_faults
+from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import LISTENER, RUNTIME, XdsSnapshot
@@ -38,7 +38,7 @@ class GatewayReplicas:
         self._target: XdsSnapshot | None = None
         self._withheld_reason = ""
         self._pending_extensions: dict[str, frozenset[str]] = {}
-        self._injected_faults: Settings = {}
+        self._injected_faults: FaultRuntimeValues = {}
         self._published: dict[str, XdsSnapshot] = {}
         self._without_runtime: set[str] = set()
         self._sessions = {gateway_name: self._open_session(gateway_name)}
@@ -125,7 +125,7 @@ class GatewayReplicas:
         for session in self._sessions.values():
             session.set_withheld_reason(reason)
 
-    def set_faults(self, runtime_settings: Settings) -> None:
+    def set_faults(self, runtime_settings: FaultRuntimeValues) -> None:
         """Set the faults that every replica injects for a drill. Empty settings clear them."""
         if runtime_settings != self._injected_faults:
             self._injected_faults = runtime_settings

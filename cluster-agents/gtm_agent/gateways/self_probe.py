@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Side
 from gtm.model.report import Gateway
@@ -25,7 +25,7 @@ _log = structlog.get_logger()
 
 INTERVAL_S = 0.5
 TIMEOUT_S = 0.5
-THRESHOLDS = Thresholds(rise=2, fall=2)
+THRESHOLDS = RiseFallThresholds(rise=2, fall=2)
 
 
 class SelfProbe:
@@ -45,7 +45,7 @@ class SelfProbe:
         self._cluster_identity = identity_with_gateway_bundle
         self._on_change = on_change
         self._prober = Prober(
-            control_identity, TIMEOUT_S, stagger_s=0
+            control_identity, TIMEOUT_S, gap_between_probes_s=0
         )  # few targets, and no use for their RTT
         self._bundle: Bundle | None = None
         self._bundle_text = ""

@@ -17,7 +17,7 @@ from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.gateway.metadata_pins import MetadataPins
-from gtm.xds.internal_hops import InternalHops
+from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
     documents_by_nack,
@@ -28,15 +28,15 @@ from gtm.xds.nack.recovery import (
     reverted_resources,
 )
 from gtm.xds.phased_updates.phases import (
-    AckedVersions,
-    PhaseState,
-    SwitchKey,
-    advance_rollout,
+    AckedResourceVersions,
+    HostOrListenerKey,
+    XdsUpdateState,
+    advance_xds_update,
     services_served,
 )
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, LISTENER, ROUTE, XdsSnapshot
-from gtm.xds.resources.listener.drain import is_drained_listener
+from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
 
 _log = structlog.get_logger()
@@ -67,20 +67,20 @@ class GatewaySession:
         self.name = node_id
         self._publish = publish
         self._on_change = on_change
-        self._state = PhaseState()
+        self._state = XdsUpdateState()
         self.nack_state = NackRecoveryState()
         """The ACK and NACK history. It can be seeded from another replica."""
         self._unadapted_target: XdsSnapshot | None = None
         self._target: XdsSnapshot | None = None
         self.extensions: frozenset[str] = frozenset()
-        self._hops = InternalHops()
+        self._hops = InternalHopInserter()
         self._metadata_pins = MetadataPins()
         self._published: XdsSnapshot | None = None
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
         """The services that the gateway is known to serve."""
         self._confirmed_listeners: set[Side] = set()
-        self._overdue: tuple[SwitchKey, ...] = ()
+        self._overdue: tuple[HostOrListenerKey, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
         self._withheld_reason = ""
         self._traffic_by_listener: Mapping[str, SideTraffic] = {}
@@ -156,7 +156,9 @@ class GatewaySession:
             self._update_status()
 
     def _is_drained(self) -> bool:
-        return self._target is not None and any(map(is_drained_listener, self._target.of(LISTENER).values()))
+        return self._target is not None and any(
+            map(has_drain_chain_prefix, self._target.of(LISTENER).values())
+        )
 
     def close(self) -> None:
         if self._timer:
@@ -168,9 +170,9 @@ class GatewaySession:
             return
         self.close()
         loop = asyncio.get_running_loop()
-        acknowledged: AckedVersions = self._client.acked_by_type
+        acknowledged: AckedResourceVersions = self._client.acked_by_type
         target, self.nack_state = revert_rejected(self._target, self.nack_state)
-        step = advance_rollout(
+        step = advance_xds_update(
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)
         )
         self._state = step.next_state

@@ -16,17 +16,17 @@ from prometheus_client import CollectorRegistry
 from gtm.checks.settings import CheckSettings
 from gtm.model.ids import ServiceKey
 from gtm_agent.health.summary import EvaluatedEndpoint, evaluate_endpoints
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import INITIAL_SPREAD_S, ProbeScheduler
-from gtm_agent.services import DesiredService, Services
+from gtm_agent.services import DiscoveredService, DiscoveredServices
 
 _log = structlog.get_logger()
 
 SETTLE_TIMEOUT_S = 10.0
 
 
-class ServiceSource(Protocol):
-    async def run(self, on_services: Callable[[Services], None]) -> None:
+class ServiceDiscoverySource(Protocol):
+    async def run(self, on_services: Callable[[DiscoveredServices], None]) -> None:
         """Call `on_services` with the initial services and after every change. Never returns."""
         ...
 
@@ -39,7 +39,7 @@ class ServiceSource(Protocol):
 class ObservedService:
     """A service and the health of its endpoints."""
 
-    service: DesiredService
+    service: DiscoveredService
     evaluated_endpoints: tuple[EvaluatedEndpoint, ...]
 
 
@@ -50,16 +50,16 @@ class HealthObserver:
 
     def __init__(
         self,
-        source: ServiceSource,
+        source: ServiceDiscoverySource,
         on_change: Callable[[frozenset[ServiceKey]], None],
         registry: CollectorRegistry,
-        prometheus: Prometheus,
+        prometheus: AgentPrometheusClient,
         check_settings: CheckSettings | None = None,
     ) -> None:
         self._source = source
         self._on_change = on_change
         self._scheduler = ProbeScheduler(self._mark_dirty, registry, prometheus, check_settings)
-        self._services: Services = {}
+        self._services: DiscoveredServices = {}
         self._observed: dict[ServiceKey, ObservedService] = {}
         self._dirty_services: set[ServiceKey] = set()
         self._unreported: set[ServiceKey] = set()
@@ -120,7 +120,7 @@ class HealthObserver:
         self._dirty_services.update(self._services)
         self._flush(notify_if_unchanged=True)
 
-    def _on_services(self, services: Services) -> None:
+    def _on_services(self, services: DiscoveredServices) -> None:
         before = self._services
         # Sources reuse unchanged objects, so an identity check skips most comparisons.
         changed = {

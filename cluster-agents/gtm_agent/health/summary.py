@@ -37,13 +37,13 @@ from gtm.model.report import (
 )
 from gtm.store.codec import MAX_ENDPOINTS_PER_SHARD
 from gtm.xds.gateway.localize import has_labels
-from gtm_agent.services import DesiredEndpoint, DesiredService, EndpointKey, EndpointProbeStatus
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, EndpointProbeStatus, ServiceEndpointKey
 
 MAX_FAILING = 20
 _MAX_REASON = 120
 
 
-class EndpointCondition(StrEnum):
+class EndpointHealthState(StrEnum):
     HEALTHY = "healthy"
     UNHEALTHY = "unhealthy"
     DRAINING = "draining"
@@ -53,37 +53,37 @@ class EndpointCondition(StrEnum):
 class EvaluatedEndpoint:
     """An endpoint, its health and the reason for it, and why its probe is inconclusive, if it is."""
 
-    endpoint: DesiredEndpoint
-    condition: EndpointCondition
+    endpoint: DiscoveredEndpoint
+    condition: EndpointHealthState
     condition_reason: str = ""
     inconclusive_reason: str = ""
 
 
-def endpoint_locality(endpoint: DesiredEndpoint, default_region: str) -> Locality:
+def endpoint_locality(endpoint: DiscoveredEndpoint, default_region: str) -> Locality:
     """Return the endpoint's locality. The region defaults to the cluster's region."""
     locality = endpoint.locality
     return locality if locality.region else Locality(default_region, locality.zone, locality.sub_zone)
 
 
-def labels_of(endpoint: DesiredEndpoint, default_region: str, cluster: str) -> Mapping[str, str]:
+def labels_of(endpoint: DiscoveredEndpoint, default_region: str, cluster: str) -> Mapping[str, str]:
     """Return the labels that subsets select by: the endpoint's own, and those of its topology."""
     topology = _topology(endpoint_locality(endpoint, default_region), cluster)
     return {**topology, **endpoint.labels} if endpoint.labels else topology
 
 
 _topology = lru_cache(maxsize=1 << 10)(topology_labels)
-ProbeStatusLookup = Callable[[EndpointKey], EndpointProbeStatus | None]
+ProbeStatusLookup = Callable[[ServiceEndpointKey], EndpointProbeStatus | None]
 
 
 def evaluate_endpoints(
-    service: DesiredService, probe_status_of: ProbeStatusLookup
+    service: DiscoveredService, probe_status_of: ProbeStatusLookup
 ) -> tuple[EvaluatedEndpoint, ...] | None:
     """Return the endpoints whose health is known, in declared order. Return None if all endpoints of the
     service, or of one backing Service, are unknown.
     """
     evaluated_endpoints = []
     for endpoint in service.endpoints:
-        probe = probe_status_of(EndpointKey(service.key, endpoint.address, endpoint.port))
+        probe = probe_status_of(ServiceEndpointKey(service.key, endpoint.address, endpoint.port))
         if evaluated := _evaluate_endpoint(endpoint, probe):
             evaluated_endpoints.append(evaluated)
     known_backing_services = {evaluated.endpoint.backing_service for evaluated in evaluated_endpoints}
@@ -93,26 +93,26 @@ def evaluate_endpoints(
 
 
 def _evaluate_endpoint(
-    endpoint: DesiredEndpoint, probe_status: EndpointProbeStatus | None
+    endpoint: DiscoveredEndpoint, probe_status: EndpointProbeStatus | None
 ) -> EvaluatedEndpoint | None:
     if not endpoint.ready:
-        return EvaluatedEndpoint(endpoint, EndpointCondition.UNHEALTHY, "not ready")
+        return EvaluatedEndpoint(endpoint, EndpointHealthState.UNHEALTHY, "not ready")
     inconclusive_reason = probe_status.inconclusive_reason if probe_status else ""
     if probe_status and probe_status.up is None and not inconclusive_reason:
         return None
     if probe_status and probe_status.up is False:
         return EvaluatedEndpoint(
-            endpoint, EndpointCondition.UNHEALTHY, probe_status.failure_reason, inconclusive_reason
+            endpoint, EndpointHealthState.UNHEALTHY, probe_status.failure_reason, inconclusive_reason
         )
     return EvaluatedEndpoint(
         endpoint,
-        EndpointCondition.DRAINING if endpoint.draining else EndpointCondition.HEALTHY,
+        EndpointHealthState.DRAINING if endpoint.draining else EndpointHealthState.HEALTHY,
         inconclusive_reason=inconclusive_reason,
     )
 
 
 def summarize(
-    service: DesiredService,
+    service: DiscoveredService,
     evaluated_endpoints: Sequence[EvaluatedEndpoint],
     served: Served,
     default_region: str = "",
@@ -140,7 +140,7 @@ def summarize(
     failing = sorted(
         (evaluated.endpoint.address, evaluated.endpoint.port, evaluated.condition_reason[:_MAX_REASON])
         for evaluated in evaluated_endpoints
-        if evaluated.condition is EndpointCondition.UNHEALTHY
+        if evaluated.condition is EndpointHealthState.UNHEALTHY
     )
     return ServiceReport(
         localities=tuple(localities),
@@ -165,7 +165,7 @@ def summarize(
 
 
 def _least_healthy_backing_service(
-    service: DesiredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
+    service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
 ) -> Sequence[LocalityHealth]:
     """Return the counts of the backing Service with the lowest healthy fraction. An empty Service counts as
     one unhealthy endpoint, so that the cluster remains usable as a last resort.
@@ -190,7 +190,7 @@ def _count_by_locality(
     evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str, report_as_subset: str = ""
 ) -> list[LocalityHealth]:
     """Count endpoints by locality, in sorted order."""
-    counts: dict[Locality, Counter[EndpointCondition]] = {}
+    counts: dict[Locality, Counter[EndpointHealthState]] = {}
     for evaluated in evaluated_endpoints:
         counts.setdefault(endpoint_locality(evaluated.endpoint, default_region), Counter())[
             evaluated.condition
@@ -200,8 +200,8 @@ def _count_by_locality(
             locality=locality,
             subset=report_as_subset,
             total=count.total(),
-            healthy=count[EndpointCondition.HEALTHY],
-            draining=count[EndpointCondition.DRAINING],
+            healthy=count[EndpointHealthState.HEALTHY],
+            draining=count[EndpointHealthState.DRAINING],
         )
         for locality, count in sorted(counts.items())
     ]
@@ -212,7 +212,7 @@ def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[H
     ready = sorted(
         (_hostname(evaluated.endpoint), evaluated.endpoint.address)
         for evaluated in evaluated_endpoints
-        if evaluated.condition is EndpointCondition.HEALTHY
+        if evaluated.condition is EndpointHealthState.HEALTHY
     )
     addresses = [EndpointAddress(address=address, hostname=name) for name, address in dict.fromkeys(ready)]
     return tuple(
@@ -221,7 +221,7 @@ def ready_endpoints(evaluated_endpoints: Sequence[EvaluatedEndpoint]) -> tuple[H
     )
 
 
-def _hostname(endpoint: DesiredEndpoint) -> str:
+def _hostname(endpoint: DiscoveredEndpoint) -> str:
     """Return the host name, or the expanded address as a label, which never starts or ends with a dash."""
     expanded = ip_address(endpoint.address).exploded
     return endpoint.hostname or expanded.replace(".", "-").replace(":", "-")

@@ -4,13 +4,13 @@
 import json
 from base64 import b64encode
 
-from gtm.injection.config import Manifest, SidecarTemplate
+from gtm.injection.config import ClusterSidecarSettings, Manifest
 from gtm.injection.pod import inject_sidecar
 from gtm.injection.selection import skip_reason
 from gtm.model.errors import ConfigError
 
 
-def review_pod(admission_request: Manifest, template: SidecarTemplate) -> Manifest:
+def review_pod(admission_request: Manifest, template: ClusterSidecarSettings) -> Manifest:
     response = {"uid": admission_request["uid"], "allowed": True}
     if not skip_reason(admission_request["object"], admission_request["namespace"], template.gtm_namespace):
         try:

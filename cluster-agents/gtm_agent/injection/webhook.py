@@ -17,12 +17,12 @@ import structlog
 from aiohttp import web
 
 from gtm.federation.identity.svid_files import Identity
-from gtm.injection.config import TEMPLATE_ANNOTATION, AgentConnection, SidecarTemplate
+from gtm.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings, SidecarAgentConnection
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.errors import ConfigError
 from gtm_agent.injection.admission import review_pod
 from gtm_agent.sidecar_settings import InjectionSettings
-from gtm_agent.sidecars.tokens import Workload
+from gtm_agent.sidecars.tokens import WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
 _log = structlog.get_logger()
@@ -76,10 +76,10 @@ class InjectionWebhook:
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise web.HTTPBadRequest(text=f"not an AdmissionReview of a valid pod: {error!r}") from error
 
-    def _template(self) -> SidecarTemplate:
+    def _template(self) -> ClusterSidecarSettings:
         settings, identity = self._settings, self._cluster_identity()
-        return SidecarTemplate(
-            agent=AgentConnection(
+        return ClusterSidecarSettings(
+            agent=SidecarAgentConnection(
                 address=settings.agent_address,
                 cluster=self._cluster,
                 trust_domain=identity.spiffe_id.trust_domain,
@@ -97,7 +97,7 @@ class InjectionWebhook:
         issued = await asyncio.to_thread(
             issue_workload_svid,
             self._ca_directory,
-            Workload(self._settings.namespace, "gtm-injector"),
+            WorkloadServiceAccount(self._settings.namespace, "gtm-injector"),
             _CERTIFICATE_TTL_S,
             [self._cluster_identity()],
             dns_names=[self._settings.agent_address.rpartition(":")[0]],

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import msgspec
 
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 
 
 class PortSpec(msgspec.Struct, frozen=True, rename="camel", gc=False):
@@ -20,7 +20,7 @@ class PortSpec(msgspec.Struct, frozen=True, rename="camel", gc=False):
     target_port: int | str = 0
 
 
-class ClientAffinity(msgspec.Struct, frozen=True, rename="camel", gc=False):
+class ClientIpAffinityConfig(msgspec.Struct, frozen=True, rename="camel", gc=False):
     """`sessionAffinityConfig.clientIP`."""
 
     timeout_seconds: int = 10800
@@ -29,7 +29,7 @@ class ClientAffinity(msgspec.Struct, frozen=True, rename="camel", gc=False):
 class AffinityConfig(msgspec.Struct, frozen=True, gc=False):
     """`sessionAffinityConfig`."""
 
-    client_ip: ClientAffinity | None = msgspec.field(default=None, name="clientIP")
+    client_ip: ClientIpAffinityConfig | None = msgspec.field(default=None, name="clientIP")
 
 
 class ServiceSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -49,7 +49,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, rename="camel"):
     def affinity_s(self) -> int:
         """Return the session affinity timeout, or 0 without affinity."""
         config = self.session_affinity_config
-        client = (config.client_ip if config else None) or ClientAffinity()
+        client = (config.client_ip if config else None) or ClientIpAffinityConfig()
         return client.timeout_seconds if self.session_affinity == "ClientIP" else 0
 
 
@@ -60,24 +60,24 @@ class IngressPoint(msgspec.Struct, frozen=True, rename="camel", gc=False):
     hostname: str = ""
 
 
-class LoadBalancer(msgspec.Struct, frozen=True, rename="camel"):
+class LoadBalancerStatus(msgspec.Struct, frozen=True, rename="camel"):
     """`status.loadBalancer`."""
 
     ingress: tuple[IngressPoint, ...] | None = None
 
 
 class ServiceStatus(msgspec.Struct, frozen=True, rename="camel"):
-    load_balancer: LoadBalancer = LoadBalancer()
+    load_balancer: LoadBalancerStatus = LoadBalancerStatus()
 
 
-class Service(Object, frozen=True, rename="camel"):
+class KubeService(KubernetesObject, frozen=True, rename="camel"):
     """core/v1 Service."""
 
     spec: ServiceSpec = ServiceSpec()
     status: ServiceStatus = ServiceStatus()
 
 
-class Conditions(msgspec.Struct, frozen=True, rename="camel", gc=False):
+class SliceEndpointConditions(msgspec.Struct, frozen=True, rename="camel", gc=False):
     """`conditions` of an endpoint. None means unset."""
 
     ready: bool | None = None
@@ -94,7 +94,7 @@ class EndpointTargetRef(msgspec.Struct, frozen=True, rename="camel", gc=False):
 
 class SliceEndpoint(msgspec.Struct, frozen=True, rename="camel", gc=False):
     addresses: tuple[str, ...] = ()
-    conditions: Conditions | None = None
+    conditions: SliceEndpointConditions | None = None
     hostname: str | None = None
     node_name: str | None = None
     zone: str | None = None
@@ -109,7 +109,7 @@ class SlicePort(msgspec.Struct, frozen=True, rename="camel", gc=False):
     protocol: str | None = None
 
 
-class EndpointSlice(Object, frozen=True, rename="camel"):
+class EndpointSlice(KubernetesObject, frozen=True, rename="camel"):
     """discovery.k8s.io/v1 EndpointSlice."""
 
     address_type: str = "IPv4"
@@ -117,4 +117,4 @@ class EndpointSlice(Object, frozen=True, rename="camel"):
     ports: tuple[SlicePort, ...] | None = None
 
 
-Kind = TypeVar("Kind", bound=Object)
+KubeObjectT = TypeVar("KubeObjectT", bound=KubernetesObject)

@@ -15,13 +15,15 @@ _GROUPS = {"Service": "v1", "Ingress": "networking.k8s.io/v1"}
 
 
 @dataclass(frozen=True, slots=True)
-class EventSubject:
+class KubeEventSubject:
     kind: str
     object_key: ServiceKey
     uid: str
 
 
-def warning_event(subject: EventSubject, errors: tuple[str, ...], now_timestamp: str) -> dict[str, object]:
+def warning_event(
+    subject: KubeEventSubject, errors: tuple[str, ...], now_timestamp: str
+) -> dict[str, object]:
     """Return a Warning Event for the object. `now_timestamp` is an RFC 3339 timestamp."""
     message = "; ".join(errors)[:_MAX_MESSAGE]
     digest = hashlib.sha256(f"{subject.kind} {subject.uid} {message}".encode()).hexdigest()[:16]

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.kubernetes.client import CONFLICT, MERGE, UNREACHABLE, KubernetesApi, KubernetesApiError, retry_after
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
 from gtm.model.multicluster_service import ExportConflict, ImportedService
@@ -27,11 +27,11 @@ from gtm_agent.kubernetes.service_import import (
     GROUP,
     IMPORTED_LABEL,
     SERVICE_NAME,
-    EgressEndpoints,
     ImportedObject,
     ImportObjectKind,
     ImportWrite,
     JsonObject,
+    LocalEgressEndpoints,
     contains_desired,
     plan_import_writes,
     with_transition_times,
@@ -52,27 +52,27 @@ _PATHS = {
     ImportObjectKind.SLICE: ("/apis/discovery.k8s.io/v1/endpointslices",),
 }
 _NAMESPACES = WatchedResource(
-    "namespaces", ("/api/v1/namespaces",), Object, metadata_only=True, never_empty=True
+    "namespaces", ("/api/v1/namespaces",), KubernetesObject, metadata_only=True, never_empty=True
 )
 Conflicts = Mapping[ServiceKey, Sequence[ExportConflict]]
 
 
 class Importer:
     """The ServiceImport controller. `egress_endpoints` returns those of the local gateways, and
-    `on_conflicts` receives the export conflicts by service.
+    `on_export_conflicts` receives the export conflicts by service.
     """
 
     def __init__(
         self,
         api: KubernetesApi,
-        egress_endpoints: Callable[[], EgressEndpoints],
-        on_conflicts: Callable[[Conflicts], None],
+        egress_endpoints: Callable[[], LocalEgressEndpoints],
+        on_export_conflicts: Callable[[Conflicts], None],
         metrics: InformerMetrics,
         registry: CollectorRegistry,
     ) -> None:
         self._api = api
         self._egress_endpoints = egress_endpoints
-        self._on_conflicts = on_conflicts
+        self._on_conflicts = on_export_conflicts
         self._imports: dict[ServiceKey, tuple[Resource, ImportedService]] | None = None
         self._import_resources: Mapping[str, Resource] | None = None
         self._existing: dict[ServiceKey, dict[ImportObjectKind, dict[str, ImportedObject]]] = {}
@@ -143,7 +143,7 @@ class Importer:
     async def _reconcile_forever(self) -> None:
         loop = asyncio.get_running_loop()
         backoff = Backoff(0.2, RETRY_DELAY_S)
-        egress: EgressEndpoints = ()
+        egress: LocalEgressEndpoints = ()
         while True:
             await wait_for_event(self._wake, POLL_INTERVAL_S)
             self._wake.clear()
@@ -160,7 +160,7 @@ class Importer:
                 self._log_error(str(error) or type(error).__name__)
                 await backoff.wait(retry_after(error))
 
-    async def _write_dirty(self, egress_endpoints: EgressEndpoints) -> None:
+    async def _write_dirty(self, egress_endpoints: LocalEgressEndpoints) -> None:
         """Reconcile several services concurrently, and the objects of each in order."""
         while self._dirty:
             keys = [self._dirty.pop() for _ in range(min(MAX_CONCURRENT_SERVICES, len(self._dirty)))]
@@ -172,7 +172,7 @@ class Importer:
             for _, error in failed:
                 raise error
 
-    async def _write_service(self, key: ServiceKey, egress_endpoints: EgressEndpoints) -> None:
+    async def _write_service(self, key: ServiceKey, egress_endpoints: LocalEgressEndpoints) -> None:
         """Write one object at a time, because a write may depend on the previous response."""
         self._retry_at.pop(key, None)
         version = self._informers[ImportObjectKind.ROOT].path.split("/")[3]
@@ -219,7 +219,7 @@ class Importer:
             written = await self._api.send("POST", collection, ImportedObject, manifest)
         else:
             metadata = {
-                **_dict(manifest["metadata"]),
+                **_require_dict(manifest["metadata"]),
                 "resourceVersion": write.existing.metadata.resource_version,
             }
             written = await self._api.send(
@@ -258,7 +258,7 @@ class Importer:
             change.key,
         )
 
-    def _on_namespaces(self, changes: list[ObjectChange[Object]]) -> None:
+    def _on_namespaces(self, changes: list[ObjectChange[KubernetesObject]]) -> None:
         for change in changes:
             name = change.key.name
             if change.object is None:
@@ -279,12 +279,12 @@ class Importer:
         self._last_error = reason
 
 
-def _dict(value: object) -> JsonObject:
+def _require_dict(value: object) -> JsonObject:
     assert isinstance(value, dict)
     return value
 
 
 def _belongs_to(
-    object_key: ServiceKey, import_key: ServiceKey, objects_by_name: Mapping[str, ImportedObject]
+    object_key: ServiceKey, import_key: ServiceKey, existing_objects_by_name: Mapping[str, ImportedObject]
 ) -> bool:
-    return object_key.namespace == import_key.namespace and object_key.name in objects_by_name
+    return object_key.namespace == import_key.namespace and object_key.name in existing_objects_by_name

@@ -5,8 +5,8 @@ agent reads.
 
 import msgspec
 
-from gtm.kubernetes.objects import Object
-from gtm_agent.kubernetes.service_export import Condition
+from gtm.kubernetes.objects import KubernetesObject
+from gtm_agent.kubernetes.service_export import KubeStatusCondition
 
 
 class BackendPort(msgspec.Struct, frozen=True, gc=False):
@@ -29,23 +29,23 @@ class IngressBackend(msgspec.Struct, frozen=True, gc=False):
     service: BackendService | None = None
 
 
-class Path(msgspec.Struct, frozen=True, gc=False):
+class HttpIngressPath(msgspec.Struct, frozen=True, gc=False):
     """An entry of `http.paths`."""
 
     backend: IngressBackend = IngressBackend()
 
 
-class Paths(msgspec.Struct, frozen=True):
+class HttpIngressPaths(msgspec.Struct, frozen=True):
     """`http` of a rule."""
 
-    paths: tuple[Path, ...] = ()
+    paths: tuple[HttpIngressPath, ...] = ()
 
 
 class IngressRule(msgspec.Struct, frozen=True):
     """An entry of `rules`. An empty host matches every host."""
 
     host: str = ""
-    http: Paths | None = None
+    http: HttpIngressPaths | None = None
 
 
 class IngressTls(msgspec.Struct, frozen=True):
@@ -85,14 +85,14 @@ class IngressStatus(msgspec.Struct, frozen=True, rename="camel"):
     load_balancer: IngressLoadBalancerStatus = IngressLoadBalancerStatus()
 
 
-class Ingress(Object, frozen=True, rename="camel"):
+class Ingress(KubernetesObject, frozen=True, rename="camel"):
     """networking.k8s.io/v1 Ingress."""
 
     spec: IngressSpec = IngressSpec()
     status: IngressStatus = IngressStatus()
 
 
-class Listener(msgspec.Struct, frozen=True, gc=False):
+class KubeGatewayListener(msgspec.Struct, frozen=True, gc=False):
     """An entry of `listeners`. An unset hostname matches every host."""
 
     name: str = ""
@@ -102,7 +102,7 @@ class Listener(msgspec.Struct, frozen=True, gc=False):
 
 
 class KubeGatewaySpec(msgspec.Struct, frozen=True):
-    listeners: tuple[Listener, ...] = ()
+    listeners: tuple[KubeGatewayListener, ...] = ()
 
 
 class KubeGatewayAddress(msgspec.Struct, frozen=True, gc=False):
@@ -116,7 +116,7 @@ class KubeGatewayStatus(msgspec.Struct, frozen=True):
     addresses: tuple[KubeGatewayAddress, ...] | None = None
 
 
-class KubeGateway(Object, frozen=True, rename="camel"):
+class KubeGateway(KubernetesObject, frozen=True, rename="camel"):
     """gateway.networking.k8s.io Gateway."""
 
     spec: KubeGatewaySpec = KubeGatewaySpec()
@@ -143,7 +143,7 @@ class BackendRef(msgspec.Struct, frozen=True, gc=False):
     weight: int = 1
 
 
-class RouteRule(msgspec.Struct, frozen=True, rename="camel"):
+class KubeRouteRule(msgspec.Struct, frozen=True, rename="camel"):
     """An entry of `rules`."""
 
     backend_refs: tuple[BackendRef, ...] | None = None
@@ -154,21 +154,21 @@ class RouteSpec(msgspec.Struct, frozen=True, rename="camel"):
 
     parent_refs: tuple[ParentRef, ...] | None = None
     hostnames: tuple[str, ...] | None = None
-    rules: tuple[RouteRule, ...] | None = None
+    rules: tuple[KubeRouteRule, ...] | None = None
 
 
 class ParentStatus(msgspec.Struct, frozen=True, rename="camel"):
     """The status that a Gateway's controller reports for a route."""
 
     parent_ref: ParentRef = ParentRef()
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[KubeStatusCondition, ...] = ()
 
 
 class RouteStatus(msgspec.Struct, frozen=True):
     parents: tuple[ParentStatus, ...] | None = None
 
 
-class KubeRoute(Object, frozen=True, rename="camel"):
+class KubeRoute(KubernetesObject, frozen=True, rename="camel"):
     """gateway.networking.k8s.io HTTPRoute, GRPCRoute or TLSRoute."""
 
     spec: RouteSpec = RouteSpec()

@@ -24,7 +24,7 @@ from gtm.kubernetes.client import (
     KubernetesApiError,
     retry_after,
 )
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
@@ -49,7 +49,7 @@ class LeaseSpec(msgspec.Struct, frozen=True, rename="camel"):
     renew_time: str | None = None
 
 
-class Lease(Object, frozen=True, rename="camel"):
+class KubeLease(KubernetesObject, frozen=True, rename="camel"):
     """coordination.k8s.io/v1 Lease."""
 
     spec: LeaseSpec = LeaseSpec()
@@ -236,23 +236,23 @@ class LeaseElection:
     async def _probe_write(self) -> None:
         """Make a real write that leaves the Lease with its holder."""
         patch = {"metadata": {"annotations": {_WRITE_PROBE: datetime.now(UTC).isoformat()}}}
-        await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
+        await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", KubeLease, patch)
 
-    async def _read(self) -> Lease | None:
+    async def _read(self) -> KubeLease | None:
         try:
-            return await self._api.get(f"{self._leases_path}/{self._lease_key.name}", Lease)
+            return await self._api.get(f"{self._leases_path}/{self._lease_key.name}", KubeLease)
         except KubernetesApiError as error:
             if error.code == NOT_FOUND:
                 return None
             raise
 
-    async def _acquire(self, lease: Lease | None) -> bool:
+    async def _acquire(self, lease: KubeLease | None) -> bool:
         if lease is not None:
             self._resource_version = lease.metadata.resource_version
             return await self._write(self._identity)
         manifest = {"metadata": {"name": self._lease_key.name}, "spec": self._spec(self._identity)}
         try:
-            created = await self._api.create(self._leases_path, Lease, manifest)
+            created = await self._api.create(self._leases_path, KubeLease, manifest)
         except KubernetesApiError as error:
             if error.code == CONFLICT:
                 return False
@@ -264,7 +264,7 @@ class LeaseElection:
         """Return False if the Lease was changed or deleted since the last read or write."""
         patch = {"metadata": {"resourceVersion": self._resource_version}, "spec": self._spec(holder_identity)}
         try:
-            patched = await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", Lease, patch)
+            patched = await self._api.patch(f"{self._leases_path}/{self._lease_key.name}", KubeLease, patch)
         except KubernetesApiError as error:
             if error.code in {CONFLICT, NOT_FOUND}:
                 return False
@@ -284,7 +284,7 @@ class LeaseElection:
         while True:
             try:
                 await self._api.patch(
-                    self._pod_path, Object, {"metadata": {"labels": {LEADER_LABEL: label_value}}}
+                    self._pod_path, KubernetesObject, {"metadata": {"labels": {LEADER_LABEL: label_value}}}
                 )
                 self._labelled = label_value is not None
                 return

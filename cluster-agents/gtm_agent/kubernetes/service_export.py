@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.document_base import OBJECT
 from gtm.model.multicluster_service import ExportConflict
 
@@ -21,7 +21,7 @@ _WORD = re.compile("[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?")
 _MAX_PREFIX_LENGTH, _MAX_NAMES_SHOWN = 253, 3
 
 
-class Condition(msgspec.Struct, frozen=True, rename="camel"):
+class KubeStatusCondition(msgspec.Struct, frozen=True, rename="camel"):
     """An entry of `status.conditions`."""
 
     type: str = ""
@@ -32,7 +32,7 @@ class Condition(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class ExportStatus(msgspec.Struct, frozen=True):
-    conditions: tuple[Condition, ...] | None = None
+    conditions: tuple[KubeStatusCondition, ...] | None = None
 
 
 class ExportSpec(msgspec.Struct, frozen=True, rename="camel"):
@@ -40,7 +40,7 @@ class ExportSpec(msgspec.Struct, frozen=True, rename="camel"):
     exported_annotations: dict[str, str] | None = None
 
 
-class ServiceExport(Object, frozen=True, rename="camel"):
+class ServiceExport(KubernetesObject, frozen=True, rename="camel"):
     """multicluster.x-k8s.io ServiceExport."""
 
     spec: ExportSpec = ExportSpec()
@@ -109,7 +109,7 @@ def export_conditions(
     errors_for_message: Sequence[str],
     conflicts: Sequence[ExportConflict] | None = None,
     now_timestamp: str,
-) -> tuple[Condition, ...] | None:
+) -> tuple[KubeStatusCondition, ...] | None:
     """Return the desired conditions, or None if they are current. `now_timestamp` dates a transition.
 
     `conflicts` is None until a manager has evaluated them.
@@ -123,13 +123,13 @@ def export_conditions(
         reason = "InvalidServiceType"
     else:
         reason = "NoService"
-    ready = Condition("Ready", str(is_exported), "Exported" if is_exported else "Pending", "")
+    ready = KubeStatusCondition("Ready", str(is_exported), "Exported" if is_exported else "Pending", "")
     before = {condition.type: condition for condition in export.status.conditions or ()}
-    computed = [Condition("Valid", str(is_exported), reason, message), ready]
+    computed = [KubeStatusCondition("Valid", str(is_exported), reason, message), ready]
     if is_exported and conflicts is not None:
         reasons = ",".join(conflict.reason for conflict in conflicts) or "NoConflicts"
         details = "; ".join(conflict.message for conflict in conflicts)[:_MAX_MESSAGE]
-        computed.append(Condition("Conflict", str(bool(conflicts)), reasons, details))
+        computed.append(KubeStatusCondition("Conflict", str(bool(conflicts)), reasons, details))
     wanted = tuple(
         with_transition_time(condition, before.get(condition.type), now_timestamp) for condition in computed
     )
@@ -139,7 +139,9 @@ def export_conditions(
     return None if {condition.type: condition for condition in conditions} == before else conditions
 
 
-def with_transition_time(condition: Condition, previous: Condition | None, now_timestamp: str) -> Condition:
+def with_transition_time(
+    condition: KubeStatusCondition, previous: KubeStatusCondition | None, now_timestamp: str
+) -> KubeStatusCondition:
     """Set a condition's transition time to `now_timestamp`, unless its status is the same as `previous`."""
     is_unchanged = previous is not None and previous.status == condition.status
     return msgspec.structs.replace(

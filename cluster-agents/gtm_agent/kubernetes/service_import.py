@@ -14,10 +14,15 @@ from ipaddress import ip_address
 
 import msgspec
 
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
-from gtm.model.multicluster_service import DirectEndpoints, ImportedPort, ImportedService, PublicGatewayPort
-from gtm_agent.kubernetes.service_export import Condition, with_transition_time
+from gtm.model.multicluster_service import (
+    DirectEndpoints,
+    GatewayAddressesOnPort,
+    ImportedPort,
+    ImportedService,
+)
+from gtm_agent.kubernetes.service_export import KubeStatusCondition, with_transition_time
 
 JsonObject = dict[str, object]
 GROUP = "multicluster.x-k8s.io"
@@ -32,7 +37,7 @@ _MAX_NAME = 63
 _NO_IP = "None"
 
 
-class ImportedObject(Object, frozen=True, rename="camel"):
+class ImportedObject(KubernetesObject, frozen=True, rename="camel"):
     """An object that the agent manages, as the API server returns it."""
 
     spec: object = None
@@ -60,11 +65,11 @@ class ImportedObject(Object, frozen=True, rename="camel"):
         return families if isinstance(families, list) else []
 
     @property
-    def conditions(self) -> tuple[Condition, ...]:
+    def conditions(self) -> tuple[KubeStatusCondition, ...]:
         """Return the status conditions, or none if they are unreadable."""
         conditions = self.status.get("conditions") if isinstance(self.status, dict) else None
         try:
-            return msgspec.convert(conditions or (), tuple[Condition, ...])
+            return msgspec.convert(conditions or (), tuple[KubeStatusCondition, ...])
         except msgspec.ValidationError:
             return ()
 
@@ -81,7 +86,7 @@ class ImportObjectKind(StrEnum):
     SLICE = "endpointslices"
 
 
-EgressEndpoints = Sequence[PublicGatewayPort] | None
+LocalEgressEndpoints = Sequence[GatewayAddressesOnPort] | None
 """The local gateways' egress endpoints. None means that callers use other clusters' public listeners."""
 Objects = Mapping[ImportObjectKind, Mapping[str, ImportedObject]]
 """The existing objects of one import, by kind and name."""
@@ -110,7 +115,7 @@ def plan_import_writes(
     key: ServiceKey,
     service_import: ImportedService | None,
     existing_objects: Objects,
-    egress_endpoints: EgressEndpoints,
+    egress_endpoints: LocalEgressEndpoints,
     service_import_crd_version: str,
 ) -> Iterator[ImportWrite]:
     """Yield the next writes; more may follow. `service_import` is None if no cluster exports the
@@ -143,7 +148,7 @@ def plan_import_writes(
                 )
 
 
-def _waits_for_gateway(service_import: ImportedService, egress_endpoints: EgressEndpoints) -> bool:
+def _waits_for_gateway(service_import: ImportedService, egress_endpoints: LocalEgressEndpoints) -> bool:
     """Return whether the import needs a local gateway and none is ready."""
     return not service_import.headless and egress_endpoints == ()
 
@@ -158,7 +163,7 @@ def _wanted_manifests(
     key: ServiceKey,
     service_import: ImportedService,
     existing_objects: Objects,
-    egress_endpoints: EgressEndpoints,
+    egress_endpoints: LocalEgressEndpoints,
     service_import_crd_version: str,
 ) -> dict[ImportObjectKind, dict[str, JsonObject]]:
     import_object = existing_objects[ImportObjectKind.ROOT].get(key.name)
@@ -233,7 +238,7 @@ def with_transition_times(
         return manifest
     existing_conditions = existing.conditions if existing else ()
     before = {condition.type: condition for condition in existing_conditions}
-    desired = msgspec.convert(status["conditions"], tuple[Condition, ...])
+    desired = msgspec.convert(status["conditions"], tuple[KubeStatusCondition, ...])
     conditions = [
         with_transition_time(condition, before.get(condition.type), now_timestamp) for condition in desired
     ]
@@ -310,7 +315,7 @@ def build_slices(
     key: ServiceKey,
     service_import: ImportedService,
     owner_reference: JsonObject,
-    egress_endpoints: EgressEndpoints,
+    egress_endpoints: LocalEgressEndpoints,
 ) -> dict[str, JsonObject]:
     """Build the EndpointSlices by name. Each has one source cluster and one IP family."""
     manifests = {}
@@ -442,7 +447,7 @@ _SliceContent = tuple[str, int, list[JsonObject], list[JsonObject]]
 
 
 def _gateway_slices(
-    service_import: ImportedService, egress_or_public_ports: Sequence[PublicGatewayPort]
+    service_import: ImportedService, egress_or_public_ports: Sequence[GatewayAddressesOnPort]
 ) -> Iterator[_SliceContent]:
     """Yield the slices for the gateways, without the ports that they cannot carry."""
     for number, gateway_port in enumerate(egress_or_public_ports):

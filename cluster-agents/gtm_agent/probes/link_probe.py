@@ -25,7 +25,7 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """The SO_LINGER value that leaves no socket in TIME_WAIT."""
 
 
-class TcpHandshakes:
+class TcpHandshaker:
     """Starts TCP handshakes and reads their results, without blocking."""
 
     def start(self, gateway: GatewayAddress) -> socket.socket | None:
@@ -57,10 +57,10 @@ class TcpHandshakes:
         }
 
 
-class LinkProbe:
+class PeerLinkProber:
     """Tries a peer's gateways in turn. A response from any of them shows that the link works."""
 
-    def __init__(self, gateways: Collection[GatewayAddress], handshakes: TcpHandshakes) -> None:
+    def __init__(self, gateways: Collection[GatewayAddress], handshakes: TcpHandshaker) -> None:
         self.state = LinkState()
         self._handshakes = handshakes
         self._pending: dict[socket.socket, GatewayAddress] = {}

@@ -21,7 +21,7 @@ MAX_RESPONSE_BYTES = 1 << 20
 _MAX_TOKEN_BYTES = 64 * 1024
 
 
-class Prometheus:
+class AgentPrometheusClient:
     """Connects on the first query. If `settings` is None, every query raises ProbeInconclusive."""
 
     def __init__(self, settings: PrometheusSettings | None) -> None:

@@ -13,25 +13,25 @@ from typing import Self
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.checks.checker import AddressCheck, Checker
+from gtm.checks.checker import AddressCheck, SharedCheckState
 from gtm.checks.local_errors import unexpected_errors_are_local
-from gtm.checks.scheduler import CheckScheduler, Outcome
+from gtm.checks.scheduler import CheckScheduler, HealthCheckOutcome
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
 from gtm.model.document.health_check import CheckProtocol, HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import NoData, ProbeInconclusive, evaluate_query_response
 from gtm_agent.services import (
     WHOLE_SERVICE,
-    DesiredEndpoint,
-    EndpointKey,
+    DiscoveredEndpoint,
+    DiscoveredServices,
     EndpointProbeStatus,
     ProbeKind,
     ProbeSpec,
-    Services,
+    ServiceEndpointKey,
 )
 
 _log = structlog.get_logger()
@@ -46,14 +46,14 @@ _PROTOCOLS: dict[ProbeKind, CheckProtocol] = {
     ProbeKind.GRPC: "GRPC",
 }
 
-Check = Callable[[], Awaitable[str | None]]
+RunEndpointCheck = Callable[[], Awaitable[str | None]]
 """Returns None on success, or a reason such as `HTTP 503`, `connect refused` or `timeout after 1.5s`. Raises
 ProbeInconclusive or LocalCheckError if the check is inconclusive.
 """
 
 
 @dataclass(slots=True)
-class _QueryProbe:
+class _PrometheusProbe:
     spec: ProbeSpec
     task: "asyncio.Task[None]"
     state: ProbeState = UNKNOWN
@@ -78,16 +78,16 @@ class ProbeScheduler:
         self,
         on_change: Callable[[ServiceKey], None],
         registry: CollectorRegistry,
-        prometheus: Prometheus,
+        prometheus: AgentPrometheusClient,
         check_settings: CheckSettings | None = None,
     ) -> None:
         self._on_change = on_change
         self._prometheus = prometheus
         self._group = asyncio.TaskGroup()
         self._stack = AsyncExitStack()
-        self._queries: dict[EndpointKey, _QueryProbe] = {}
-        self._endpoints: dict[EndpointKey, EndpointProbeStatus] = {}
-        self._checks = CheckScheduler[EndpointKey](
+        self._queries: dict[ServiceEndpointKey, _PrometheusProbe] = {}
+        self._endpoints: dict[ServiceEndpointKey, EndpointProbeStatus] = {}
+        self._checks = CheckScheduler[ServiceEndpointKey](
             check_settings or CheckSettings(),
             self._on_health_changed,
             on_outcome=self._count,
@@ -124,16 +124,16 @@ class ProbeScheduler:
         self._endpoints.clear()
         await self._stack.__aexit__(error_type, error, traceback)
 
-    def update(self, services: Services) -> None:
+    def update(self, services: DiscoveredServices) -> None:
         """Start and stop probes to match `services`. An endpoint keeps its state if its probe changes."""
-        query_specs: dict[EndpointKey, ProbeSpec] = {}
-        targets: dict[EndpointKey, CheckTarget] = {}
+        query_specs: dict[ServiceEndpointKey, ProbeSpec] = {}
+        targets: dict[ServiceEndpointKey, CheckTarget] = {}
         for service in services.values():
             if service.probe and service.probe.kind is ProbeKind.PROMETHEUS:
-                query_specs[EndpointKey(service.key, WHOLE_SERVICE, 0)] = service.probe
+                query_specs[ServiceEndpointKey(service.key, WHOLE_SERVICE, 0)] = service.probe
             elif service.probe:
                 keys = (
-                    EndpointKey(service.key, endpoint.address, endpoint.port)
+                    ServiceEndpointKey(service.key, endpoint.address, endpoint.port)
                     for endpoint in service.endpoints
                     if can_probe(service.probe, endpoint)
                 )
@@ -145,14 +145,14 @@ class ProbeScheduler:
         for key, spec in query_specs.items():
             query = self._queries.get(key)
             if query is None:
-                self._queries[key] = _QueryProbe(spec, self._start_query_probe(key, spec))
+                self._queries[key] = _PrometheusProbe(spec, self._start_prometheus_probe(key, spec))
             elif query.spec != spec:
                 query.task.cancel()
-                query.spec, query.task = spec, self._start_query_probe(key, spec)
+                query.spec, query.task = spec, self._start_prometheus_probe(key, spec)
 
-    def status(self, key: EndpointKey) -> EndpointProbeStatus | None:
+    def status(self, key: ServiceEndpointKey) -> EndpointProbeStatus | None:
         """Return the result for an endpoint or its whole service, or None if it is not probed."""
-        query = self._queries.get(EndpointKey(key.service, WHOLE_SERVICE, 0))
+        query = self._queries.get(ServiceEndpointKey(key.service, WHOLE_SERVICE, 0))
         return query.status if query else self._endpoints.get(key)
 
     @property
@@ -174,10 +174,10 @@ class ProbeScheduler:
     def _statuses(self) -> list[EndpointProbeStatus]:
         return [*self._endpoints.values(), *(query.status for query in self._queries.values())]
 
-    def _count(self, outcome: Outcome) -> None:
+    def _count(self, outcome: HealthCheckOutcome) -> None:
         self._results.labels("unanswered" if outcome == "local_error" else outcome).inc()
 
-    def _on_health_changed(self, key: EndpointKey) -> None:
+    def _on_health_changed(self, key: ServiceEndpointKey) -> None:
         before = self._endpoints.get(key)
         if before is None:
             return
@@ -186,12 +186,12 @@ class ProbeScheduler:
         _log_transition(key, before.up, status)
         self._on_change(key.service)
 
-    def _start_query_probe(self, key: EndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
+    def _start_prometheus_probe(self, key: ServiceEndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
         return self._group.create_task(
-            self._run_query_probe(key, spec), name=f"probe {key.service} {key.address}:{key.port}"
+            self._run_prometheus_probe(key, spec), name=f"probe {key.service} {key.address}:{key.port}"
         )
 
-    async def _run_query_probe(self, key: EndpointKey, spec: ProbeSpec) -> None:
+    async def _run_prometheus_probe(self, key: ServiceEndpointKey, spec: ProbeSpec) -> None:
         loop = asyncio.get_running_loop()
         due = loop.time() + random.uniform(0, min(INITIAL_SPREAD_S, spec.interval_s))  # noqa: S311
         while True:
@@ -209,7 +209,7 @@ class ProbeScheduler:
             due = max(due + spec.interval_s, loop.time())
 
     def _record_inconclusive(
-        self, key: EndpointKey, spec: ProbeSpec, reason: str, *, is_query_unanswered: bool
+        self, key: ServiceEndpointKey, spec: ProbeSpec, reason: str, *, is_query_unanswered: bool
     ) -> None:
         """Record an inconclusive probe and keep the previous result."""
         self._results.labels("unanswered").inc()
@@ -221,7 +221,7 @@ class ProbeScheduler:
         query.inconclusive_reason, query.last_query_unanswered = reason, is_query_unanswered
         self._on_change(key.service)
 
-    def _record_result(self, key: EndpointKey, spec: ProbeSpec, failure_reason: str | None) -> None:
+    def _record_result(self, key: ServiceEndpointKey, spec: ProbeSpec, failure_reason: str | None) -> None:
         self._results.labels("failed" if failure_reason else "passed").inc()
         query = self._queries.get(key)
         if query is None or query.spec is not spec:
@@ -244,7 +244,7 @@ class ProbeScheduler:
         self._on_change(key.service)
 
 
-def _log_transition(key: EndpointKey, was_up: bool | None, status: EndpointProbeStatus) -> None:
+def _log_transition(key: ServiceEndpointKey, was_up: bool | None, status: EndpointProbeStatus) -> None:
     if status.up != was_up and (was_up is not None or not status.up):
         endpoint = f"{key.address}:{key.port}" if key.address else "all"
         _log.info(
@@ -256,7 +256,7 @@ def _log_transition(key: EndpointKey, was_up: bool | None, status: EndpointProbe
         )
 
 
-def can_probe(spec: ProbeSpec, endpoint: DesiredEndpoint) -> bool:
+def can_probe(spec: ProbeSpec, endpoint: DiscoveredEndpoint) -> bool:
     """Return whether the check bypasses any injected sidecar. If not, the pod's readiness decides.
 
     A sidecar accepts every TCP connection, and its policies may reject the agent, which sends no identity.
@@ -264,7 +264,7 @@ def can_probe(spec: ProbeSpec, endpoint: DesiredEndpoint) -> bool:
     return spec.kind is ProbeKind.ICMP or not is_port_intercepted(endpoint.labels, spec.port or endpoint.port)
 
 
-def check_target(spec: ProbeSpec, endpoint: EndpointKey) -> CheckTarget:
+def check_target(spec: ProbeSpec, endpoint: ServiceEndpointKey) -> CheckTarget:
     """Return the check of one endpoint. The Host header defaults to its address and port."""
     address, port = endpoint.address, spec.port or endpoint.port
     authority = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
@@ -285,18 +285,20 @@ def _health_check(spec: ProbeSpec) -> HealthCheck:
     )
 
 
-async def check_query(prometheus: Prometheus, spec: ProbeSpec) -> str | None:
+async def check_query(prometheus: AgentPrometheusClient, spec: ProbeSpec) -> str | None:
     """Run a probe's query once and compare the result with its bounds."""
     status, body = await prometheus.query(spec.path_service_or_query, spec.timeout_s)
     return evaluate_query_response(status, body, spec.query_bounds)
 
 
 def open_check(
-    spec: ProbeSpec, endpoint: EndpointKey, stack: AsyncExitStack, prometheus: Prometheus
-) -> Check:
+    spec: ProbeSpec, endpoint: ServiceEndpointKey, stack: AsyncExitStack, prometheus: AgentPrometheusClient
+) -> RunEndpointCheck:
     """Create a single check for an endpoint, with the default `checks` settings. `stack` closes it."""
     if spec.kind is ProbeKind.PROMETHEUS:
         return partial(check_query, prometheus, spec)
-    check = AddressCheck(Checker(CheckSettings(), USER_AGENT), check_target(spec, endpoint), endpoint.address)
+    check = AddressCheck(
+        SharedCheckState(CheckSettings(), USER_AGENT), check_target(spec, endpoint), endpoint.address
+    )
     stack.callback(check.close)
     return check.run

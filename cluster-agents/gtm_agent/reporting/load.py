@@ -53,7 +53,7 @@ def rates_by_source(load: GatewayLoad, source_of_unlocated_traffic: str) -> Rate
     public: dict[ServiceKey, float] = {}
     for (service, _), rate in rates.items():
         public[service] = public.get(service, 0.0) + rate
-    for service, rate in load.requests_per_second.items():
+    for service, rate in load.total_rps_by_service.items():
         rates[service, source_of_unlocated_traffic] = max(0.0, rate - public.get(service, 0.0))
     return rates
 

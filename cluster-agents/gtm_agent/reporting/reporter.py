@@ -14,7 +14,7 @@ from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import ClusterProfile, Gateway, GatewayStatus, Served, ServiceReport
 from gtm.store import keys
 from gtm.store.codec import decode, encode
-from gtm_agent.addresses.load_balancers import LoadBalancerTracker
+from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.gateways.session import ServicesByListener
 from gtm_agent.health.observer import ObservedService
@@ -22,7 +22,7 @@ from gtm_agent.health.summary import ready_endpoints, summarize
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 
-class Reporter:
+class ClusterReporter:
     """Passes the desired records to the publisher. `own_gateways_for_region` returns the gateways with their
     addresses, and `balancers` tracks external load balancers.
     """
@@ -34,7 +34,7 @@ class Reporter:
         replicas_by_gateway: Mapping[str, GatewayReplicas],
         is_listener_up: Callable[[str, Side], bool],
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
-        balancers: LoadBalancerTracker,
+        balancers: ExternalLoadBalancerTracker,
         publisher: ReportPublisher,
     ) -> None:
         self._cluster = cluster
@@ -49,7 +49,7 @@ class Reporter:
         self._region = ""
         self._subsets: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]] = {}
         self._served: dict[ServiceKey, Served] = {}
-        self._last_healthy_gateways: _GatewaysByListener = {}
+        self._last_healthy_gateways: _GatewayServicesByListener = {}
         self._statuses: dict[str, GatewayStatus] = {}
         self._shard_counts: dict[ServiceKey, int] = {}
 
@@ -180,7 +180,10 @@ class Reporter:
             self._replicas[name].restore_serving(ServicesByListener(ingress=ingress, public=public))
 
     def _served_by(
-        self, key: ServiceKey, observed_service: ObservedService, healthy_gateways: "_GatewaysByListener"
+        self,
+        key: ServiceKey,
+        observed_service: ObservedService,
+        healthy_gateways: "_GatewayServicesByListener",
     ) -> Served:
         ingress, public = (
             tuple(
@@ -197,10 +200,10 @@ class Reporter:
             )
         return Served(ingress=() if observed_service.service.backing_services else ingress, public=public)
 
-    def _healthy_gateways(self) -> "_GatewaysByListener":
+    def _healthy_gateways(self) -> "_GatewayServicesByListener":
         # External gateways report nothing. By contract they serve every exported service.
         external = [gateway for gateway in self._gateways_in_region("") if gateway.name not in self._replicas]
-        by_listener: _GatewaysByListener = {}
+        by_listener: _GatewayServicesByListener = {}
         for listener in Side:
             serving: dict[str, frozenset[ServiceKey] | None] = {
                 name: replicas.serving.of(listener) for name, replicas in self._replicas.items()
@@ -212,5 +215,5 @@ class Reporter:
         return by_listener
 
 
-_GatewaysByListener = dict[Side, dict[str, frozenset[ServiceKey] | None]]
+_GatewayServicesByListener = dict[Side, dict[str, frozenset[ServiceKey] | None]]
 """The healthy gateways of each listener and the services that they serve. None means all services."""

@@ -6,18 +6,18 @@ from collections.abc import Callable, Iterable
 
 from gtm.federation.identity.svid_files import Identity
 from gtm.model.ids import ServiceKey
-from gtm_agent.reporting.reporter import Reporter
+from gtm_agent.reporting.reporter import ClusterReporter
 
 
 class ReportUpdates:
     """Republishes the records that a local change affects. Does nothing before `start`."""
 
     def __init__(self) -> None:
-        self.reporter: Reporter | None = None
+        self.reporter: ClusterReporter | None = None
         self._assignment_version: Callable[[], str] = str
         self._is_gateway_report_scheduled = False
 
-    def start(self, reporter: Reporter, received_assignment_version: Callable[[], str]) -> None:
+    def start(self, reporter: ClusterReporter, received_assignment_version: Callable[[], str]) -> None:
         """Publish the gateways' statuses now, and each change from now on."""
         self.reporter = reporter
         self._assignment_version = received_assignment_version
@@ -41,6 +41,6 @@ class ReportUpdates:
             self._is_gateway_report_scheduled = True
             asyncio.get_running_loop().call_soon(self._report_gateways, self.reporter)
 
-    def _report_gateways(self, reporter: Reporter) -> None:
+    def _report_gateways(self, reporter: ClusterReporter) -> None:
         self._is_gateway_report_scheduled = False
         reporter.publish_gateways(self._assignment_version())

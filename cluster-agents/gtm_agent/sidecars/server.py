@@ -21,7 +21,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
 from gtm.model.ids import UnixTime
 from gtm.model.interception import ClusterService
-from gtm.xds.gateway.grpc_clients import GatewaySockets
+from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resource import Resource, XdsSnapshot
@@ -30,11 +30,11 @@ from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.sidecar.interception import InterceptedServices, build_interception, intercepted_services
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarOptions
-from gtm.xds.sidecar.sidecar_snapshot import LocalCluster, build_sidecar_snapshot, inbound_resources
+from gtm.xds.sidecar.sidecar_snapshot import SidecarClusterSettings, build_sidecar_snapshot, inbound_resources
 from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
-from gtm_agent.identities import Identities
+from gtm_agent.identities import AgentIdentities
 from gtm_agent.sidecar_settings import SidecarSettings
-from gtm_agent.sidecars.tokens import TokenVerifier, Workload
+from gtm_agent.sidecars.tokens import TokenVerifier, WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
 _log = structlog.get_logger()
@@ -58,7 +58,7 @@ class _SidecarGroup:
     `last_snapshot_inputs` are those of their last snapshot.
     """
 
-    workload: Workload
+    workload: WorkloadServiceAccount
     options: SidecarOptions
     last_snapshot_inputs: object = None
 
@@ -73,9 +73,9 @@ class SidecarXdsServer:
         self,
         settings: SidecarSettings,
         cluster: str,
-        identities: Identities,
+        identities: AgentIdentities,
         kubernetes: KubernetesApi | None,
-        egress_addresses: Callable[[], GatewaySockets],
+        egress_addresses: Callable[[], GatewayEgressAddresses],
         registry: CollectorRegistry,
         *,
         get_exported_services: Callable[[], Iterable[ClusterService]] = tuple,
@@ -89,12 +89,15 @@ class SidecarXdsServer:
         self._tokens = TokenVerifier(settings.workloads, kubernetes)
         agent_identities = [files.current() for files in identities.in_use]
         trial = issue_workload_svid(
-            settings.ca, Workload("default", "default"), settings.certificate_ttl, agent_identities
+            settings.ca,
+            WorkloadServiceAccount("default", "default"),
+            settings.certificate_ttl,
+            agent_identities,
         )
         self._trust_domain = trial.spiffe_id.trust_domain
         self._snapshots = SnapshotCache()
         self._groups_by_view: dict[str, _SidecarGroup] = {}
-        self._certificates: dict[Workload, _Certificate] = {}
+        self._certificates: dict[WorkloadServiceAccount, _Certificate] = {}
         self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
         self._server = XdsServer(
@@ -152,7 +155,7 @@ class SidecarXdsServer:
         if status.connected and group_key_json not in self._groups_by_view:
             namespace, account, options = json.loads(group_key_json)
             self._groups_by_view[group_key_json] = _SidecarGroup(
-                Workload(namespace, account), SidecarOptions(**options)
+                WorkloadServiceAccount(namespace, account), SidecarOptions(**options)
             )
             self._changed.set()
 
@@ -170,7 +173,7 @@ class SidecarXdsServer:
             if certificate.renew_at_s <= time.time():
                 await self._renew(workload, certificate)
         identity = self._identities.cluster.current()
-        local = LocalCluster(
+        local = SidecarClusterSettings(
             name=self._cluster,
             trust_domain=identity.spiffe_id.trust_domain,
             bundle_pem=identity.bundle_pem.decode(),
@@ -194,7 +197,7 @@ class SidecarXdsServer:
             self._snapshots.publish(name, snapshot, wake_pending_of_all_views=False)
             group.last_snapshot_inputs = inputs
 
-    async def _renew(self, workload: Workload, certificate: _Certificate) -> None:
+    async def _renew(self, workload: WorkloadServiceAccount, certificate: _Certificate) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""
         settings = self._settings
         agent_identities = [files.current() for files in self._identities.in_use]

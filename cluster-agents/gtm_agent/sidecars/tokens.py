@@ -21,19 +21,19 @@ _JWT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]+", re.ASCII)
 _SERVICE_ACCOUNT = re.compile(r"system:serviceaccount:([a-z0-9-]+):([a-z0-9][a-z0-9.-]*)")
 
 
-class Workload(NamedTuple):
+class WorkloadServiceAccount(NamedTuple):
     namespace: str
     service_account: str
 
 
-class _User(msgspec.Struct):
+class _TokenReviewUser(msgspec.Struct):
     username: str = ""
 
 
 class _ReviewStatus(msgspec.Struct):
     authenticated: bool = False
     audiences: tuple[str, ...] = ()
-    user: _User = msgspec.field(default_factory=_User)
+    user: _TokenReviewUser = msgspec.field(default_factory=_TokenReviewUser)
 
 
 class _TokenReview(msgspec.Struct):
@@ -47,13 +47,13 @@ class TokenVerifier:
         self, static_token_hashes: Iterable[WorkloadTokenSettings], kubernetes: KubernetesApi | None
     ) -> None:
         self._static = {
-            entry.token_sha256: Workload(entry.namespace, entry.service_account)
+            entry.token_sha256: WorkloadServiceAccount(entry.namespace, entry.service_account)
             for entry in static_token_hashes
         }
         self._kubernetes = kubernetes
         self._reviews = asyncio.Semaphore(_CONCURRENT_REVIEWS)
 
-    async def verify(self, token: str) -> Workload:
+    async def verify(self, token: str) -> WorkloadServiceAccount:
         """Return the token's workload.
 
         Raises PermissionError for an invalid token, and ConnectionAbortedError if the review fails.
@@ -68,7 +68,7 @@ class TokenVerifier:
         account = _SERVICE_ACCOUNT.fullmatch(status.user.username)
         if not (status.authenticated and AUDIENCE in status.audiences and account):
             raise PermissionError(f"not a valid service account token for the audience {AUDIENCE}")
-        return Workload(*account.groups())
+        return WorkloadServiceAccount(*account.groups())
 
     async def _review(self, kubernetes: KubernetesApi, token: str) -> _ReviewStatus:
         request = {

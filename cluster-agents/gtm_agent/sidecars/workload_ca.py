@@ -31,12 +31,12 @@ from gtm.federation.svid import (
     load_pem_chain,
 )
 from gtm.model.errors import ConfigError, WireError
-from gtm_agent.sidecars.tokens import Workload
+from gtm_agent.sidecars.tokens import WorkloadServiceAccount
 
 
 def issue_workload_svid(
     ca_directory: Path,
-    workload: Workload,
+    workload: WorkloadServiceAccount,
     ttl_s: float,
     agent_identities: Iterable[Identity],
     *,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
-from gtm_agent.signals.window import Sample, SignalWindow
+from gtm_agent.signals.window import AttemptSample, SignalWindow
 
 STALE_S = 3 * INTERVAL_S
 """Without any report for this long, there is no data."""
@@ -53,7 +53,7 @@ class GatewaySignals:
             self._expected_nodes = frozenset()
 
     def _end_interval(self) -> None:
-        samples = defaultdict[tuple[ServiceKey, str], Sample](Sample)
+        samples = defaultdict[tuple[ServiceKey, str], AttemptSample](AttemptSample)
         for load in self._load_by_node.values():
             for counts in load.attempts:
                 for subset in {"", counts.subset}:

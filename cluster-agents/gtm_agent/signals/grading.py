@@ -186,9 +186,11 @@ def _latency_drifted(old_histogram: Sequence[int], new_histogram: Sequence[int])
     old_total, new_total = sum(old_histogram), sum(new_histogram)
     if not (old_total and new_total):
         return False
-    moved = abs(_bucket_sum(old_histogram) / old_total - _bucket_sum(new_histogram) / new_total)
+    moved = abs(
+        _sum_of_bucket_indexes(old_histogram) / old_total - _sum_of_bucket_indexes(new_histogram) / new_total
+    )
     return moved > 0.4 and moved**2 > _SIGNIFICANT_SCORE * (1 / old_total + 1 / new_total)
 
 
-def _bucket_sum(bucket_counts: Sequence[int]) -> int:
+def _sum_of_bucket_indexes(bucket_counts: Sequence[int]) -> int:
     return sum(bucket * count for bucket, count in enumerate(bucket_counts))

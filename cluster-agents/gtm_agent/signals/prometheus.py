@@ -10,10 +10,10 @@ from gtm.checks.local_errors import unexpected_errors_are_local
 from gtm.checks.target import LocalCheckError
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import ProbeInconclusive, read_series
 from gtm_agent.signal_settings import SignalQueries
-from gtm_agent.signals.query_result import Series, signal_from_results
+from gtm_agent.signals.query_result import InstantVector, signal_from_results
 
 _log = structlog.get_logger()
 
@@ -29,7 +29,7 @@ _ROUND_TIMEOUT_S = 20.0
 class PrometheusSignals:
     """`signals` has the last result of each service. A query that gives no data removes it."""
 
-    def __init__(self, prometheus: Prometheus) -> None:
+    def __init__(self, prometheus: AgentPrometheusClient) -> None:
         self.signals: dict[ServiceKey, Signal] = {}
         self.problems: dict[ServiceKey, str] = {}
         """Why a service's last round of queries gave no data, or no latency."""
@@ -91,7 +91,7 @@ class PrometheusSignals:
             await asyncio.sleep(queries.interval)
 
     async def _measure(self, queries: SignalQueries) -> tuple[Signal | None, str]:
-        results: dict[str, Series] = {"requests": (), "errors": (), "latency": ()}
+        results: dict[str, InstantVector] = {"requests": (), "errors": (), "latency": ()}
         problem = ""
         for name, query in zip(results, (queries.requests, queries.errors, queries.latency), strict=True):
             try:

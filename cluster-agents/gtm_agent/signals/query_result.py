@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gtm.model.signals import LATENCY_BOUNDS_MS, Signal
 from gtm_agent.signal_settings import SignalQueries
 
-Series = Sequence[tuple[float, Mapping[str, str]]]
+InstantVector = Sequence[tuple[float, Mapping[str, str]]]
 """The values of an instant vector, each with its labels."""
 
 MAX_SUBSETS = 50
@@ -22,7 +22,10 @@ _MIN_BOUND_MS, _MAX_BOUND_MS = 1e-9, 1e15
 
 
 def signal_from_results(
-    queries: SignalQueries, request_rates: Series, error_rates: Series, latency_buckets: Series
+    queries: SignalQueries,
+    request_rates: InstantVector,
+    error_rates: InstantVector,
+    latency_buckets: InstantVector,
 ) -> Signal | None:
     """Return the signal, or None if there are no requests, or if requests or errors are unknown."""
     service_signal = _signal(queries, request_rates, error_rates, latency_buckets) if error_rates else None
@@ -48,17 +51,20 @@ def signal_from_results(
     return replace(service_signal, subsets={name: signal for name, signal in subsets.items() if signal})
 
 
-def _series_with_label(series: Series, label_name: str, label_value: str) -> Series:
+def _series_with_label(series: InstantVector, label_name: str, label_value: str) -> InstantVector:
     return [sample for sample in series if sample[1].get(label_name) == label_value]
 
 
-def _are_rates(series: Series) -> bool:
+def _are_rates(series: InstantVector) -> bool:
     """Return False for NaN, an infinity or a negative value."""
     return all(0 <= value < _MAX_RATE for value, _ in series)
 
 
 def _signal(
-    queries: SignalQueries, request_rates: Series, error_rates: Series, latency_buckets: Series
+    queries: SignalQueries,
+    request_rates: InstantVector,
+    error_rates: InstantVector,
+    latency_buckets: InstantVector,
 ) -> Signal | None:
     if not (_are_rates(request_rates) and _are_rates(error_rates)):
         return None
@@ -72,7 +78,7 @@ def _signal(
     return Signal(attempts=attempts, window_s=window_s, errors=min(attempts, failed), latency=histogram)
 
 
-def _histogram(series: Series, ms_per_unit: float, window_s: float) -> tuple[int, ...]:
+def _histogram(series: InstantVector, ms_per_unit: float, window_s: float) -> tuple[int, ...]:
     """Convert cumulative buckets to gtm's buckets. Returns () unless the series form a histogram."""
     totals = defaultdict[float, float](float)
     try:

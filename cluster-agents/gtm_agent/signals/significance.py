@@ -19,7 +19,7 @@ def ratio_change_score(
     if abs(ratio - other_ratio) < max(min_difference, max(ratio, other_ratio) / 4):
         return 0.0
     share = total_count / (total_count + other_total_count)
-    return _split_score(hit_count, other_hit_count, share) + _split_score(
+    return _two_sample_g_statistic(hit_count, other_hit_count, share) + _two_sample_g_statistic(
         total_count - hit_count, other_total_count - other_hit_count, share
     )
 
@@ -35,7 +35,7 @@ def rate_change_score(
     rate, other_rate = attempt_count / window_length, other_attempt_count / other_window_length
     if max(rate, other_rate) <= min_factor * min(rate, other_rate):
         return 0.0
-    return _split_score(
+    return _two_sample_g_statistic(
         attempt_count, other_attempt_count, window_length / (window_length + other_window_length)
     )
 
@@ -79,7 +79,7 @@ def _slowdown_score(
     return best
 
 
-def _split_score(first_count: int, second_count: int, expected_first_fraction: float) -> float:
+def _two_sample_g_statistic(first_count: int, second_count: int, expected_first_fraction: float) -> float:
     """Score the split of events between two samples, if the first should get `expected_first_fraction`."""
     total = first_count + second_count
     observed_and_expected = (

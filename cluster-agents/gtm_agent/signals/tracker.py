@@ -12,10 +12,10 @@ from gtm.waiting import wait_for_event
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.prometheus import PrometheusSignals
-from gtm_agent.signals.writer import KeyPublisher, SignalWriter
+from gtm_agent.signals.writer import EtcdKeyPublisher, SignalWriter
 
 
 class SignalTracker:
@@ -25,7 +25,7 @@ class SignalTracker:
         self,
         replicas_by_gateway: Mapping[str, GatewayReplicas],
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
-        prometheus: Prometheus,
+        prometheus: AgentPrometheusClient,
         registry: CollectorRegistry,
     ) -> None:
         self._gateways = replicas_by_gateway
@@ -51,7 +51,7 @@ class SignalTracker:
         if self._gateway_signals.signals is not before:
             self._changed.set()
 
-    async def run(self, cluster: str, publisher: KeyPublisher) -> None:
+    async def run(self, cluster: str, publisher: EtcdKeyPublisher) -> None:
         """Publish until cancelled. The previous run's signals are not kept, because their age is unknown."""
         writer = SignalWriter(cluster, publisher)
         loop = asyncio.get_running_loop()

@@ -48,7 +48,7 @@ def is_failing(error_count: int, attempt_count: int) -> bool:
     return error_count >= max(_FAILING_ERRORS, _FAILING_RATIO * attempt_count)
 
 
-class Sample:
+class AttemptSample:
     """The attempts within one reporting interval."""
 
     __slots__ = ("counts", "statuses")
@@ -62,11 +62,11 @@ class Sample:
         caller_class: str,
         error_count: int,
         latency_bucket_counts: Sequence[int],
-        failed_or_4xx_count: int = 0,
+        prompt_failed_or_4xx_count: int = 0,
     ) -> None:
         """Add errors, attempts by latency bucket, and failed attempts that have no latency."""
         counts = self.counts
-        attempts = sum(latency_bucket_counts) + failed_or_4xx_count
+        attempts = sum(latency_bucket_counts) + prompt_failed_or_4xx_count
         end = _LATENCY + len(latency_bucket_counts)
         columns = (_ATTEMPTS, _CALLERS[caller_class]) if caller_class in _CALLERS else (_ATTEMPTS,)
         for column in columns:
@@ -118,7 +118,7 @@ class SignalWindow:
         """Whether attempts without a prompt response count as failures in the search for a change."""
         self._usual_latency = UsualLatency()
 
-    def add(self, sample: Sample, interval_s: float) -> None:
+    def add(self, sample: AttemptSample, interval_s: float) -> None:
         """Append one interval, and drop those that are too old or that precede a change."""
         totals = self._running_totals
         for status in sorted(sample.statuses.keys() - self._statuses):

@@ -25,7 +25,7 @@ _DRIFT_BYTES = round(DRIFT_INTERVAL_S * BYTES_PER_S)
 """The minimum cost of a write for drift, which also limits the number of small keys."""
 
 
-class KeyPublisher(Protocol):
+class EtcdKeyPublisher(Protocol):
     """The part of `ReportPublisher` that signals use."""
 
     def want(self, etcd_key: str, value: bytes) -> None:
@@ -40,7 +40,7 @@ class SignalWriter:
     planners can skip their services.
     """
 
-    def __init__(self, cluster: str, publisher: KeyPublisher) -> None:
+    def __init__(self, cluster: str, publisher: EtcdKeyPublisher) -> None:
         self._cluster = cluster
         self._publisher = publisher
         self._stored = defaultdict[str, dict[str, Signal]](dict)

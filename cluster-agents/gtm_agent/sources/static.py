@@ -13,14 +13,14 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.files.watcher import POLL_S, FileWatcher
 from gtm.model.errors import ConfigError
 from gtm.settings.load import load_settings
-from gtm_agent.services import Services
+from gtm_agent.services import DiscoveredServices
 from gtm_agent.settings import StaticServices
 from gtm_agent.sources.static_document import assign_generations, desired_services
 
 _log = structlog.get_logger()
 
 
-def read_services(path: Path) -> Services:
+def read_services(path: Path) -> DiscoveredServices:
     """Return the file's services. Raises ConfigError with all errors if it is unreadable or invalid."""
     return desired_services(load_settings(StaticServices, path, {}), path.name)
 
@@ -58,7 +58,7 @@ class StaticSource:
         ).set_function(lambda: self._is_rejected)
 
     @property
-    def services(self) -> Services:
+    def services(self) -> DiscoveredServices:
         return self._services
 
     def want_labels(self) -> None:
@@ -74,7 +74,7 @@ class StaticSource:
             return []
         return [f"{self._path} is rejected as empty, unreadable or invalid; its last services stay in effect"]
 
-    async def run(self, on_services: Callable[[Services], None]) -> None:
+    async def run(self, on_services: Callable[[DiscoveredServices], None]) -> None:
         """Report the services as soon as they are known, and after every change; never returns."""
         if await self._watcher.is_being_written() or not await self._watcher.stays_for(0):
             await self._watcher.settled()
@@ -121,7 +121,7 @@ class StaticSource:
         self._is_rejected = False
         return False
 
-    def _read(self) -> Services | None:
+    def _read(self) -> DiscoveredServices | None:
         """Return the file's services, or None if it is empty and the stored reports are still unknown."""
         document = load_settings(StaticServices, self._path, {})
         if _is_empty(document):

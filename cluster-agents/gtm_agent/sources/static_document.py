@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
@@ -13,17 +13,17 @@ from gtm.model.locality import Locality
 from gtm.model.report import ServicePort
 from gtm_agent.services import (
     Bounds,
-    DesiredEndpoint,
-    DesiredService,
+    DiscoveredEndpoint,
+    DiscoveredService,
+    DiscoveredServices,
     LoadBalancerAddress,
     ProbeKind,
     ProbeSpec,
-    Services,
 )
 from gtm_agent.settings import ProbeSettings, StaticService, StaticServices
 
 
-def desired_services(services_file: StaticServices, file_name: str) -> Services:
+def desired_services(services_file: StaticServices, file_name: str) -> DiscoveredServices:
     """Return the services by key, at generation 0. Raises ConfigError if a service is listed twice."""
     keys = [ServiceKey(service.namespace, service.name) for service in services_file.services]
     errors = [
@@ -40,13 +40,13 @@ def desired_services(services_file: StaticServices, file_name: str) -> Services:
 
 
 def assign_generations(
-    old_services: Mapping[ServiceKey, DesiredService], new_services: Mapping[ServiceKey, DesiredService]
-) -> Services:
+    old_services: Mapping[ServiceKey, DiscoveredService], new_services: Mapping[ServiceKey, DiscoveredService]
+) -> DiscoveredServices:
     """Return the new services, with the generation incremented for each service that changed."""
     return {key: _with_generation(old_services.get(key), service) for key, service in new_services.items()}
 
 
-def _with_generation(old: DesiredService | None, new: DesiredService) -> DesiredService:
+def _with_generation(old: DiscoveredService | None, new: DiscoveredService) -> DiscoveredService:
     if old is None:
         return new
     renumbered = replace(new, static_source_generation=old.static_source_generation)
@@ -57,8 +57,8 @@ def _with_generation(old: DesiredService | None, new: DesiredService) -> Desired
     )
 
 
-def _service(key: ServiceKey, service: StaticService) -> DesiredService:
-    return DesiredService(
+def _service(key: ServiceKey, service: StaticService) -> DiscoveredService:
+    return DiscoveredService(
         key=key,
         ports=(
             ServicePort(name=service.port_name, port=service.port, protocol=service.protocol),
@@ -68,7 +68,7 @@ def _service(key: ServiceKey, service: StaticService) -> DesiredService:
             ),
         ),
         endpoints=tuple(
-            DesiredEndpoint(
+            DiscoveredEndpoint(
                 address=endpoint.address,
                 port=endpoint.port,
                 additional_ports_by_name={
@@ -95,7 +95,7 @@ def probe_spec(settings: ProbeSettings | HealthCheck) -> ProbeSpec:
             port=settings.port or 0,
             interval_s=settings.interval,
             timeout_s=settings.timeout,
-            thresholds=Thresholds(rise=settings.rise, fall=settings.fall),
+            thresholds=RiseFallThresholds(rise=settings.rise, fall=settings.fall),
             full_health_check=settings,
         )
     query = settings.prometheus
@@ -105,5 +105,5 @@ def probe_spec(settings: ProbeSettings | HealthCheck) -> ProbeSpec:
         query_bounds=Bounds(at_least=query.at_least, at_most=query.at_most) if query else Bounds(),
         interval_s=settings.interval,
         timeout_s=settings.timeout,
-        thresholds=Thresholds(rise=settings.rise, fall=settings.fall),
+        thresholds=RiseFallThresholds(rise=settings.rise, fall=settings.fall),
     )

@@ -26,7 +26,7 @@ from gtm_agent.wasm_settings import WasmSettings
 _log = structlog.get_logger()
 
 
-class WasmModules:
+class WasmModuleProvider:
     """The modules of the plugins in one cluster's assignment."""
 
     def __init__(self, settings: WasmSettings, allowed_networks: Sequence[str], state_dir: Path) -> None:

@@ -6,7 +6,7 @@ import pytest
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import Gateway, GatewayPorts
-from gtm_agent.addresses.load_balancers import LoadBalancerTracker
+from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.services import LoadBalancerAddress
 
 pytestmark = pytest.mark.asyncio
@@ -34,7 +34,7 @@ class Told:
 
     def __init__(self) -> None:
         self.times = 0
-        self.balancers = LoadBalancerTracker(self.tell)
+        self.balancers = ExternalLoadBalancerTracker(self.tell)
 
     def tell(self) -> None:
         self.times += 1

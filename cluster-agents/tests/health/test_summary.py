@@ -9,12 +9,12 @@ from gtm.model.locality import Locality
 from gtm.model.report import Served, ServicePort
 from gtm_agent.health.summary import (
     MAX_FAILING,
-    EndpointCondition,
+    EndpointHealthState,
     evaluate_endpoints,
     ready_endpoints,
     summarize,
 )
-from gtm_agent.services import DesiredEndpoint, DesiredService, EndpointKey, EndpointProbeStatus
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, EndpointProbeStatus, ServiceEndpointKey
 
 WEB = ServiceKey("shop", "web")
 UP, DOWN, UNKNOWN = (
@@ -24,18 +24,18 @@ UP, DOWN, UNKNOWN = (
 )
 
 
-def endpoint(host: int, zone: str = "a", *, draining: bool = False, ready: bool = True) -> DesiredEndpoint:
-    return DesiredEndpoint(
+def endpoint(host: int, zone: str = "a", *, draining: bool = False, ready: bool = True) -> DiscoveredEndpoint:
+    return DiscoveredEndpoint(
         address=f"10.0.0.{host}", port=80, locality=Locality(zone=zone), draining=draining, ready=ready
     )
 
 
-def service(*endpoints: DesiredEndpoint) -> DesiredService:
-    return DesiredService(key=WEB, ports=(ServicePort(name="http", port=80),), endpoints=endpoints)
+def service(*endpoints: DiscoveredEndpoint) -> DiscoveredService:
+    return DiscoveredService(key=WEB, ports=(ServicePort(name="http", port=80),), endpoints=endpoints)
 
 
-def verdicts(**by_host: EndpointProbeStatus) -> dict[EndpointKey, EndpointProbeStatus]:
-    return {EndpointKey(WEB, f"10.0.0.{host[1:]}", 80): verdict for host, verdict in by_host.items()}
+def verdicts(**by_host: EndpointProbeStatus) -> dict[ServiceEndpointKey, EndpointProbeStatus]:
+    return {ServiceEndpointKey(WEB, f"10.0.0.{host[1:]}", 80): verdict for host, verdict in by_host.items()}
 
 
 def test_every_row_of_the_table() -> None:
@@ -51,11 +51,11 @@ def test_every_row_of_the_table() -> None:
     judged = evaluate_endpoints(web, said.get)
     assert judged is not None
     assert [(one.endpoint.address[-1], one.condition, one.condition_reason) for one in judged] == [
-        ("1", EndpointCondition.HEALTHY, ""),
-        ("2", EndpointCondition.UNHEALTHY, "HTTP 503"),
-        ("4", EndpointCondition.DRAINING, ""),
-        ("5", EndpointCondition.UNHEALTHY, "not ready"),
-        ("6", EndpointCondition.HEALTHY, ""),
+        ("1", EndpointHealthState.HEALTHY, ""),
+        ("2", EndpointHealthState.UNHEALTHY, "HTTP 503"),
+        ("4", EndpointHealthState.DRAINING, ""),
+        ("5", EndpointHealthState.UNHEALTHY, "not ready"),
+        ("6", EndpointHealthState.HEALTHY, ""),
     ]
 
 
@@ -100,7 +100,7 @@ conditions = st.lists(st.sampled_from([UP, DOWN, UNKNOWN, None]), max_size=40)
 def test_reports_add_up_and_ignore_order(said: list[EndpointProbeStatus | None], shuffler: object) -> None:
     endpoints = [endpoint(i + 1, zone="ab"[i % 2]) for i in range(len(said))]
     known = {
-        EndpointKey(WEB, one.address, 80): verdict
+        ServiceEndpointKey(WEB, one.address, 80): verdict
         for one, verdict in zip(endpoints, said, strict=True)
         if verdict
     }

@@ -7,18 +7,23 @@ import msgspec
 import pytest
 
 from gtm.model.ids import ServiceKey
-from gtm.model.multicluster_service import DirectEndpoints, ImportedPort, ImportedService, PublicGatewayPort
+from gtm.model.multicluster_service import (
+    DirectEndpoints,
+    GatewayAddressesOnPort,
+    ImportedPort,
+    ImportedService,
+)
 from gtm_agent.kubernetes.service_import import (
-    EgressEndpoints,
     ImportedObject,
     ImportObjectKind,
+    LocalEgressEndpoints,
     plan_import_writes,
     with_transition_times,
 )
 
 KEY = ServiceKey("shop", "db")
 PORT = ImportedPort(name="http", port=80, at=0)
-OPEN = (PublicGatewayPort(port=9080, addresses=("10.244.8.1",)),)
+OPEN = (GatewayAddressesOnPort(port=9080, addresses=("10.244.8.1",)),)
 EARLY, LATE = "2026-01-01T00:00:00Z", "2026-02-01T00:00:00Z"
 PLAIN = ImportedService(clusters=("us",), ports=(PORT,))
 HEADLESS = ImportedService(clusters=("us",), ports=(PORT,), headless=True)
@@ -32,7 +37,7 @@ class Cluster:
         self.held: dict[ImportObjectKind, dict[str, ImportedObject]] = {kind: {} for kind in ImportObjectKind}
 
     def write(
-        self, told: ImportedService, doors: EgressEndpoints, now: str = EARLY
+        self, told: ImportedService, doors: LocalEgressEndpoints, now: str = EARLY
     ) -> Iterator[tuple[str, str, str]]:
         """Write all that there is to write; each Ready on the way: status, reason, since when."""
         while step := next(plan_import_writes(KEY, told, self.held, doors, "v1beta1"), None):
@@ -75,7 +80,7 @@ def test_an_import_is_ready_once_all_of_it_is_there() -> None:
     ids=["none open", "none at all", "no common family", "one common family", "headless, without endpoints"],
 )
 def test_an_import_reports_why_it_is_not_ready(
-    told: ImportedService, doors: EgressEndpoints, families: Sequence[str], reason: str
+    told: ImportedService, doors: LocalEgressEndpoints, families: Sequence[str], reason: str
 ) -> None:
     *_, (status, why, _) = Cluster(*families).write(told, doors)
     assert (status, why) == (str(reason == "Ready"), reason)

@@ -11,9 +11,9 @@ from prometheus_client import CollectorRegistry
 from gtm.kubernetes.client import CONFLICT, NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm_agent.kubernetes.core_types import Service
+from gtm_agent.kubernetes.core_types import KubeService
 from gtm_agent.kubernetes.leader_election import LeaseElection
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 from gtm_agent.sources.kubernetes.status_writer import ExportStatusWriter
 from tests.support.waiting import until
 
@@ -79,9 +79,9 @@ async def test_the_leader_labels_its_pod_and_keeps_leading_if_the_lease_is_delet
     "trouble", [AWAY, KubernetesApiError(403, "forbidden"), KubernetesApiError(429, "too many requests")]
 )
 async def test_an_event_is_written_once_the_api_server_takes_it(trouble: Exception) -> None:
-    api, inventory = Api(trouble), Inventory()
+    api, inventory = Api(trouble), KubernetesInventory()
     metadata = {"namespace": "shop", "name": "db", "labels": {"gtm.internal/export": "true"}}
-    service = msgspec.convert({"metadata": metadata, "spec": {"type": "ExternalName"}}, Service)
+    service = msgspec.convert({"metadata": metadata, "spec": {"type": "ExternalName"}}, KubeService)
     inventory.update_services([ObjectChange(service.metadata.key, service)])
     inventory.services()
     answers = ExportStatusWriter(api, inventory, lambda: "/serviceexports")

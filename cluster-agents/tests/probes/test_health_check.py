@@ -10,10 +10,10 @@ from prometheus_client import CollectorRegistry
 from gtm.checks.settings import CheckSettings
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
-from gtm_agent.kubernetes.core_types import Service
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.kubernetes.core_types import KubeService
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler, check_target
-from gtm_agent.services import EndpointKey
+from gtm_agent.services import ServiceEndpointKey
 from gtm_agent.sources.kubernetes.annotations import HEALTH_CHECK, PROBE, read_probe
 from gtm_agent.sources.static import read_services
 from tests.support.checked_servers import Ca, Site, server_context
@@ -28,16 +28,18 @@ def static(tmp_path, **fields):
 
 def annotated(annotations):
     metadata = {"namespace": "shop", "name": "web", "annotations": annotations}
-    return msgspec.convert({"metadata": metadata, "spec": {}}, Service)
+    return msgspec.convert({"metadata": metadata, "spec": {}}, KubeService)
 
 
 async def test_an_https_check_with_a_secret_and_a_body(tmp_path):
     ca = Ca(tmp_path)
-    key = EndpointKey(ServiceKey("shop", "web"), "127.0.0.1", 1)
+    key = ServiceEndpointKey(ServiceKey("shop", "web"), "127.0.0.1", 1)
     settings = CheckSettings(secrets_dir=tmp_path)
     async with (
         Site().running(tls=server_context(ca.issue())) as site,
-        ProbeScheduler(lambda _: None, CollectorRegistry(), Prometheus(None), settings) as scheduler,
+        ProbeScheduler(
+            lambda _: None, CollectorRegistry(), AgentPrometheusClient(None), settings
+        ) as scheduler,
     ):
         check = {
             "protocol": "HTTPS",
@@ -65,7 +67,7 @@ async def test_an_https_check_with_a_secret_and_a_body(tmp_path):
 
 
 def test_a_ping_check_reaches_the_checker(tmp_path):
-    key = EndpointKey(ServiceKey("shop", "web"), "127.0.0.1", 1)
+    key = ServiceEndpointKey(ServiceKey("shop", "web"), "127.0.0.1", 1)
     services = static(tmp_path, health_check={"protocol": "ICMP"})
     assert check_target(services[key.service].probe, key).check.protocol == "ICMP"
 

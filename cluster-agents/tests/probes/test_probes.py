@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
 from gtm.checks.grpc_health import CHECK, ServingStatus, decode_response, encode_request
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler, open_check
-from gtm_agent.services import DesiredEndpoint, DesiredService, EndpointKey, ProbeKind, ProbeSpec
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, ProbeKind, ProbeSpec, ServiceEndpointKey
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -69,7 +69,9 @@ def http(path: str = "/healthz", timeout_s: float = 45.0) -> ProbeSpec:
 
 async def probe_once(spec: ProbeSpec, port: int) -> str | None:
     async with AsyncExitStack() as stack:
-        return await open_check(spec, EndpointKey(WEB, HOST, port), stack, Prometheus(None))()
+        return await open_check(
+            spec, ServiceEndpointKey(WEB, HOST, port), stack, AgentPrometheusClient(None)
+        )()
 
 
 @pytest.mark.parametrize(
@@ -192,23 +194,26 @@ class Turns:
                 self._event.clear()
 
 
-def service_at(*ports: int, interval_s: float = 0.05) -> dict[ServiceKey, DesiredService]:
+def service_at(*ports: int, interval_s: float = 0.05) -> dict[ServiceKey, DiscoveredService]:
     spec = ProbeSpec(
         kind=ProbeKind.HTTP,
         path_service_or_query="/",
         interval_s=interval_s,
         timeout_s=45,
-        thresholds=Thresholds(rise=3, fall=2),
+        thresholds=RiseFallThresholds(rise=3, fall=2),
     )
-    endpoints = tuple(DesiredEndpoint(address=HOST, port=port) for port in ports)
-    return {WEB: DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=spec)}
+    endpoints = tuple(DiscoveredEndpoint(address=HOST, port=port) for port in ports)
+    return {WEB: DiscoveredService(key=WEB, ports=(), endpoints=endpoints, probe=spec)}
 
 
 async def test_a_board_follows_its_endpoints() -> None:
     turns, registry = Turns(), CollectorRegistry()
-    async with Backend().running() as backend, ProbeScheduler(turns, registry, Prometheus(None)) as board:
+    async with (
+        Backend().running() as backend,
+        ProbeScheduler(turns, registry, AgentPrometheusClient(None)) as board,
+    ):
         board.update(service_at(backend.port))
-        key = EndpointKey(WEB, HOST, backend.port)
+        key = ServiceEndpointKey(WEB, HOST, backend.port)
 
         def up() -> bool | None:
             verdict = board.status(key)
@@ -239,7 +244,7 @@ async def test_a_probe_that_breaks_down_is_not_silent() -> None:
         with pytest.raises(ExceptionGroup) as caught:  # noqa: PT012  # the block ends by the error
             async with (
                 asyncio.timeout(45),
-                ProbeScheduler(broken, CollectorRegistry(), Prometheus(None)) as board,
+                ProbeScheduler(broken, CollectorRegistry(), AgentPrometheusClient(None)) as board,
             ):
                 board.update(service_at(backend.port))
                 await asyncio.Event().wait()
@@ -260,14 +265,16 @@ async def test_a_thousand_endpoints_are_decided_on_one_loop() -> None:
         server = await asyncio.start_server(backend._serve, "0.0.0.0", 0, backlog=1024)
         stack.push_async_callback(_close_once_served, server)
         port = server.sockets[0].getsockname()[1]
-        board = await stack.enter_async_context(ProbeScheduler(turns, CollectorRegistry(), Prometheus(None)))
+        board = await stack.enter_async_context(
+            ProbeScheduler(turns, CollectorRegistry(), AgentPrometheusClient(None))
+        )
         (template,) = service_at(port, interval_s=1.0).values()
         endpoints = tuple(
-            DesiredEndpoint(address=f"127.0.{1 + i // 250}.{1 + i % 250}", port=port) for i in range(1000)
+            DiscoveredEndpoint(address=f"127.0.{1 + i // 250}.{1 + i % 250}", port=port) for i in range(1000)
         )
         assert template.probe
         patient = replace(template.probe, timeout_s=30.0)  # all thousand ask at once
-        board.update({WEB: DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=patient)})
+        board.update({WEB: DiscoveredService(key=WEB, ports=(), endpoints=endpoints, probe=patient)})
         await turns.until(lambda: board.undecided_count == 0)
-        verdicts = [board.status(EndpointKey(WEB, one.address, port)) for one in endpoints]
+        verdicts = [board.status(ServiceEndpointKey(WEB, one.address, port)) for one in endpoints]
         assert all(verdict is not None and verdict.up for verdict in verdicts)

@@ -10,10 +10,10 @@ from aiohttp.test_utils import RawTestServer
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import ProbeInconclusive
 from gtm_agent.probes.scheduler import ProbeScheduler
-from gtm_agent.services import WHOLE_SERVICE, EndpointKey
+from gtm_agent.services import WHOLE_SERVICE, ServiceEndpointKey
 from gtm_agent.settings import PrometheusSettings, StaticServices
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.signals.prometheus import PrometheusSignals
@@ -46,7 +46,7 @@ def token(tmp_path):
 async def client(token, **settings):
     async with RawTestServer(respond) as server:
         url = str(server.make_url("/"))
-        prometheus = Prometheus(PrometheusSettings(url=url, token_file=token, **settings))
+        prometheus = AgentPrometheusClient(PrometheusSettings(url=url, token_file=token, **settings))
         try:
             yield prometheus
         finally:
@@ -65,7 +65,7 @@ async def test_a_token_from_windows_works(token, encoding):
     [(b"secret\nsecret\n", "has a line break"), (b"secret\xff", "is not UTF-8"), (b"wrong", "HTTP 401")],
 )
 async def test_a_bad_token_keeps_the_last_result(token, content, reason):
-    key = EndpointKey(WEB, WHOLE_SERVICE, 0)
+    key = ServiceEndpointKey(WEB, WHOLE_SERVICE, 0)
     async with (
         client(token) as prometheus,
         ProbeScheduler(lambda _: None, CollectorRegistry(), prometheus) as probes,
@@ -84,7 +84,7 @@ async def test_a_bad_token_keeps_the_last_result(token, content, reason):
 
 
 async def test_a_query_without_data_raises_no_alert(token):
-    key = EndpointKey(WEB, WHOLE_SERVICE, 0)
+    key = ServiceEndpointKey(WEB, WHOLE_SERVICE, 0)
     async with (
         client(token) as prometheus,
         ProbeScheduler(lambda _: None, CollectorRegistry(), prometheus) as probes,
@@ -101,8 +101,8 @@ async def test_a_bad_ca_file_is_named(token):
 
 
 async def test_an_unexpected_exception_is_reported_and_fails_nothing():
-    prometheus = Prometheus(PrometheusSettings.model_construct(url=None))
-    key, signals = EndpointKey(WEB, WHOLE_SERVICE, 0), PrometheusSignals(prometheus)
+    prometheus = AgentPrometheusClient(PrometheusSettings.model_construct(url=None))
+    key, signals = ServiceEndpointKey(WEB, WHOLE_SERVICE, 0), PrometheusSignals(prometheus)
     async with (
         ProbeScheduler(lambda _: None, CollectorRegistry(), prometheus) as probes,
         asyncio.TaskGroup() as group,

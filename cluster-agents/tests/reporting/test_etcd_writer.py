@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import RecordError, StoreUnavailable
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Committed, Compare, Delete, Listing, Operation, Put
+from gtm.store.protocol import Committed, Compare, Delete, Listing, Put, WriteOperation
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from tests.support import waiting
@@ -98,7 +98,7 @@ class LateStore(MemoryStore):
         super().__init__()
         self.gives_up, self.late = False, ()
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         if self.gives_up:
             self.gives_up, self.late = False, tuple(operations)
             raise StoreUnavailable("no answer in time")
@@ -124,7 +124,7 @@ class NarrowStore(MemoryStore):
 
     at_once = 1_572_864
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         if sum(len(each.value) for each in operations if isinstance(each, Put)) > self.at_once:
             raise RecordError("request is too large")
         return await super().commit(compares, operations)

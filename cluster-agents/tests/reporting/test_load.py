@@ -41,7 +41,7 @@ rates = st.floats(0, 1e9)
 def load(interval_s: float = 5.0, /, **by_name: float) -> GatewayLoad:
     return GatewayLoad(
         interval_s=interval_s,
-        requests_per_second={ServiceKey("shop", name): rate for name, rate in by_name.items()},
+        total_rps_by_service={ServiceKey("shop", name): rate for name, rate in by_name.items()},
     )
 
 
@@ -80,7 +80,7 @@ def test_a_gateways_first_report_counts_at_once_and_a_later_service_ramps() -> N
 def test_client_demand_is_subtracted_from_the_clusters_own_demand() -> None:
     sample = GatewayLoad(
         interval_s=5.0,
-        requests_per_second={WEB_KEY: 10.0, CART[0]: 2.0},
+        total_rps_by_service={WEB_KEY: 10.0, CART[0]: 2.0},
         public_rps_by_locality={(WEB_KEY, "near"): 6.0, (WEB_KEY, "rest"): 1.0, (CART[0], "rest"): 2.5},
     )
     assert rates_by_source(sample, EU) == {

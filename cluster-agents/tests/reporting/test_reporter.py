@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from gtm.model.ids import ServiceKey
 from gtm.model.report import HeadlessEndpointShard, ServicePort
 from gtm.store.codec import decode
-from gtm_agent.addresses.load_balancers import LoadBalancerTracker
+from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.health.summary import evaluate_endpoints
-from gtm_agent.reporting.reporter import Reporter
-from gtm_agent.services import DesiredEndpoint, DesiredService
+from gtm_agent.reporting.reporter import ClusterReporter
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService
 
 WEB = ServiceKey("shop", "web")
 SHARD = "clusters/eu/endpoints/shop/web/"
@@ -40,8 +40,8 @@ class Wanted:
 
 
 def judgement(count: int, *, headless: bool = True) -> ObservedService:
-    endpoints = tuple(DesiredEndpoint(address=f"10.1.{n // 250}.{n % 250}", port=80) for n in range(count))
-    service = DesiredService(
+    endpoints = tuple(DiscoveredEndpoint(address=f"10.1.{n // 250}.{n % 250}", port=80) for n in range(count))
+    service = DiscoveredService(
         key=WEB, ports=(ServicePort(name="http", port=80),), endpoints=endpoints, headless=headless
     )
     judged = evaluate_endpoints(service, lambda _: None)
@@ -51,8 +51,14 @@ def judgement(count: int, *, headless: bool = True) -> ObservedService:
 
 def test_endpoints_of_headless_services_come_and_go_by_shards() -> None:
     wanted, known = Wanted(), dict[ServiceKey, ObservedService]()
-    reporter = Reporter(
-        "eu", lambda _: (), {}, lambda *_: True, lambda: known, LoadBalancerTracker(lambda: None), wanted
+    reporter = ClusterReporter(
+        "eu",
+        lambda _: (),
+        {},
+        lambda *_: True,
+        lambda: known,
+        ExternalLoadBalancerTracker(lambda: None),
+        wanted,
     )
     for count, shards in ((501, {"0": 500, "1": 1}), (3, {"0": 3}), (0, {})):
         known[WEB] = judgement(count)

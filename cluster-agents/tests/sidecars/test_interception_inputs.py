@@ -5,7 +5,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import (
@@ -16,12 +16,12 @@ from gtm.model.interception import (
     is_port_intercepted,
 )
 from gtm_agent.health.summary import evaluate_endpoints
-from gtm_agent.kubernetes.core_types import EndpointSlice, Service
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler, can_probe
-from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind, ProbeSpec
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, ProbeKind, ProbeSpec
 from gtm_agent.sidecars.packet_rules import render_nftables_rules
-from gtm_agent.sources.kubernetes.services import SERVICE_NAME, Inventory
+from gtm_agent.sources.kubernetes.services import SERVICE_NAME, KubernetesInventory
 
 WEB = ServiceKey("shop", "web")
 
@@ -42,8 +42,8 @@ def inventory_with_service(cluster_ips, annotations):
         "selector": {"app": "web"},
         "ports": ports,
     }
-    inventory = Inventory()
-    inventory.update_services(changes(Service, {"gtm.internal/export": "true"}, annotations, spec=spec))
+    inventory = KubernetesInventory()
+    inventory.update_services(changes(KubeService, {"gtm.internal/export": "true"}, annotations, spec=spec))
     inventory.services()
     return inventory
 
@@ -69,7 +69,9 @@ def test_gateways_expect_no_sidecar_on_an_excluded_port():
     inventory.update_slices(
         changes(EndpointSlice, {SERVICE_NAME: "web"}, {}, endpoints=endpoints, ports=ports)
     )
-    inventory.update_pods(changes(Object, {INJECTED_LABEL: "true"}, {EXCLUDE_INBOUND_PORTS: "25, 9090"}))
+    inventory.update_pods(
+        changes(KubernetesObject, {INJECTED_LABEL: "true"}, {EXCLUDE_INBOUND_PORTS: "25, 9090"})
+    )
 
     (endpoint,) = inventory.services()[WEB].endpoints
 
@@ -80,12 +82,12 @@ def test_gateways_expect_no_sidecar_on_an_excluded_port():
 @pytest.mark.parametrize("kind", [ProbeKind.HTTP, ProbeKind.GRPC, ProbeKind.TCP])
 async def test_readiness_replaces_the_check_of_an_intercepted_port(kind):
     endpoints = tuple(
-        DesiredEndpoint(address=address, port=8080, labels={INJECTED_LABEL: "true"}, ready=ready)
+        DiscoveredEndpoint(address=address, port=8080, labels={INJECTED_LABEL: "true"}, ready=ready)
         for address, ready in (("127.0.0.2", True), ("127.0.0.3", False))
     )
-    service = DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=ProbeSpec(kind=kind))
+    service = DiscoveredService(key=WEB, ports=(), endpoints=endpoints, probe=ProbeSpec(kind=kind))
 
-    async with ProbeScheduler(lambda _: None, CollectorRegistry(), Prometheus(None)) as scheduler:
+    async with ProbeScheduler(lambda _: None, CollectorRegistry(), AgentPrometheusClient(None)) as scheduler:
         scheduler.update({WEB: service})
         evaluated = evaluate_endpoints(service, scheduler.status)
 
@@ -101,7 +103,7 @@ async def test_readiness_replaces_the_check_of_an_intercepted_port(kind):
     ],
 )
 def test_a_check_that_reaches_no_sidecar_still_runs(probe, labels):
-    assert can_probe(probe, DesiredEndpoint(address="127.0.0.2", port=8080, labels=labels))
+    assert can_probe(probe, DiscoveredEndpoint(address="127.0.0.2", port=8080, labels=labels))
 
 
 @pytest.mark.parametrize("network", ["example.com", "10.0.0.0/33", "fe80::1%eth0", ""])

@@ -10,10 +10,10 @@ from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
-from gtm_agent.sidecars.tokens import Workload
+from gtm_agent.sidecars.tokens import WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
-ORDERS = Workload("shop", "orders")
+ORDERS = WorkloadServiceAccount("shop", "orders")
 
 
 def load(folder, issued):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from gtm.kubernetes.objects import Meta, Object
+from gtm.kubernetes.objects import KubernetesObject, Meta
 from gtm_agent.settings import StaticServices
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.signals.query_result import signal_from_results
@@ -64,7 +64,7 @@ def test_buckets_are_converted(unit, scale):
 
 def test_an_invalid_annotation_keeps_the_last_queries():
     def read(text, before):
-        return read_signals(Object(metadata=Meta(name="web", annotations={SIGNALS: text})), before)
+        return read_signals(KubernetesObject(metadata=Meta(name="web", annotations={SIGNALS: text})), before)
 
     assert read("requests: rate(all[30s])\r\nerrors: rate(failed[30s])\r\n", None) == (QUERIES, "")
     kept, fault = read("{requests: up}", QUERIES)

@@ -16,8 +16,8 @@ from gtm.xds.server.load_reports import AttemptCounts
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
-from gtm_agent.probes.prometheus import Prometheus
-from gtm_agent.services import DesiredService
+from gtm_agent.probes.prometheus import AgentPrometheusClient
+from gtm_agent.services import DiscoveredService
 from gtm_agent.signals.tracker import SignalTracker
 from tests.support.signal_traffic import CountingStore, report
 from tests.support.waiting import until
@@ -45,8 +45,10 @@ def extensions(*, load_reports):
 )
 async def test_one_envoy_without_signals_means_no_data(older):
     gateway, store = GatewayReplicas("gw", SnapshotCache(), lambda: None), CountingStore()
-    services = {WEB: ObservedService(DesiredService(key=WEB, ports=()), ())}
-    tracker = SignalTracker({"gw": gateway}, lambda: services, Prometheus(None), CollectorRegistry())
+    services = {WEB: ObservedService(DiscoveredService(key=WEB, ports=()), ())}
+    tracker = SignalTracker(
+        {"gw": gateway}, lambda: services, AgentPrometheusClient(None), CollectorRegistry()
+    )
 
     def connect(node, built_with):
         gateway.set_extensions(node, built_with)

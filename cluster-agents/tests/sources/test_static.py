@@ -10,12 +10,12 @@ import structlog
 from prometheus_client import CollectorRegistry
 
 from gtm.files.watcher import REMOVAL_DELAY_S
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.waiting import cancel_and_wait, wait_for_event
-from gtm_agent.services import ProbeKind, ProbeSpec, Services
+from gtm_agent.services import DiscoveredServices, ProbeKind, ProbeSpec
 from gtm_agent.sources.static import StaticSource, read_services
 from gtm_agent.sources.static_document import assign_generations
 
@@ -34,7 +34,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def parse(path: Path, text: str) -> Services:
+def parse(path: Path, text: str) -> DiscoveredServices:
     path.write_text(text)
     return read_services(path)
 
@@ -46,7 +46,7 @@ def test_the_documented_example_is_read(path: Path) -> None:
         path_service_or_query="/healthz",
         interval_s=1.0,
         timeout_s=0.5,
-        thresholds=Thresholds(rise=3, fall=2),
+        thresholds=RiseFallThresholds(rise=3, fall=2),
     )
     (endpoint,) = service.endpoints
     assert endpoint.locality == Locality(zone="a")
@@ -90,7 +90,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
 async def test_a_changed_file_is_taken_and_a_bad_one_is_not(path: Path) -> None:
     registry = CollectorRegistry()
     source = StaticSource(path, registry)
-    seen: asyncio.Queue[Services] = asyncio.Queue()
+    seen: asyncio.Queue[DiscoveredServices] = asyncio.Queue()
     task = asyncio.create_task(source.run(seen.put_nowait))
     assert set(await seen.get()) == {WEB}
 

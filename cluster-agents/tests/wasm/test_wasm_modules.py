@@ -19,7 +19,7 @@ from gtm_agent.gateways.config_merger import ConfigMerger
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.settings import GatewaySettings
 from gtm_agent.wasm.cache import ModuleCache
-from gtm_agent.wasm.modules import WasmModules
+from gtm_agent.wasm.modules import WasmModuleProvider
 from gtm_agent.wasm_settings import WasmSettings
 from tests.support.envoy import eventually
 from tests.support.gateway_world import Fleet, gateway, route, service_document
@@ -47,7 +47,7 @@ class Agent:
             pki.gateway("eu"),
             AssignmentCache(directory),
             CollectorRegistry(),
-            WasmModules(WasmSettings(modules_dir=directory, **limits), [], directory),
+            WasmModuleProvider(WasmSettings(modules_dir=directory, **limits), [], directory),
         )
         self.merger.set_services({})
 

@@ -21,7 +21,7 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import check_file_owned
-from gtm.control.writes.plan_change import PlannedChange, prepare
+from gtm.control.writes.plan_change import PlannedChangeSet, prepare
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
@@ -91,7 +91,7 @@ def take_backup(world: World, now_s: float) -> Backup:
 class RestorePlan:
     """The changes that restore a backup."""
 
-    resource_change: PlannedChange
+    resource_change: PlannedChangeSet
     keys_to_delete: Sequence[DocumentKey]
     missing_records: Sequence[Put]
     """The puts for the overrides and trust bundles that the store lacks."""
@@ -302,15 +302,15 @@ def _override_guards(
 
 
 def _interrupted_restore_error(
-    error: StoreUnavailable | StaleWrite, restored_record_count: int, total_record_count: int
+    error: StoreUnavailable | StaleWrite, written_change_count: int, planned_change_count: int
 ) -> GtmError:
     """Return an error that also says how far the restore got."""
     text = (
-        f"{restored_record_count} of {total_record_count} records are restored, "
-        f"{total_record_count - restored_record_count} aren't; repeat the restore to continue"
+        f"{written_change_count} of {planned_change_count} records are restored, "
+        f"{planned_change_count - written_change_count} aren't; repeat the restore to continue"
     )
     if isinstance(error, StaleWrite):
-        error_type = GuardRefused if restored_record_count else _ConflictBeforeWriting
+        error_type = GuardRefused if written_change_count else _ConflictBeforeWriting
         return error_type(f"{text}\none of them was changed concurrently")
     return StoreUnavailable(f"{text}: {error}")
 

@@ -39,7 +39,7 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast
 from gtm.routing.simulation.scenarios import with_override_changes
-from gtm.store.bulk.staging import Progress, no_progress
+from gtm.store.bulk.staging import FractionDoneCallback, no_progress
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS
 from gtm.supervision import log_and_suppress
 
@@ -132,7 +132,9 @@ class ChangeHandlers:
         work = partial(self._apply, request, body)
         return await (with_progress(request, work) if body.progress else work(no_progress))
 
-    async def _apply(self, request: web.Request, body: Apply, on_progress: Progress) -> web.Response:
+    async def _apply(
+        self, request: web.Request, body: Apply, on_progress: FractionDoneCallback
+    ) -> web.Response:
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
         world = self._manager.world
         await require_if_match(request, partial(documents_response, request, world))
@@ -151,7 +153,7 @@ class ChangeHandlers:
         return json_response(result)
 
     async def _write(
-        self, world: World, documents: Sequence[Document], actor: Actor, on_progress: Progress
+        self, world: World, documents: Sequence[Document], actor: Actor, on_progress: FractionDoneCallback
     ) -> list[str]:
         is_bulk = False
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from gtm.api.http.responses import error_response, json_response
 from gtm.control.manager_protocol import Manager
-from gtm.dns.geo.maxmind import read_place
+from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.model.errors import ConfigError
 
 
@@ -41,7 +41,7 @@ class ClientMapReads:
         if client_map is None or client_map.spec.maxmind is None:
             return json_response(ClientLocation())
         try:
-            location = await asyncio.to_thread(read_place, Path(client_map.spec.maxmind), client)
+            location = await asyncio.to_thread(look_up_geoip_place, Path(client_map.spec.maxmind), client)
         except ConfigError as error:
             return error_response(503, "unavailable", list(error.faults))
         return json_response(ClientLocation(*location))

@@ -12,7 +12,7 @@ from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.drills import history
 from gtm.control.drills.kill_switch import start_blockers
-from gtm.control.drills.local_runner import LocalDrills
+from gtm.control.drills.local_runner import InProcessDrills
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
@@ -110,7 +110,7 @@ class DrillReads:
 class DrillChanges:
     """The drill handlers that need the operator role."""
 
-    def __init__(self, manager: Manager, local_drills: LocalDrills) -> None:
+    def __init__(self, manager: Manager, local_drills: InProcessDrills) -> None:
         self._manager = manager
         self._local_drills = local_drills
         self._repository = DrillRepository(manager)

@@ -16,7 +16,7 @@ from gtm.control.demand.seeds import Seed
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
-from gtm.forecast.headroom import ServiceHeadroom, headrooms
+from gtm.forecast.headroom import ServiceLoadAndLimits, service_loads_and_limits
 from gtm.forecast.models import predict
 from gtm.forecast.outlook import drain_warning, forecast_demand, steps_between
 from gtm.forecast.results import DemandForecast, DrainAdvice
@@ -61,7 +61,7 @@ class ForecastHandlers:
             if TOTAL not in history_by_source:
                 fix = "Wait for load reports from the agents, or import history with `gtm seed-demand`"
                 raise NotFound([f"{service}: no demand is known for the last 7 days. {fix}"])
-            (headroom,) = headrooms(world, plan, {service})
+            (headroom,) = service_loads_and_limits(world, plan, {service})
             return forecast_demand(
                 headroom, history_by_source.pop(TOTAL), history_by_source, forecaster.clock(), for_s
             )
@@ -83,14 +83,14 @@ class ForecastHandlers:
 
         def work() -> DrainAdvice:
             names = {name for name, service_plan in plan.services.items() if cluster in service_plan.clusters}
-            service_headrooms = headrooms(world, plan, names & {service} if service else names)
+            service_headrooms = service_loads_and_limits(world, plan, names & {service} if service else names)
             return _drain_advice(
                 forecaster, sorted(service_headrooms, key=lambda headroom: -headroom.demand), cluster, for_s
             )
 
         return json_response(await asyncio.to_thread(work))
 
-    async def seed(self, request: web.Request) -> web.Response:
+    async def import_demand_history(self, request: web.Request) -> web.Response:
         """Import the history of a service's demand for all managers. It replaces an earlier import."""
         actor = actor_of(request, "")
         service = self._service(request)
@@ -129,7 +129,7 @@ def _query_duration_s(request: web.Request, default: str) -> float:
 
 def _drain_advice(
     forecaster: DemandForecaster,
-    service_headrooms: list[ServiceHeadroom],
+    service_headrooms: list[ServiceLoadAndLimits],
     cluster: str,
     drain_duration_s: float,
 ) -> DrainAdvice:

@@ -17,10 +17,10 @@ from gtm.model.errors import ConfigError
 from gtm.model.log_levels import (
     ALL_LOGGERS,
     DEFAULT_DURATION_S,
-    Duration,
     GatewayLogLevels,
-    Levels,
+    LogLevelByLogger,
     LogOverride,
+    LogOverrideSeconds,
 )
 from gtm.settings.validation_errors import suggest_name
 from gtm.store import keys
@@ -35,13 +35,13 @@ _POLL_S = 0.2
 class NewLogLevels(ReasonedRequest, kw_only=True):
     """Body of `POST gateways/<cluster>/<name>/log`."""
 
-    levels: Levels
+    levels: LogLevelByLogger
     """The level of each named logger. `*` stands for all other loggers."""
-    for_s: Duration = DEFAULT_DURATION_S
+    for_s: LogOverrideSeconds = DEFAULT_DURATION_S
     """Seconds until the gateway restores its original levels."""
 
 
-class LogLevelHandlers:
+class GatewayLogLevelHandlers:
     """Handlers for the log levels of gateways."""
 
     def __init__(self, manager: Manager) -> None:
@@ -101,13 +101,15 @@ class LogLevelHandlers:
         committed = await transactions.commit(
             manager.store, manager.world, [], [put], actor, audit_action, audit_details
         )
-        return json_response(await self._response(cluster, gateway_name, committed.revision))
+        return json_response(await self._wait_for_agent_report(cluster, gateway_name, committed.revision))
 
     async def _query(self, cluster: str, gateway_name: str) -> GatewayLogLevels:
         committed = await self._manager.store.commit([], [Put(keys.log_query(cluster, gateway_name), b"")])
-        return await self._response(cluster, gateway_name, committed.revision)
+        return await self._wait_for_agent_report(cluster, gateway_name, committed.revision)
 
-    async def _response(self, cluster: str, gateway_name: str, min_store_revision: int) -> GatewayLogLevels:
+    async def _wait_for_agent_report(
+        self, cluster: str, gateway_name: str, min_store_revision: int
+    ) -> GatewayLogLevels:
         """Wait for the agent's response. Raises UpstreamError unless some replica reported its levels."""
         deadline = time.monotonic() + _REPLY_TIMEOUT_S
         while (

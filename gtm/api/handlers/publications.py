@@ -21,7 +21,7 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.model.ids import ErrorText
 
 
-class Publish(Protocol):
+class RunDnsPublication(Protocol):
     """One publication, bound to its target and its current input."""
 
     async def __call__(self, *, dry_run: bool, force: bool) -> object:
@@ -62,7 +62,7 @@ class Publisher(Protocol):
         """Return all publications, sorted by name."""
         ...
 
-    def publish_function(self, publication_name: str) -> Publish | None:
+    def publish_function(self, publication_name: str) -> RunDnsPublication | None:
         """Return the publication with this name, or None if there is none."""
         ...
 

@@ -49,7 +49,7 @@ class Rollback(DryRunRequest):
     """The number of the audit record to undo, from `GET audit`."""
 
 
-class _Record(msgspec.Struct):
+class _AuditRecord(msgspec.Struct):
     """The fields that every audit record has."""
 
     sequence: int = 0
@@ -74,7 +74,7 @@ class _Record(msgspec.Struct):
     """The ID of the bulk change, or empty for a single transaction."""
 
 
-_COMMON_FIELDS = frozenset(_Record.__struct_fields__) | {"previous", "plan_time"}
+_COMMON_FIELDS = frozenset(_AuditRecord.__struct_fields__) | {"previous", "plan_time"}
 
 
 @dataclass(slots=True)
@@ -118,7 +118,7 @@ class AuditLog:
 
 
 def _audit_row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, object]:
-    record = _decode_record(entry)
+    record = _decode_audit_record(entry)
     return {
         "record": record.sequence,
         "at": record.wall_time_s,
@@ -188,7 +188,7 @@ class Rollbacks:
 
     async def _plan_rollback(self, audit_entry: Entry) -> tuple[World, RollbackPlan]:
         manager = self._manager
-        record = _decode_record(audit_entry)
+        record = _decode_audit_record(audit_entry)
         if not record.bulk:
             await wait_until_caught_up(manager, audit_entry.mod_revision)
             world = manager.world
@@ -234,7 +234,7 @@ def _changed_since_errors(audit_sequence: int, changed_resources: Sequence[str])
 
 def plan_rollback(world: World, audit_entry: Entry) -> RollbackPlan:
     """Return the writes that undo an audit record. Raises ConfigError if it cannot be undone."""
-    record = _decode_record(audit_entry)
+    record = _decode_audit_record(audit_entry)
     if not record.before:
         problem = "changed no resources" if not record.documents else "has no previous values recorded"
         raise ConfigError([f"record {record.sequence}: {record.action} {problem}, so it can't be undone"])
@@ -318,10 +318,10 @@ def _details(audit_entry: Entry) -> dict[str, object]:
     return {name: value for name, value in fields.items() if name not in _COMMON_FIELDS}
 
 
-def _decode_record(entry: Entry) -> _Record:
+def _decode_audit_record(entry: Entry) -> _AuditRecord:
     try:
-        return msgspec.json.decode(entry.value, type=_Record)
+        return msgspec.json.decode(entry.value, type=_AuditRecord)
     except msgspec.DecodeError:
-        return _Record(
+        return _AuditRecord(
             sequence=int(entry.key[-12:]) if entry.key[-12:].isdecimal() else 0, action="unreadable"
         )

@@ -13,12 +13,12 @@ from gtm.control.errors import NotFound
 from gtm.model.errors import ConfigError
 
 MAX_PAGE_ROWS = 10_000
-Row = TypeVar("Row")
+PageRowT = TypeVar("PageRowT")
 
 
 def paginate(
-    request: web.Request, rows: Sequence[Row], cursor_of: Callable[[Row], str]
-) -> tuple[Sequence[Row], int, dict[str, str]]:
+    request: web.Request, rows: Sequence[PageRowT], cursor_of: Callable[[PageRowT], str]
+) -> tuple[Sequence[PageRowT], int, dict[str, str]]:
     """Return the rows that `limit` and `after` select, with the status and headers.
 
     Without `limit`, return all rows after `after`. Raises NotFound if no row has the key `after`, and

@@ -18,7 +18,7 @@ from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, GuardRefused, NotSaved, RecordError, StaleWrite, StoreUnavailable
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-Body = TypeVar("Body", bound=msgspec.Struct)
+RequestBodyT = TypeVar("RequestBodyT", bound=msgspec.Struct)
 
 _log = structlog.get_logger()
 
@@ -56,7 +56,7 @@ _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
 """Accepts `octet-stream` because that is the default when a client sends no content type."""
 
 
-async def read_body(request: web.Request, model: type[Body]) -> Body:
+async def read_body(request: web.Request, model: type[RequestBodyT]) -> RequestBodyT:
     """Decode the body as `model`. Raises ConfigError if it is invalid, and NotJson for another type."""
     if not _JSON.fullmatch(request.content_type.lower()):
         raise NotJson(

@@ -31,7 +31,7 @@ from gtm.model.incident import Activity, Incident
 from gtm.model.ledger import ClusterAndSide, SourceClusterName
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
-from gtm.model.report import ServiceReport, TrafficByListener
+from gtm.model.report import GatewayTrafficByListener, ServiceReport
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
 
@@ -137,7 +137,7 @@ class GatewayRow(Struct):
     """The digest of this manager's assignment for the cluster, or empty if this manager builds none."""
     since_s: UnixTime
     """The Unix time at which this state began, by the agent's clock, or 0 if unknown."""
-    remaining: TrafficByListener
+    remaining: GatewayTrafficByListener
     """The remaining traffic by listener. Reported only while the cluster is drained."""
     nacks: list[Refusal]
     """The configuration that the gateway rejected."""

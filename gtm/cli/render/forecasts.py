@@ -88,7 +88,7 @@ def _print_truncation_note(all_rows: Sequence[object], noun_phrase: str, console
         console.print(f"{MAX_ROWS} of {len(all_rows)} {noun_phrase}; --output json has all")
 
 
-def show_changes(forecast: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
+def show_whole_forecast(forecast: Row, console: Console, lost_clusters: Sequence[str] = ()) -> None:
     """Print a whole forecast. The load of the clusters in `lost_clusters` is omitted."""
     show_impact(forecast["impact"], console)
     show_loads(forecast, console, lost_clusters)
@@ -115,7 +115,7 @@ def show_dry_run(response: Row, output: Output) -> None:
     """Print the dry run of an override change. Exit with 3 if a safety check would reject it."""
 
     def print_table(console: Console) -> None:
-        show_changes(response["forecast"], console)
+        show_whole_forecast(response["forecast"], console)
         show_drain_advice(response, console)
         show_failed_checks(response["refused"], console)
         console.print("nothing was changed")

@@ -16,14 +16,14 @@ from typing import Protocol, runtime_checkable
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, SeriesName
+from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, ServiceAndSource
 from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
-from gtm.forecast.headroom import ServiceHeadroom, headrooms
-from gtm.forecast.models import Prediction, predict
+from gtm.forecast.headroom import ServiceLoadAndLimits, service_loads_and_limits
+from gtm.forecast.models import DemandPrediction, predict
 from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
-from gtm.forecast.series import Series
+from gtm.forecast.series import DemandSeries
 from gtm.forecast.steps import HOUR, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.ids import ClusterName, ServiceName
@@ -54,7 +54,7 @@ _SEED_WAIT_S = 2.0
 @dataclass(slots=True)
 class _DemandAssessment:
     overload_alerts: list[str] = field(default_factory=list)
-    requests_per_s_after_loss: dict[tuple[ServiceName, ClusterName], float] = field(default_factory=dict)
+    cluster_rps_after_worst_loss: dict[tuple[ServiceName, ClusterName], float] = field(default_factory=dict)
     """The load after the worst loss of another cluster, by service and cluster."""
     overload_in_s_by_service_scope: dict[tuple[ServiceName, str], float] = field(default_factory=dict)
     """Seconds until the expected overload, by service and scope."""
@@ -68,10 +68,10 @@ class DemandForecaster:
         self.clock = clock
         self._manager = manager
         self._file = HistoryFile(state_dir / "demand.db")
-        self._recorded_series: set[SeriesName] = set()
+        self._recorded_series: set[ServiceAndSource] = set()
         self._current_step: tuple[int, dict[str, dict[str, tuple[float, int]]]] = (0, {})
         """The current step, and its mean rates and sample counts so far, by service and source."""
-        self._predictions: dict[str, tuple[int, Prediction | None]] = {}
+        self._predictions: dict[str, tuple[int, DemandPrediction | None]] = {}
         self._assessment = _DemandAssessment()
         self._disk_errors: dict[str, str] = {}
         self._seed_changed = asyncio.Event()
@@ -87,12 +87,13 @@ class DemandForecaster:
         ]
         return [*alerts[:_MAX_ALERTS], *(overflow if len(alerts) > _MAX_ALERTS else ()), *disk_alerts]
 
-    def history(self, service: str) -> dict[str, Series]:
+    def history(self, service: str) -> dict[str, DemandSeries]:
         """Return a service's history by source. It is empty if too old to forecast from. Blocks."""
         step, means = self._current_step
         current_step = step_at(self.clock())
         unsaved = {
-            source: Series(step, np.array([mean])) for source, (mean, _) in means.get(service, {}).items()
+            source: DemandSeries(step, np.array([mean]))
+            for source, (mean, _) in means.get(service, {}).items()
         }
         history = self._file.read(service, current_step, unsaved)
         return {
@@ -134,7 +135,7 @@ class DemandForecaster:
         def work() -> float:
             started_s = time.thread_time()
             service_headrooms = sorted(
-                headrooms(world, plan, self._services_to_sample(world, plan)),
+                service_loads_and_limits(world, plan, self._services_to_sample(world, plan)),
                 key=lambda headroom: -headroom.demand,
             )
             if is_current:  # otherwise the state repeats its last reports, which would flatten the history
@@ -211,7 +212,7 @@ class DemandForecaster:
             labels=["service"],
         )
         for family, values in (
-            (after_loss, assessment.requests_per_s_after_loss),
+            (after_loss, assessment.cluster_rps_after_worst_loss),
             (overload, assessment.overload_in_s_by_service_scope),
         ):
             for labels, value in values.items():
@@ -225,7 +226,7 @@ class DemandForecaster:
         reported = {service for service in plan.services if offered_load(demand, service)}
         return reported | self._predictions.keys() | self._current_step[1].keys()
 
-    def _record(self, service_headrooms: list[ServiceHeadroom], *, is_demand_reported: bool) -> None:
+    def _record(self, service_headrooms: list[ServiceLoadAndLimits], *, is_demand_reported: bool) -> None:
         """Add one sample to the current step. Agents omit zero rates, so a missing known series is 0."""
         step, earlier_means = self._current_step
         current_step = step_at(self.clock())
@@ -255,7 +256,7 @@ class DemandForecaster:
                 source_means[source] = (mean + (rate - mean) / (count + 1), count + 1)
         self._current_step = current_step, means
 
-    def _predict(self, service: str) -> tuple[int, Prediction | None]:
+    def _predict(self, service: str) -> tuple[int, DemandPrediction | None]:
         """Predict the total. Less than an hour of history is too little to alert or to scale on."""
         now_s = self.clock()
         history = self.history(service).get(TOTAL)
@@ -263,7 +264,7 @@ class DemandForecaster:
             return step_at(now_s), None
         return step_at(now_s), predict(history, steps_between(now_s, now_s + ALERT_AHEAD_S))
 
-    def _assess(self, service_headrooms: list[ServiceHeadroom]) -> _DemandAssessment:
+    def _assess(self, service_headrooms: list[ServiceLoadAndLimits]) -> _DemandAssessment:
         assessment = _DemandAssessment()
         now_s = self.clock()
         predictions = self._predictions
@@ -271,8 +272,8 @@ class DemandForecaster:
             service_headrooms, key=lambda headroom: headroom.soft_limit_rps_by_cluster is None
         ):
             step, prediction = predictions.get(headroom.service, (0, None))
-            if len(assessment.requests_per_s_after_loss) < MAX_LOSS_GAUGES and headroom.demand:
-                assessment.requests_per_s_after_loss |= {
+            if len(assessment.cluster_rps_after_worst_loss) < MAX_LOSS_GAUGES and headroom.demand:
+                assessment.cluster_rps_after_worst_loss |= {
                     (headroom.service, name): load for name, load in headroom.after_worst_loss().items()
                 }
                 assessment.growth_ratio_by_service[headroom.service] = 1.0
@@ -328,7 +329,7 @@ async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, 
     def work() -> dict[str, dict[str, float]]:
         demand = {}
         steps = steps_between(at_s, at_s)
-        for headroom in headrooms(world, plan, plan.services):
+        for headroom in service_loads_and_limits(world, plan, plan.services):
             history_by_source = forecaster.history(headroom.service)
             if TOTAL in history_by_source:
                 total = predict(history_by_source.pop(TOTAL), steps).predicted_values[0]

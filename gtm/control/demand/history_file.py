@@ -12,11 +12,11 @@ from pathlib import Path
 
 import structlog
 
-from gtm.forecast.series import Series, merge
+from gtm.forecast.series import DemandSeries, merge
 from gtm.forecast.steps import DAY, HISTORY_DAYS
 from gtm.routing.arrays import np
 
-SeriesName = tuple[str, str]
+ServiceAndSource = tuple[str, str]
 """A service and a source."""
 TOTAL = ""
 """The source under which a service's recorded total is kept."""
@@ -40,7 +40,7 @@ class HistoryFile:
         self._path = path
         self._lock = threading.Lock()
 
-    def record(self, time_step_index: int, request_rates: Mapping[SeriesName, float]) -> None:
+    def record(self, time_step_index: int, request_rates: Mapping[ServiceAndSource, float]) -> None:
         """Store the rates of one step, and drop the oldest days beyond the limit."""
         day, offset = divmod(time_step_index, DAY)
         with self._transaction(is_write=True) as db:
@@ -56,15 +56,15 @@ class HistoryFile:
             db.executemany("DELETE FROM days WHERE day < ?", oldest)
 
     def read(
-        self, service: str, current_step: int, unsaved_by_source: Mapping[str, Series]
-    ) -> dict[str, Series]:
+        self, service: str, current_step: int, unsaved_by_source: Mapping[str, DemandSeries]
+    ) -> dict[str, DemandSeries]:
         """Return a service's history by source. In its `TOTAL`, recorded values replace seeded ones."""
         with self._transaction() as db:
             query = "SELECT source, day, rates FROM days WHERE service = ? ORDER BY source != ?"
             rows = db.execute(query, (service, SEEDED)).fetchall()
-        days_by_source: dict[str, list[Series]] = {}
+        days_by_source: dict[str, list[DemandSeries]] = {}
         for source, day, rates in rows:
-            series = Series(day * DAY, np.frombuffer(rates, _RATE).astype(np.float64))
+            series = DemandSeries(day * DAY, np.frombuffer(rates, _RATE).astype(np.float64))
             days_by_source.setdefault(TOTAL if source == SEEDED else source, []).append(series)
         for source, series in unsaved_by_source.items():
             days_by_source.setdefault(source, []).append(series)
@@ -72,7 +72,7 @@ class HistoryFile:
             source: merged for source, days in days_by_source.items() if (merged := merge(days, current_step))
         }
 
-    def series(self) -> set[SeriesName]:
+    def series(self) -> set[ServiceAndSource]:
         with self._transaction() as db:
             return set(db.execute("SELECT DISTINCT service, source FROM days"))
 
@@ -86,7 +86,7 @@ class HistoryFile:
             query = "SELECT service FROM seeds EXCEPT SELECT service FROM days WHERE source = ? AND day > ?"
             return [service for (service,) in db.execute(query, (SEEDED, time_step_index // DAY))]
 
-    def replace_seed(self, service: str, revision: int, seed: Series | None) -> None:
+    def replace_seed(self, service: str, revision: int, seed: DemandSeries | None) -> None:
         """Replace the copy of a service's seed. Revision 0 means that the store has none."""
         with self._transaction(is_write=True) as db:
             db.execute("DELETE FROM days WHERE service = ? AND source = ?", (service, SEEDED))

@@ -9,7 +9,7 @@ import msgspec
 import structlog
 
 from gtm.control.demand.history_file import HistoryFile
-from gtm.forecast.series import Series
+from gtm.forecast.series import DemandSeries
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import RequestsPerSecond, UnixTime
@@ -32,8 +32,8 @@ class Seed(msgspec.Struct):
     ]
     """Mean requests per second for every five minutes, or null for a gap. An empty list removes the seed."""
 
-    def series(self) -> Series:
-        return Series(step_at(self.start), np.array(self.rates, dtype=np.float64))
+    def series(self) -> DemandSeries:
+        return DemandSeries(step_at(self.start), np.array(self.rates, dtype=np.float64))
 
 
 async def copy_seeds(store: Store, file: HistoryFile, service_filter: str = "") -> set[str]:
@@ -58,7 +58,7 @@ async def remove_expired_seeds(store: Store, file: HistoryFile, now_s: float) ->
                 await store.commit([Compare(key, revision)], [Delete(key)])
 
 
-async def _read_seed(store: Store, service: str) -> tuple[int, Series | None]:
+async def _read_seed(store: Store, service: str) -> tuple[int, DemandSeries | None]:
     key = keys.demand_seed(service)
     for entry in (await store.list(key, limit=1)).entries:
         if entry.key == key:

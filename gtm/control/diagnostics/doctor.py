@@ -165,7 +165,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     undetected = [name for name, cluster in active.items() if not _has_failover_quorum(voters, name, cluster)]
     for name in undetected:
         problem = f"no automatic failover if {name} goes down: too few witnesses at other sites can vote"
-        yield problem, quorum_fix + _local_checks_note(fleet.world, name)
+        yield problem, quorum_fix + _dns_only_failover_note(fleet.world, name)
     for name in [name for name in active if name not in undetected]:
         isolated = witnesses_isolated_by(fleet.world, [active[name].site])
         rounds = {
@@ -178,7 +178,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         ):
             undetected.append(name)
             reason = f"{_abbreviate_names(sorted(isolated))} would reach no other site, and so could not vote"
-            fix = "set spec.ready in each Witness" + _local_checks_note(fleet.world, name)
+            fix = "set spec.ready in each Witness" + _dns_only_failover_note(fleet.world, name)
             yield f"no automatic failover if {name} goes down: {reason}", fix
     regions = sorted({cluster.spec.locality.region for cluster in active.values()})
     if len(regions) < 2:
@@ -207,7 +207,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             )
 
 
-def _local_checks_note(world: World, cluster: str) -> str:
+def _dns_only_failover_note(world: World, cluster: str) -> str:
     """Say which of a cluster's services DNS nodes would still move by their own checks."""
     if not world.dns_zones():
         return ""

@@ -41,19 +41,19 @@ _MAX_NAMES = 3
 _ENVOY_CLUSTER = re.compile(r"(?<!\S)(\S+\|(?:egress|local)): ")
 """Matches the names in Envoy's `Error adding/updating cluster(s) shop/web|egress: why, ...`."""
 _PREVIOUS_SETTINGS_HINT = "the previous settings stay in effect, but a restarted gateway has none"
-RouteDestination = tuple[str, Destination]
+RouteNameAndDestination = tuple[str, Destination]
 """A route's display name and one of its destinations."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ReportedService:
+class ProposedServiceWithReports:
     """A service after the change, its cluster reports, and the routes to it."""
 
     document: GlobalService
     rules: Sequence[DestinationRule]
     subsets: Sequence[MergedSubsetPolicy]
     reports: Mapping[ClusterName, ServiceReport]
-    route_destinations: Sequence[RouteDestination]
+    route_destinations: Sequence[RouteNameAndDestination]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +62,7 @@ class ReportedState:
 
     stored_world: World
     proposed_world: World
-    proposed_services: Sequence[ReportedService]
+    proposed_services: Sequence[ProposedServiceWithReports]
     etcd_connected: bool
 
 
@@ -74,7 +74,7 @@ def reported_findings(stored_world: World, proposed_world: World, *, etcd_connec
     documents = proposed_world.global_services()
     ir_services, _ = translate_services(proposed_world)
     observed = {key for key, document in documents.items() if document.spec.mode == "observe"}
-    routes_by_service: dict[ServiceKey | None, list[RouteDestination]] = defaultdict(list)
+    routes_by_service: dict[ServiceKey | None, list[RouteNameAndDestination]] = defaultdict(list)
     for ir_service in ir_services:
         if ir_service.key in observed:
             continue
@@ -82,7 +82,7 @@ def reported_findings(stored_world: World, proposed_world: World, *, etcd_connec
             routes_by_service[destination.service].append((route, destination))
     rules = index_rules_by_host(proposed_world.destination_rules())
     services = [
-        ReportedService(
+        ProposedServiceWithReports(
             document=documents[ir_service.key],
             rules=rules.of(documents[ir_service.key]),
             subsets=ir_service.ports[0].backend.traffic_policy.subsets,
@@ -101,7 +101,7 @@ def reported_findings(stored_world: World, proposed_world: World, *, etcd_connec
     return [replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(fleet)]
 
 
-def _route_destinations(service: Service) -> Iterator[RouteDestination]:
+def _route_destinations(service: Service) -> Iterator[RouteNameAndDestination]:
     """Yield the destinations of a service's routes, except mirrors and routes that are shadowed."""
     ports = service.ports
     for port in ports:
@@ -183,7 +183,7 @@ def subsets_without_endpoints(fleet: ReportedState) -> Iterator[Finding]:
 
 
 def _subset_findings(
-    service: ReportedService, subset: MergedSubsetPolicy, *, is_subset_stored: bool
+    service: ProposedServiceWithReports, subset: MergedSubsetPolicy, *, is_subset_stored: bool
 ) -> Iterator[Finding]:
     localities_by_cluster = {
         cluster: [locality for locality in report.localities if locality.subset == subset.name]
@@ -221,7 +221,7 @@ def _subset_findings(
     yield Finding(severity=Severity.INFO, document=resource_key, path=path, message=message, hint=hint)
 
 
-def _subset_path(service: ReportedService, subset: str) -> tuple[str, str]:
+def _subset_path(service: ProposedServiceWithReports, subset: str) -> tuple[str, str]:
     """Return the resource and field path of the subset definition that is in effect."""
     return next(
         (str(rule.key), f"spec.subsets[{index}]")

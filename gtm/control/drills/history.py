@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at
 from gtm.control.errors import NotFound
-from gtm.control.views.fleet import View
+from gtm.control.views.fleet import JsonView
 from gtm.drill.records import (
     HEAD,
     LOCK,
@@ -17,7 +17,7 @@ from gtm.drill.records import (
     ReportChainLink,
     State,
     check_links,
-    link_of,
+    report_chain_link,
     report_key,
     state_key,
 )
@@ -34,12 +34,12 @@ class _ReportTimings(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class DrillRecordSummary:
+class DrillStateOrReportSummary:
     """What lists and retention need of a stored state or report. A state has no chain link."""
 
     mod_revision: int
     size_bytes: int
-    list_columns: View
+    list_columns: JsonView
     chain_link_or_error: ReportChainLink | str | None
 
 
@@ -48,7 +48,7 @@ class DrillIndex:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.summaries: dict[str, DrillRecordSummary] = {}
+        self.summaries: dict[str, DrillStateOrReportSummary] = {}
 
     async def refresh(self, max_read_bytes: int | None = None) -> bool:
         """Read what changed. Return False if `max_read_bytes` ran out first; the next call continues."""
@@ -70,7 +70,7 @@ class DrillIndex:
         self.summaries = summaries
         return is_complete
 
-    async def overview(self, plan_time: float) -> View:
+    async def overview(self, plan_time: float) -> JsonView:
         """The kill switch, the drill that runs at `plan_time`, all drills (latest first), and faults."""
         chain_ends = await self._read_chain_ends()
         while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
@@ -113,12 +113,12 @@ class DrillIndex:
         return [entry.value if entry else None for entry in entries]
 
 
-async def overview(store: Store, plan_time: float) -> View:
+async def overview(store: Store, plan_time: float) -> JsonView:
     """`DrillIndex.overview` for a caller that asks only once."""
     return await DrillIndex(store).overview(plan_time)
 
 
-async def read_drill(store: Store, drill_id: str) -> View:
+async def read_drill(store: Store, drill_id: str) -> JsonView:
     """A drill's state, and its report once it is over. Raises NotFound."""
     entry, report = await asyncio.gather(
         entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
@@ -129,14 +129,16 @@ async def read_drill(store: Store, drill_id: str) -> View:
     return {"state": msgspec.to_builtins(state), "report": decode_entry(report, dict)}
 
 
-def _summarize(entry: Entry) -> DrillRecordSummary:
+def _summarize(entry: Entry) -> DrillStateOrReportSummary:
     if entry.key.endswith("/report"):
         measured = decode_entry(entry, _ReportTimings)
         times = (
             {"moved_s": measured.times.moved_99, "restored_s": measured.times.restored} if measured else {}
         )
-        return DrillRecordSummary(entry.mod_revision, len(entry.value), times, link_of(entry.value))
+        return DrillStateOrReportSummary(
+            entry.mod_revision, len(entry.value), times, report_chain_link(entry.value)
+        )
     state = decode_entry(entry, State)
     names = ("id", "title", "owner", "reason", "wall_time_s", "plan", "clusters", "phase", "outcome")
     columns = {name: getattr(state, name) for name in names} if state else {}
-    return DrillRecordSummary(entry.mod_revision, len(entry.value), columns, None)
+    return DrillStateOrReportSummary(entry.mod_revision, len(entry.value), columns, None)

@@ -17,7 +17,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.views import fleet
 from gtm.control.views.alerts import active_incidents
 from gtm.control.writes.transactions import Actor
-from gtm.drill.manager_api import ManagerStatus, SharesBySource, unserved_sources
+from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sources
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import Event, State
 from gtm.drill.report.result import Report
@@ -30,7 +30,7 @@ from gtm.waiting import cancel_and_wait
 _log = structlog.get_logger()
 
 
-class LocalDrills:
+class InProcessDrills:
     """The drills that this process runs for API callers. `run` cancels and undoes them at shutdown."""
 
     def __init__(self, manager: Manager) -> None:
@@ -44,7 +44,7 @@ class LocalDrills:
 
     async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
-        control = LocalDrillControl(self._manager, spec, actor, plan_name)
+        control = InProcessDrillControl(self._manager, spec, actor, plan_name)
         runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
@@ -75,7 +75,7 @@ def remaining_request_rates(world: World, clusters: Iterable[str]) -> dict[str, 
     return rates_by_cluster
 
 
-class LocalDrillControl:
+class InProcessDrillControl:
     """Implements `gtm.drill.manager_api.DrillControl` inside a manager. The drill may come from a DrillPlan.
 
     `begun` resolves to the drill's state once the lock is acquired.
@@ -121,7 +121,7 @@ class LocalDrillControl:
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
         await self._repository.finish(drill_id, outcome, report, self._actor)
 
-    async def status(self) -> ManagerStatus:
+    async def status(self) -> DrillFleetStatus:
         manager = self._manager
         incidents = active_incidents(manager)
         value = {
@@ -133,7 +133,7 @@ class LocalDrillControl:
                 manager.world, manager.assignment_digests(), etcd_connected=manager.connected
             ),
         }
-        return msgspec.convert(value, type=ManagerStatus)
+        return msgspec.convert(value, type=DrillFleetStatus)
 
     async def targets(self) -> SharesBySource:
         rows = fleet.service_views(self._manager.plan)

@@ -44,7 +44,7 @@ from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.retry import Backoff
 from gtm.store import codec, keys
-from gtm.store.protocol import Compare, Delete, Entry, Operation, Put
+from gtm.store.protocol import Compare, Delete, Entry, Put, WriteOperation
 
 T = TypeVar("T")
 RENEW_BELOW_S = 20.0
@@ -216,7 +216,7 @@ class DrillRepository:
         overrides = await self._overrides(drill_id)
         if phase.isdigit() and not overrides and _sets_overrides(state):
             return "its override was removed outside the drill"
-        operations: list[Operation] = []
+        operations: list[WriteOperation] = []
         compares = []
         now = self._manager.world.clock
         if holder.expires_at - now < RENEW_BELOW_S:

@@ -38,7 +38,7 @@ _RETRY_FOR_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class StoredRun:
+class StoredRolloutRun:
     """A run, and the etcd revision that last changed it."""
 
     service: ServiceKey
@@ -60,7 +60,7 @@ class RolloutRepository:
             with suppress(StoreUnavailable):
                 return self._row(await self._stored_run())
         known = [
-            StoredRun(service, record, 0)
+            StoredRolloutRun(service, record, 0)
             for service, record in self._manager.world.rollouts.items()
             if service.namespace == self._key.namespace
         ]
@@ -70,15 +70,15 @@ class RolloutRepository:
             text = f"{self._name}: etcd is unreachable, and the last known state has no such Rollout"
             raise StoreUnavailable(text) from error
 
-    async def start(self, actor: Actor, trigger_token: str) -> RolloutRow:
-        """Start a run. If the latest run has this `trigger_token`, return it and change nothing."""
+    async def start(self, actor: Actor, idempotency_token: str) -> RolloutRow:
+        """Start a run. If the latest run has this `idempotency_token`, return it and change nothing."""
         if resource_file_of(self._manager):
             raise ConfigError(["rollouts need the agents' traffic signals, and `gtm up` has no agents"])
 
-        async def attempt() -> StoredRun:
+        async def attempt() -> StoredRolloutRun:
             manager = self._manager
             run = await self._stored_run()
-            if run and trigger_token and run.record.trigger == trigger_token:
+            if run and idempotency_token and run.record.trigger == idempotency_token:
                 return run
             if run and run.record.active:
                 raise GuardRefused(f"rollout {self._name} is {run.record.phase}; wait for it or abort it")
@@ -86,10 +86,10 @@ class RolloutRepository:
             plan = manager.plan
             rollout = self._resource(world)
             # The checks read `world`, so it must include every change that the caller has already made.
-            compares = [await self._require_up_to_date(world, keys.document(self._key))]
+            compares = [await self._require_key_up_to_date(world, keys.document(self._key))]
             if rollout is None:
                 raise self._not_found()
-            compares.append(await self._require_up_to_date(world, keys.rollout(rollout.service)))
+            compares.append(await self._require_key_up_to_date(world, keys.rollout(rollout.service)))
             if errors := start_errors(world, rollout):
                 raise ConfigError([f"{self._key}: {error}" for error in errors])
             record = commands.start(
@@ -98,7 +98,7 @@ class RolloutRepository:
                 run_id=uuid.uuid4().hex[:12],
                 actor=actor.name,
                 reason=actor.reason[:_MAX_REASON_LENGTH],
-                pipeline_token=trigger_token,
+                pipeline_token=idempotency_token,
                 plan=plan.services.get(str(rollout.service)),
             )
             compares += await self._require_locks_free(actor)
@@ -108,7 +108,7 @@ class RolloutRepository:
             transactions.raise_unless_forced(failed_checks, actor)
             # Changing this counter also stops a drill that checked for rollouts a moment ago.
             override_compares, bump = transactions.overrides_guard(world)
-            run = StoredRun(rollout.service, record, 0)
+            run = StoredRolloutRun(rollout.service, record, 0)
             return await self._commit(
                 run, "start", actor, [*compares, *override_compares], failed_checks, [bump]
             )
@@ -167,7 +167,7 @@ class RolloutRepository:
     ) -> RolloutRow:
         """Apply `apply_command`. With `safety_check`, the locks and the common safety checks apply too."""
 
-        async def attempt() -> StoredRun:
+        async def attempt() -> StoredRolloutRun:
             manager = self._manager
             run = await self._stored_run()
             if run is None:
@@ -189,23 +189,23 @@ class RolloutRepository:
                 failed_checks += admission.check_settled(manager.world, manager.plan, run.service, record)
                 transactions.raise_unless_forced(failed_checks, actor)
             return await self._commit(
-                StoredRun(run.service, record, 0), audit_verb, actor, compares, failed_checks
+                StoredRolloutRun(run.service, record, 0), audit_verb, actor, compares, failed_checks
             )
 
         return await self._retry(attempt)
 
-    async def _retry(self, attempt: Callable[[], Awaitable[StoredRun]]) -> RolloutRow:
+    async def _retry(self, attempt: Callable[[], Awaitable[StoredRolloutRun]]) -> RolloutRow:
         return self._row(await Backoff(0.02, 0.5).call(attempt, retry_on=StaleWrite, timeout_s=_RETRY_FOR_S))
 
     async def _commit(
         self,
-        run: StoredRun,
+        run: StoredRolloutRun,
         audit_verb: str,
         actor: Actor,
         compares: Sequence[Compare],
         overridden_checks: Sequence[str],
         extra_puts: Sequence[Put] = (),
-    ) -> StoredRun:
+    ) -> StoredRolloutRun:
         puts = [Put(keys.rollout(run.service), codec.encode(run.record)), *extra_puts]
         details = {
             "rollout": self._name,
@@ -223,7 +223,7 @@ class RolloutRepository:
         no_drill_compare = await require_no_drill(store, self._manager.world.clock)
         return [no_drill_compare, *await transactions.require_unlocked(store, actor)]
 
-    async def _require_up_to_date(self, world: World, store_key: str) -> Compare:
+    async def _require_key_up_to_date(self, world: World, store_key: str) -> Compare:
         """Return the compare that keeps `store_key` unchanged.
 
         Raises StaleWrite if `world` is behind on it.
@@ -235,17 +235,17 @@ class RolloutRepository:
             raise StaleWrite(f"{store_key}: this manager has not loaded its deletion yet")
         return Compare(store_key, entry.mod_revision if entry else 0)
 
-    async def _stored_run(self) -> StoredRun | None:
+    async def _stored_run(self) -> StoredRolloutRun | None:
         """Read the latest run. The last known good record replaces an unreadable one, so abort works."""
         namespace = self._key.namespace
         runs = []
         for entry in (await self._manager.store.list(keys.rollout(ServiceKey(namespace, "")))).entries:
             service = ServiceKey(namespace, entry.key.rpartition("/")[2])
             if record := decode_entry(entry, RolloutRecord) or self._manager.world.rollouts.get(service):
-                runs.append(StoredRun(service, record, entry.mod_revision))
+                runs.append(StoredRolloutRun(service, record, entry.mod_revision))
         return self._latest(runs)
 
-    def _latest(self, runs: Sequence[StoredRun]) -> StoredRun | None:
+    def _latest(self, runs: Sequence[StoredRolloutRun]) -> StoredRolloutRun | None:
         own_runs = [run for run in runs if run.record.name == self._key.name]
         return max(own_runs, key=lambda run: recency(run.record), default=None)
 
@@ -253,7 +253,7 @@ class RolloutRepository:
         document = world.documents.get(self._key)
         return document if isinstance(document, Rollout) else None
 
-    def _row(self, run: StoredRun | None) -> RolloutRow:
+    def _row(self, run: StoredRolloutRun | None) -> RolloutRow:
         world = self._manager.world
         if run is not None:
             loaded_record = world.rollouts.get(run.service)

@@ -15,8 +15,8 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import RoutingPlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.conditions import ConditionChanges, take_cluster_messages, track_conditions
-from gtm.notify.message import Message
+from gtm.notify.conditions import AlertConditionState, take_cluster_messages, track_conditions
+from gtm.notify.message import NotificationMessage
 
 GROUP_S = 60.0
 """Services that change in the same way within this time of the first are one event."""
@@ -58,17 +58,17 @@ _STAGE_TOPICS = {
 
 def record_changes(
     draft: TimelineUpdate,
-    recorded_changes: ConditionChanges,
+    previous_conditions: AlertConditionState,
     world: World,
     plan: RoutingPlan,
     *,
     is_backfill: bool,
-) -> ConditionChanges:
-    """Add the changes since `recorded_changes` to the draft. Those that do not fit stay in the result.
+) -> AlertConditionState:
+    """Add the changes since `previous_conditions` to the draft. Those that do not fit stay in the result.
 
     Only a backfill takes the times from the ledger, because plan time lags for a moment after an outage.
     """
-    changes = track_conditions(recorded_changes, world, plan)
+    changes = track_conditions(previous_conditions, world, plan)
     for cluster in sorted(changes.unreported_by_cluster()):
         if draft.is_full:
             break
@@ -156,42 +156,46 @@ def _recovery_stages(ledger: ServiceLedger) -> Iterator[tuple[str, str]]:
             yield f"waiting {cluster}", f"{cluster} recovered and began to wait for failback"
 
 
-def _record(draft: TimelineUpdate, notification: Message, at_s: float) -> None:
-    topic = _TOPICS[notification.type]
-    cluster = notification.cluster
-    event = _continued_event(draft, notification, at_s) or _new_event(draft, notification.type, cluster, at_s)
-    event = event.with_added_services(notification.services)
+def _record(draft: TimelineUpdate, health_change: NotificationMessage, at_s: float) -> None:
+    topic = _TOPICS[health_change.type]
+    cluster = health_change.cluster
+    event = _continued_event(draft, health_change, at_s) or _new_event(
+        draft, health_change.type, cluster, at_s
+    )
+    event = event.with_added_services(health_change.services)
     summary = topic.summary_template.format(cluster=cluster, services=_describe_services(event.services))
     if event.relapses:
         summary += f", and failed again {'once' if event.relapses == 1 else f'{event.relapses} times'}"
-    step = topic.summary_template.format(cluster=cluster, services=_describe_services(notification.services))
+    step = topic.summary_template.format(cluster=cluster, services=_describe_services(health_change.services))
     at_s = max(at_s, event.updated_s) if event.relapses else at_s
-    draft.save(event, at_s, [step, *notification.details], summary)
+    draft.save(event, at_s, [step, *health_change.details], summary)
 
 
-def _continued_event(draft: TimelineUpdate, notification: Message, at_s: float) -> StoredEvent | None:
+def _continued_event(
+    draft: TimelineUpdate, health_change: NotificationMessage, at_s: float
+) -> StoredEvent | None:
     """Return the event that a change belongs to. A relapse turns the return before it into steps."""
-    earlier = _latest_event(draft, notification.type, notification.cluster, notification.services)
-    opposite_topic = _UNDONE_BY.get(notification.type) or _TOPICS[notification.type].undoes_topic
-    opposite_event = _latest_event(draft, opposite_topic, notification.cluster, notification.services)
-    if earlier and _includes_all_services(earlier, notification.services):
+    earlier = _latest_event(draft, health_change.type, health_change.cluster, health_change.services)
+    opposite_topic = _UNDONE_BY.get(health_change.type) or _TOPICS[health_change.type].undoes_topic
+    opposite_event = _latest_event(draft, opposite_topic, health_change.cluster, health_change.services)
+    if earlier and _includes_all_services(earlier, health_change.services):
         if opposite_event is None or opposite_event.started_s < earlier.started_s:
             if at_s < earlier.updated_s + RELAPSE_S:
                 return earlier
-        elif _is_relapse(notification, earlier) and at_s < opposite_event.updated_s + RELAPSE_S:
+        elif _is_relapse(health_change, earlier) and at_s < opposite_event.updated_s + RELAPSE_S:
             draft.remove(opposite_event)
             return replace(
                 earlier, steps=(*earlier.steps, *opposite_event.steps), relapses=earlier.relapses + 1
             )
-    latest = _latest_event(draft, notification.type, notification.cluster, ())
+    latest = _latest_event(draft, health_change.type, health_change.cluster, ())
     if latest is None or (opposite_event and opposite_event.started_s >= latest.started_s):
         return None
     return latest if abs(at_s - latest.started_s) < GROUP_S else None
 
 
-def _is_relapse(notification: Message, earlier_event: StoredEvent) -> bool:
+def _is_relapse(health_change: NotificationMessage, earlier_event: StoredEvent) -> bool:
     """One service that fails after a whole cluster has returned is no relapse of that cluster."""
-    return notification.type in _UNDONE_BY and 2 * len(notification.services) >= len(earlier_event.services)
+    return health_change.type in _UNDONE_BY and 2 * len(health_change.services) >= len(earlier_event.services)
 
 
 def _includes_all_services(event: StoredEvent, services: Collection[str]) -> bool:
@@ -221,16 +225,16 @@ def _new_event(draft: TimelineUpdate, topic: str, cluster: str, at_s: float) -> 
     return replace(event, topic=topic)
 
 
-def _failure_time(notification: Message, world: World) -> float:
+def _failure_time(health_change: NotificationMessage, world: World) -> float:
     """Return the plan time of a change. The ledger has it only for a failover."""
-    if notification.type != "cluster.failover":
+    if health_change.type != "cluster.failover":
         return world.clock
-    services = set(notification.services)
+    services = set(health_change.services)
     times = (
         removal.at
         for service, ledger in world.service_ledgers.items()
         for path, removal in ledger.out.items()
-        if path.partition("/")[0] == notification.cluster and str(service) in services
+        if path.partition("/")[0] == health_change.cluster and str(service) in services
     )
     return max(times, default=world.clock)
 

@@ -73,11 +73,11 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
         return f"{sentence}: {self.why}" if self.why else sentence
 
 
-def record_audit(
+def add_audit_record_to_timeline(
     draft: TimelineUpdate,
     record: AuditRecord,
     world: World,
-    drill_run: State | None,
+    audited_drill: State | None,
     active_override_ids: set[str],
 ) -> bool:
     """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
@@ -88,8 +88,8 @@ def record_audit(
         removed = record.removed
     if record.documents:
         _record_apply(draft, record)
-    elif drill_run and record.action in _DRILL_SENTENCES:
-        _record_drill(draft, record, drill_run)
+    elif audited_drill and record.action in _DRILL_SENTENCES:
+        _record_drill(draft, record, audited_drill)
     for override_id in (*removed, *added):
         if draft.is_full:
             return False
@@ -130,20 +130,20 @@ def record_overrides(draft: TimelineUpdate, world: World, active_override_ids: s
 
 
 def record_rollouts(
-    draft: TimelineUpdate, last_run_and_step_by_service: Mapping[str, tuple[str, int]], world: World
+    draft: TimelineUpdate, last_event_by_service: Mapping[str, tuple[str, int]], world: World
 ) -> dict[str, tuple[str, int]]:
-    """Add the rollout steps after `last_run_and_step_by_service`.
+    """Add the rollout steps after `last_event_by_service`.
 
     Return each service's run and its last recorded step.
     """
     recorded = {
-        str(key): last_run_and_step_by_service[str(key)]
+        str(key): last_event_by_service[str(key)]
         for key in world.rollouts
-        if str(key) in last_run_and_step_by_service
+        if str(key) in last_event_by_service
     }
     for key, run in world.rollouts.items():
         service = str(key)
-        run_id, last_step = last_run_and_step_by_service.get(service, ("", 0))
+        run_id, last_step = last_event_by_service.get(service, ("", 0))
         steps = [step for step in run.events if run_id != run.run_id or step.number > last_step]
         if draft.is_full or not steps:
             continue
@@ -218,13 +218,16 @@ def _end_override(
     draft.save(event, max(at_s, event.updated_s), [step_text], f"{subject} ({past_tense_verb})")
 
 
-def _record_drill(draft: TimelineUpdate, record: AuditRecord, drill_run: State) -> None:
-    event = draft.event(f"drill {drill_run.id}", EventKind.DRILL, record.wall_time_s, drill_run.clusters)
+def _record_drill(draft: TimelineUpdate, record: AuditRecord, audited_drill: State) -> None:
+    event = draft.event(
+        f"drill {audited_drill.id}", EventKind.DRILL, record.wall_time_s, audited_drill.clusters
+    )
     text = _DRILL_SENTENCES[record.action].format(record=record)
-    summary = f'{drill_run.owner} started the drill "{drill_run.title}"'
+    summary = f'{audited_drill.owner} started the drill "{audited_drill.title}"'
     if record.action == "refuse-drill":
-        summary = f'The scheduled drill "{drill_run.title}" was rejected'
+        summary = f'The scheduled drill "{audited_drill.title}" was rejected'
     elif record.outcome:
-        summary = f'The drill "{drill_run.title}" by {drill_run.owner} ended with the result {record.outcome}'
+        subject = f'The drill "{audited_drill.title}" by {audited_drill.owner}'
+        summary = f"{subject} ended with the result {record.outcome}"
     is_automatic = record.action in ("drill-phase", "end-drill")
     draft.save(event, record.wall_time_s, [text if is_automatic else record.append_reason_to(text)], summary)

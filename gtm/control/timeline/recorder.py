@@ -11,14 +11,19 @@ from msgspec.structs import replace
 
 from gtm.control.timeline.events import TimelineUpdate, event_ids_to_prune
 from gtm.control.timeline.health import record_changes, record_stages
-from gtm.control.timeline.operations import AuditRecord, record_audit, record_overrides, record_rollouts
+from gtm.control.timeline.operations import (
+    AuditRecord,
+    add_audit_record_to_timeline,
+    record_overrides,
+    record_rollouts,
+)
 from gtm.control.timeline.storage import EVENTS, HEAD, StoredTimeline, TimelineHead, TimelineReader
 from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import ConditionChanges
-from gtm.notify.records import decode, pack_condition_changes, unpack_condition_changes
+from gtm.notify.conditions import AlertConditionState
+from gtm.notify.records import decode, pack_condition_state, unpack_condition_state
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
 
@@ -26,7 +31,7 @@ _AUDIT_RECORDS_PER_WRITE = 8
 _DELETES_PER_WRITE = 64
 _AUDIT_BACKFILL = 100
 """A new timeline starts with this many of the audit records that already exist."""
-_Audited = tuple[int, AuditRecord | None, State | None]
+_NumberedAuditRecord = tuple[int, AuditRecord | None, State | None]
 """An audit record's number, the record unless it is unreadable, and its drill."""
 
 
@@ -45,7 +50,7 @@ class TimelineRecorder:
         if self._caught_up_state is None:
             return True
         recorded = self._caught_up_state[0]
-        return recorded.documents is not world.documents or not _same_sources(recorded, world)
+        return recorded.documents is not world.documents or not _same_timeline_inputs(recorded, world)
 
     async def step(self, world: World, plan: RoutingPlan) -> bool:
         """Write one transaction. Return False if nothing is new. Raises what the store raises."""
@@ -61,7 +66,7 @@ class TimelineRecorder:
         head = stored.head or TimelineHead(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
-            changes=pack_condition_changes(ConditionChanges(plan_time=world.clock)),
+            changes=pack_condition_state(AlertConditionState(plan_time=world.clock)),
         )
         if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)
@@ -75,7 +80,7 @@ class TimelineRecorder:
             self._caught_up_state = (world, audit_revision)
         return bool(operations)
 
-    async def _read_audit(self, after_sequence: int, world: World) -> list[_Audited]:
+    async def _read_audit(self, after_sequence: int, world: World) -> list[_NumberedAuditRecord]:
         """Return the next audit records whose changes `world` includes."""
         start = audit_log.key_of(after_sequence + 1)
         listing = await self._store.list(audit_store.PREFIX, start=start, limit=_AUDIT_RECORDS_PER_WRITE)
@@ -94,7 +99,7 @@ class TimelineRecorder:
         return audit_entries
 
 
-def _same_sources(before: World, after: World) -> bool:
+def _same_timeline_inputs(before: World, after: World) -> bool:
     expiries = (override.expires_at or math.inf for override in after.overrides.values())
     return (
         before.position.epoch == after.position.epoch
@@ -109,7 +114,7 @@ def _same_sources(before: World, after: World) -> bool:
 def _operations(
     stored_timeline: StoredTimeline,
     head: TimelineHead,
-    audit_entries: Sequence[_Audited],
+    audit_entries: Sequence[_NumberedAuditRecord],
     world: World,
     plan: RoutingPlan,
     now_s: float,
@@ -117,14 +122,16 @@ def _operations(
     """Return the next transaction, which is empty if nothing is new. Pure."""
     draft = TimelineUpdate(stored_timeline.events_by_id, now_s, world.clock)
     changes = record_changes(
-        draft, unpack_condition_changes(head.changes), world, plan, is_backfill=stored_timeline.head is None
+        draft, unpack_condition_state(head.changes), world, plan, is_backfill=stored_timeline.head is None
     )
     stages = record_stages(draft, head.stages, world)
     rollouts = record_rollouts(draft, head.rollouts, world)
     sequence = head.audit_sequence
     overrides = set(head.overrides)
     for number, record, drill in audit_entries:
-        if draft.is_full or (record and not record_audit(draft, record, world, drill, overrides)):
+        if draft.is_full or (
+            record and not add_audit_record_to_timeline(draft, record, world, drill, overrides)
+        ):
             break
         sequence = number
     if not audit_entries:
@@ -132,7 +139,7 @@ def _operations(
     head = replace(
         head,
         audit_sequence=sequence,
-        changes=pack_condition_changes(changes),
+        changes=pack_condition_state(changes),
         stages=stages,
         overrides=tuple(sorted(overrides)),
         rollouts=rollouts,

@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.control.timeline.events import StoredEvent
 from gtm.model.ids import Position, Sentence, ServiceName
-from gtm.notify.records import StoredConditionChanges, decode
+from gtm.notify.records import StoredAlertConditionState, decode
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values
@@ -16,7 +16,7 @@ from gtm.store.ranges import read_values
 HEAD = keys.TIMELINE + "head"
 EVENTS = keys.TIMELINE + "events/"
 
-StageAndCluster = str
+FailoverStageKey = str
 """A stage and the cluster that is in it, as `<stage> <cluster>`."""
 RunIdAndEventNumber = tuple[str, int]
 """The ID of a rollout run, and the number of its last recorded event."""
@@ -29,9 +29,9 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """The state that was last recorded. A manager with an older state records nothing."""
     audit_sequence: int
     """The number of the last audit record that the timeline has processed."""
-    changes: StoredConditionChanges
+    changes: StoredAlertConditionState
     """The packed state of the condition changes that have been recorded so far."""
-    stages: dict[StageAndCluster, Sentence] = {}
+    stages: dict[FailoverStageKey, Sentence] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
     """The overrides whose end is not recorded yet."""

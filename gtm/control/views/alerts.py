@@ -19,10 +19,10 @@ from gtm.control.demand.forecaster import forecaster_of
 from gtm.control.diagnostics.etcd_space import etcd_database_of, etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
-from gtm.control.views.local_answers import local_answers_of
+from gtm.control.views.local_answers import local_answer_deviations_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.wording import alert_text
 from gtm.model.ids import Side
@@ -45,7 +45,7 @@ class IncidentTracker:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._incidents: list[Incident] = []
-        self._inputs: tuple[World, RoutingPlan, ProcessFacts] | None = None
+        self._inputs: tuple[World, RoutingPlan, LocalProcessHealth] | None = None
         self._findings: list[Finding] = []
         self._reuse_until = 0.0
         self._lock = threading.Lock()
@@ -84,7 +84,7 @@ class IncidentTracker:
         inputs = self._manager.world, self._manager.plan, self._facts(database)
         return await asyncio.get_running_loop().run_in_executor(executor, self._compute, *inputs)
 
-    def _compute(self, world: World, plan: RoutingPlan, facts: ProcessFacts) -> list[Incident]:
+    def _compute(self, world: World, plan: RoutingPlan, facts: LocalProcessHealth) -> list[Incident]:
         with self._lock:
             last_inputs = self._inputs
             if (
@@ -101,10 +101,10 @@ class IncidentTracker:
                 self._reuse_until = time.monotonic() + MAX_REUSE_S if is_large else 0.0
             return list(self._incidents)
 
-    def _facts(self, database: Database | None) -> ProcessFacts:
+    def _facts(self, database: Database | None) -> LocalProcessHealth:
         manager = self._manager
         forecaster = forecaster_of(self._manager)
-        return ProcessFacts(
+        return LocalProcessHealth(
             process_name=manager.name,
             unix_time_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
@@ -113,7 +113,7 @@ class IncidentTracker:
             etcd_shortage=etcd_shortage(database or etcd_database_of(manager)),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
-            answers_differing_from_plan=local_answers_of(manager),
+            answers_differing_from_plan=local_answer_deviations_of(manager),
             resource_findings=self._findings,
         )
 
@@ -138,7 +138,7 @@ def active_incidents(manager: Manager, database: Database | None = None) -> list
 def current_activity(manager: Manager) -> list[Activity]:
     """Return the rollouts, drains and drills that run as planned."""
     incidents = tracker_of(manager).latest
-    facts = ProcessFacts(
+    facts = LocalProcessHealth(
         unix_time_s=time.time(), state_age_s=manager.state_age_s(), previous_incidents=incidents
     )
     return compute_activity(manager.world, facts)

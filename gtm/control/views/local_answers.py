@@ -5,7 +5,7 @@ from typing import Protocol, runtime_checkable
 
 from gtm.control.manager_protocol import Manager
 from gtm.incidents.dns import local_answer_incident, local_answers_by_node
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import alert_text
 from gtm.model.vote import DroppedDnsAddresses
 
@@ -19,7 +19,7 @@ class AnswersLocally(Protocol):
         ...
 
 
-def local_answers_of(manager: object) -> tuple[DroppedDnsAddresses, ...] | None:
+def local_answer_deviations_of(manager: object) -> tuple[DroppedDnsAddresses, ...] | None:
     """Return the process's own deviations, or None if it does not answer DNS queries."""
     return manager.local_answers() if isinstance(manager, AnswersLocally) else None
 
@@ -29,8 +29,8 @@ def local_answer_alerts(manager: Manager, service_filter: str = "") -> list[str]
 
     `service_filter` limits them to one service, as `namespace/name`.
     """
-    own = local_answers_of(manager)
-    facts = ProcessFacts(
+    own = local_answer_deviations_of(manager)
+    facts = LocalProcessHealth(
         process_name=manager.name, is_etcd_connected=manager.connected, answers_differing_from_plan=own
     )
     alerts = []

@@ -41,7 +41,7 @@ class ExportsServices(Protocol):
         ...
 
 
-class _RenderedMetrics(NamedTuple):
+class _RenderedServiceMetrics(NamedTuple):
     cache_key: tuple[object, ...]
     text_by_metric: Mapping[str, str]
 
@@ -54,7 +54,7 @@ class ServiceMetrics:
         self._lock = asyncio.Lock()
         self._demand: DemandByCluster = {}
         self._fleet_cache_key: object = None
-        self._rendered_by_service: dict[str, _RenderedMetrics] = {}
+        self._rendered_by_service: dict[str, _RenderedServiceMetrics] = {}
         self.render_count = 0
 
     async def text(self, world: World, plan: RoutingPlan) -> bytes:
@@ -84,7 +84,7 @@ class ServiceMetrics:
                 for family, labels, value in _samples(world, key, service, demand, silent, max_clusters):
                     # Resource names contain nothing that a label value must escape.
                     lines[family.name] += f'{family.name}{{{labels}service="{name}"}} {value:.6g}\n'
-                rendered = _RenderedMetrics(cache_key, lines)
+                rendered = _RenderedServiceMetrics(cache_key, lines)
                 self.render_count += 1
             services[name] = rendered
         self._demand, self._fleet_cache_key, self._rendered_by_service = demand, fleet_cache_key, services

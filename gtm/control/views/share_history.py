@@ -25,7 +25,7 @@ MAX_SAMPLES = 120
 MAX_SERIES = 20_000
 """The maximum number of (service, source, cluster) series. Each takes about 400 bytes."""
 UNKNOWN = 255
-_Key = tuple[str, str, str]
+_ServiceSourceCluster = tuple[str, str, str]
 """Service, source and cluster."""
 
 
@@ -48,7 +48,7 @@ class Past(msgspec.Struct, frozen=True, kw_only=True):
     series: list[Series]
 
 
-class Samples:
+class ShareSamples:
     """A ring buffer of percentages for each key, one byte per sample, for a limited number of keys.
 
     At the limit, existing keys stay, and client sources take priority over in-cluster sources.
@@ -58,7 +58,7 @@ class Samples:
         self._max_series = max_series
         self._times: deque[float] = deque(maxlen=MAX_SAMPLES)
         self._count = 0
-        self._rings: dict[_Key, bytearray] = {}
+        self._rings: dict[_ServiceSourceCluster, bytearray] = {}
 
     def add(self, at_s: float, plan: RoutingPlan, demand: DemandByCluster) -> None:
         slot = self._count % MAX_SAMPLES
@@ -105,7 +105,7 @@ class Samples:
             ],
         )
 
-    def _put(self, key: _Key, ring_offset: int, percent: int) -> None:
+    def _put(self, key: _ServiceSourceCluster, ring_offset: int, percent: int) -> None:
         ring = self._rings.get(key)
         if ring is None:
             if len(self._rings) >= self._max_series:
@@ -120,7 +120,7 @@ class ShareHistory:
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
-        self._samples = Samples()
+        self._samples = ShareSamples()
         self._demand: DemandByCluster = {}
 
     def of(self, service: str, traffic_source: str = "") -> Past:
@@ -139,7 +139,7 @@ class ShareHistory:
         self._samples.add(time.time(), plan, self._demand)
 
 
-def _planned_percents(plan: RoutingPlan) -> Iterator[tuple[_Key, int]]:
+def _planned_percents(plan: RoutingPlan) -> Iterator[tuple[_ServiceSourceCluster, int]]:
     for kind in (SourceKind.CLIENTS, SourceKind.CLUSTER):
         for service, service_plan in plan.services.items():
             for route in service_plan.routes:

@@ -18,9 +18,9 @@ RETENTION_S = 86_400
 MAX_POINTS = 500_000
 STEPS = 180
 """The number of steps into which a time range is divided."""
-MetricValues = Sequence[float | None]
+PointValues = Sequence[float | None]
 
-MetricName = str
+ChartMetricName = str
 """The name of a metric."""
 
 
@@ -29,7 +29,7 @@ class NamedSeries(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     """The cluster, response code or response class."""
-    values: dict[MetricName, list[float | None]]
+    values: dict[ChartMetricName, list[float | None]]
     """For each metric, one value for each time in `at_s`. Null means no data."""
 
 
@@ -62,7 +62,7 @@ class SeriesStore:
         self._series_count = 0
         self.point_count = 0
 
-    def record(self, at_s: float, series_group: str, values_by_series: Mapping[str, MetricValues]) -> None:
+    def record(self, at_s: float, series_group: str, values_by_series: Mapping[str, PointValues]) -> None:
         """Set the current values of a group. Its other series have no data from now on."""
         self._latest = at_s = max(at_s, self._latest)  # the wall clock can be set back
         if self._since == -math.inf:
@@ -107,7 +107,7 @@ class SeriesStore:
         ]
         return TimeSeries(at_s=times, series=[series for series in resampled if _has_data(series)])
 
-    def _pack(self, at_s: float, metric_values: MetricValues) -> bytes:
+    def _pack(self, at_s: float, metric_values: PointValues) -> bytes:
         numbers = (math.nan if value is None else min(value, 1e30) for value in metric_values)
         return self._point_struct.pack(
             at_s, *numbers, *[math.nan] * (len(self._metrics) - len(metric_values))

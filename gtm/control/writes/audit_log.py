@@ -34,7 +34,7 @@ class AuditLogHead:
 
 
 @dataclass(frozen=True, slots=True)
-class AuditCheckpoint:
+class AuditPruneCheckpoint:
     """The number and hash of the last record that retention removed; 0 if it has removed none."""
 
     sequence: int = 0
@@ -42,7 +42,7 @@ class AuditCheckpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class AuditRecordLink:
     """The two hashes that tie a record into the chain. An unreadable record has no previous hash."""
 
     previous_digest: str | None
@@ -73,7 +73,7 @@ def next_records(head: AuditLogHead, record_fields: Mapping[str, object]) -> lis
     """Return the puts that append one record after `head`."""
     sequence = head.last_sequence + 1
     value = msgspec.json.encode({"sequence": sequence, "previous": head.last_record_digest, **record_fields})
-    encoded_head = msgspec.json.encode((sequence, _digest(value)))
+    encoded_head = msgspec.json.encode((sequence, _audit_record_digest(value)))
     return [Put(key_of(sequence), value), Put(HEAD, encoded_head)]
 
 
@@ -105,7 +105,7 @@ def check_chain(records: Sequence[tuple[str, bytes]]) -> list[str]:
     return check_links({key: link_of(value) for key, value in stored.items()}, head)
 
 
-def check_links(link_by_key: Mapping[str, Link], stored_head: bytes | None) -> list[str]:
+def check_links(link_by_key: Mapping[str, AuditRecordLink], stored_head: bytes | None) -> list[str]:
     """Like `check_chain`, from each record's hashes and the value of `audit/_head`."""
     records = sorted(key for key in link_by_key if sequence_of(key))
     problems = [f"{key}: is not an audit record" for key in sorted(link_by_key.keys() - set(records))]
@@ -138,7 +138,7 @@ def check_links(link_by_key: Mapping[str, Link], stored_head: bytes | None) -> l
 
 
 def check_start(
-    stored_checkpoint: bytes | None, first_sequence: int, first_record_link: Link | None
+    stored_checkpoint: bytes | None, first_sequence: int, first_record_link: AuditRecordLink | None
 ) -> list[str]:
     """Check that the oldest stored record, number `first_sequence` (0 = none), directly follows the
     checkpoint.
@@ -147,7 +147,7 @@ def check_start(
     """
     name = keys.AUDIT_CHECKPOINT
     try:
-        checkpoint = msgspec.json.decode(stored_checkpoint or b"{}", type=AuditCheckpoint)
+        checkpoint = msgspec.json.decode(stored_checkpoint or b"{}", type=AuditPruneCheckpoint)
     except msgspec.DecodeError as error:
         return [f"{name}: is unreadable, so the start of the audit log can't be checked: {error}"]
     if not first_sequence:
@@ -173,13 +173,13 @@ def sequence_of(store_key: str) -> int:
     return int(digits) if len(digits) == _DIGITS and digits.isascii() and digits.isdigit() else 0
 
 
-def link_of(encoded_record: bytes) -> Link:
+def link_of(encoded_record: bytes) -> AuditRecordLink:
     """The hashes of a stored record."""
     try:
         previous = msgspec.json.decode(encoded_record, type=_AuditChainLink).previous
     except (msgspec.DecodeError, UnicodeDecodeError):
         previous = None
-    return Link(previous, _digest(encoded_record))
+    return AuditRecordLink(previous, _audit_record_digest(encoded_record))
 
 
 class _AuditChainLink(msgspec.Struct):
@@ -187,5 +187,5 @@ class _AuditChainLink(msgspec.Struct):
     """The digest of the previous audit record."""
 
 
-def _digest(value: bytes) -> str:
+def _audit_record_digest(value: bytes) -> str:
     return hashlib.sha256(value).hexdigest()

@@ -18,7 +18,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.bulk import staging
-from gtm.store.bulk.staging import Progress, StagedChange
+from gtm.store.bulk.staging import FractionDoneCallback, StagedChange
 from gtm.store.bulk.stored_format import UndoEntry, Write
 from gtm.store.protocol import Store
 from gtm.waiting import cancel_and_wait, until_tick_s
@@ -27,7 +27,7 @@ RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0
 _AUDITED_NAME_BYTES = 500_000
 
-AuditHeadCheck = Callable[[audit_log.AuditLogHead], Awaitable[None]]
+PreCommitCheck = Callable[[audit_log.AuditLogHead], Awaitable[None]]
 """Runs before each attempt to append to the audit log. Raises StaleWrite to stop the change."""
 
 _log = structlog.get_logger()
@@ -37,10 +37,10 @@ async def write_bulk(
     store: Store,
     writes: Sequence[Write],
     previous_values: Sequence[UndoEntry],
-    commit: Callable[[StagedChange, AuditHeadCheck], Awaitable[object]],
+    commit: Callable[[StagedChange, PreCommitCheck], Awaitable[object]],
     *,
     deletion_approver_and_reason: tuple[str, str] | None,
-    on_progress: Progress,
+    on_progress: FractionDoneCallback,
 ) -> int:
     """Stage, commit and finish a change. Returns a revision at which it is in effect.
 
@@ -53,7 +53,7 @@ async def write_bulk(
             store,
             writes,
             previous_values,
-            confirm_owner_and_reason=deletion_approver_and_reason,
+            deletion_approver_and_reason=deletion_approver_and_reason,
             on_progress=lambda fraction: on_progress(fraction / 2),
         ) as staged:
             await commit(staged, _ConflictCheck(store, expected))
@@ -96,9 +96,9 @@ class _ConflictCheck:
                     raise StaleWrite(f"{key}: another change was written first; apply again")
         self._checked_audit_sequence = head.last_sequence
 
-    async def _resources_changed_since(self, audit_sequence: int) -> bool:
+    async def _resources_changed_since(self, last_checked_sequence: int) -> bool:
         """Skipping the listing after a drain keeps frequent drains from starving the bulk change."""
-        later = await self._store.list(keys.audit(""), start=audit_log.key_of(audit_sequence + 1))
+        later = await self._store.list(keys.audit(""), start=audit_log.key_of(last_checked_sequence + 1))
         return any(b'"documents"' in entry.value for entry in later.entries)
 
 

@@ -22,7 +22,7 @@ from gtm.policy.multicluster.implicit_services import is_implied
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlannedChange:
+class PlannedChangeSet:
     """A planned change. It fails a safety check if it adds an error or empties the fleet."""
 
     documents: Sequence[Document]
@@ -40,7 +40,7 @@ class PlannedChange:
         return {"diff": self.diff_lines} if dry_run else {}
 
 
-def prepare_text(world: World, manifest_text: str) -> PlannedChange:
+def prepare_text(world: World, manifest_text: str) -> PlannedChangeSet:
     """Plan applying the manifests in `manifest_text`. Raises ConfigError with all their validation errors."""
     documents, findings = load.load_documents(manifest_text)
     errors = [str(finding) for finding in findings if finding.severity is Severity.ERROR]
@@ -56,7 +56,7 @@ def prepare(
     keys_to_delete: Collection[DocumentKey] = (),
     *,
     load_findings: Sequence[Finding] = (),
-) -> PlannedChange:
+) -> PlannedChangeSet:
     """Plan writing `documents` and deleting `keys_to_delete`.
 
     `load_findings` are listed first in the result.
@@ -86,11 +86,11 @@ def prepare(
             "it may be serving traffic"
         )
         for document in documents
-        if _is_observed(document)
+        if _is_in_observe_mode(document)
         and document.key in current_documents
-        and not _is_observed(current_documents[document.key])
+        and not _is_in_observe_mode(current_documents[document.key])
     ]
-    return PlannedChange(
+    return PlannedChangeSet(
         documents=documents,
         change_descriptions=[*map(str, changes), *restored],
         diff_lines=[*(line for change in changes for line in change.lines()), *restored],
@@ -125,5 +125,5 @@ def with_changes_applied(
     return world.evolve(documents=Map(remaining | {document.key: document for document in documents}))
 
 
-def _is_observed(document: Document) -> bool:
+def _is_in_observe_mode(document: Document) -> bool:
     return isinstance(document, GlobalService) and document.spec.mode == "observe"

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
-from gtm.control.writes.bulk import AuditHeadCheck, audited_names, write_bulk
+from gtm.control.writes.bulk import PreCommitCheck, audited_names, write_bulk
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
@@ -22,7 +22,7 @@ from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
 from gtm.store import codec, keys
-from gtm.store.bulk.staging import Progress, StagedChange, finish, no_progress
+from gtm.store.bulk.staging import FractionDoneCallback, StagedChange, finish, no_progress
 from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, UndoEntry, Write, size_of
 from gtm.store.codec import DeletionApproval
 from gtm.store.fold import fold_batch
@@ -57,7 +57,7 @@ async def apply_documents(
     documents: Sequence[Document],
     actor: Actor,
     *,
-    on_progress: Progress = no_progress,
+    on_progress: FractionDoneCallback = no_progress,
 ) -> list[str]:
     """Write the resources that differ from the stored ones, and return their names in order.
 
@@ -112,7 +112,7 @@ async def change_documents(
     audit_action: str,
     *,
     audit_details: Mapping[str, object] | None = None,
-    on_progress: Progress = no_progress,
+    on_progress: FractionDoneCallback = no_progress,
 ) -> list[str]:
     """Write and delete resources as one safety-checked change, and return their names.
 
@@ -189,7 +189,7 @@ async def write_documents(
     extra_compares_and_puts: tuple[Sequence[Compare], Sequence[Put]] = ((), ()),
     audit_details: Mapping[str, object] | None = None,
     confirm_deletion: bool = False,
-    on_progress: Progress = no_progress,
+    on_progress: FractionDoneCallback = no_progress,
 ) -> int:
     """Write one change with its audit record, and return its revision. Call `guard_documents` first.
 
@@ -219,7 +219,7 @@ async def write_documents(
             if not writes:
                 raise
 
-    async def commit_staged(staged: StagedChange, check_before_attempt: AuditHeadCheck) -> Committed:
+    async def commit_staged(staged: StagedChange, check_before_attempt: PreCommitCheck) -> Committed:
         body = {
             "documents": audited_names(names),
             "deleted": audited_names(deleted_keys),
@@ -436,7 +436,7 @@ async def commit(
     audit_action: str,
     audit_details: Mapping[str, object],
     *,
-    check_before_attempt: AuditHeadCheck | None = None,
+    check_before_attempt: PreCommitCheck | None = None,
 ) -> Committed:
     """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
     body = {

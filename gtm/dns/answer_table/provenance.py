@@ -14,7 +14,7 @@ from gtm.model.changes import changed_keys
 from gtm.model.ids import RecordTypeCode, ServiceName
 from gtm.model.plan import ServicePlan
 
-GatewayAddresses = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
+GatewayAddressesByCluster = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
 """The gateway addresses that clients may be sent to, by cluster, gateway and address family."""
 
 
@@ -66,7 +66,7 @@ class TableInputs:
     """
 
     localities: tuple[str, ...]
-    gateway_addresses: GatewayAddresses
+    gateway_addresses: GatewayAddressesByCluster
     plans: Mapping[ServiceName, ServicePlan]
     services: Mapping[ServiceName, ServiceDns]
     steered_sets: Mapping[ServiceName, ServiceSteeredSets]

@@ -9,7 +9,7 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.report import HeadlessEndpointShard
 
-ReportedEndpoints = Mapping[ServiceKey, Mapping[tuple[str, str], HeadlessEndpointShard]]
+HeadlessEndpointsByService = Mapping[ServiceKey, Mapping[tuple[str, str], HeadlessEndpointShard]]
 """Ready endpoints by service, then by cluster and shard, as in the fleet state."""
 
 PortNameAndNumber = tuple[str, int]
@@ -52,7 +52,7 @@ DEFAULT_SERVICE_DNS = ServiceDns()
 def service_dns(
     services: Iterable[GlobalService],
     create_revision_by_service: Mapping[str, int] | None = None,
-    reported_endpoints: ReportedEndpoints | None = None,
+    reported_endpoints: HeadlessEndpointsByService | None = None,
     previous: Mapping[str, ServiceDns] | None = None,
 ) -> dict[str, ServiceDns]:
     """Return each service's DNS inputs by `namespace/name`, reusing unchanged entries from `previous`.

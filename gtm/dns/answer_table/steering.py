@@ -12,7 +12,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from gtm.dns.protocol.edns import Caveat
+from gtm.dns.protocol.edns import DnsAnswerCaveat
 from gtm.model.ids import ServiceName
 
 FALLBACK = "(fallback)"
@@ -28,8 +28,8 @@ Ipv4AndIpv6PrefixLengths = tuple[int, int]
 """The IPv4 and IPv6 prefix lengths whose clients share an answer."""
 IndexIntoShares = int
 """An index into `SteeredSet.shares`, or -1 for none."""
-CaveatCode = int
-"""The value of a `Caveat`."""
+AnswerCaveatCode = int
+"""The value of a `DnsAnswerCaveat`."""
 ReasonName = str
 """The name of a reason for a cluster's share."""
 
@@ -57,7 +57,7 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
     shares: tuple[Shares, ...]
     by_locality: tuple[IndexIntoShares, ...]
     affinity: Ipv4AndIpv6PrefixLengths | None = None
-    caveats: tuple[CaveatCode, ...] = ()
+    caveats: tuple[AnswerCaveatCode, ...] = ()
     reasons: tuple[bytes, ...] = ()
     words: tuple[ReasonName, ...] = ()
     """The distinct reason names, which `reasons` refers to by index."""
@@ -90,8 +90,8 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
         pairs = zip(self.shares[index], self.reasons[index], strict=True)
         return {cluster: self.words[reason_index] for (cluster, _), reason_index in pairs}
 
-    def caveat_of(self, locality_index: int) -> Caveat:
-        return Caveat(self.caveats[locality_index]) if self.caveats else Caveat.NONE
+    def caveat_of(self, locality_index: int) -> DnsAnswerCaveat:
+        return DnsAnswerCaveat(self.caveats[locality_index]) if self.caveats else DnsAnswerCaveat.NONE
 
     def shares_of(self, locality_index: int) -> Shares | None:
         """Return the shares of a locality, or None if it gets no addresses."""

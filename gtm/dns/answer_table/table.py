@@ -17,7 +17,7 @@ from gtm.dns.answer_table.lazy_dict import LazyDict
 from gtm.dns.answer_table.steering import Shares, SteeredSet, interleave
 from gtm.dns.geo.ranges import ClientLocalities, IPAddress, pack_intervals, unpack_intervals
 from gtm.dns.protocol.key_set import Signing
-from gtm.dns.protocol.message import Rrset, Type, name_end
+from gtm.dns.protocol.message import Rrset, RRType, name_end
 from gtm.dns.zones.transfer_acl import TransferRules
 from gtm.model.errors import GtmError
 from gtm.model.ids import RecordTypeCode
@@ -107,13 +107,13 @@ class _RawZone(ZoneTable, frozen=True, array_like=True):
     nodes: dict[bytes, msgspec.Raw]  # type: ignore[assignment]
 
 
-class _RawBody(TableBody, frozen=True, array_like=True):
+class _RawTableBody(TableBody, frozen=True, array_like=True):
     """A table body whose nodes are still encoded."""
 
     zones: dict[bytes, _RawZone]  # type: ignore[assignment]
 
 
-_DECODER = msgspec.msgpack.Decoder(_RawBody)
+_DECODER = msgspec.msgpack.Decoder(_RawTableBody)
 
 
 class AnswerTable:
@@ -218,7 +218,7 @@ class AnswerTable:
         if encoded is None:
             return None
         if encoded[:1] == _SAME_AS_A_MARKER:
-            a_set = self.steered(node, Type.A)
+            a_set = self.steered(node, RRType.A)
             assert a_set is not None
             return msgspec.structs.replace(a_set, addresses=_ADDRESSES_DECODER.decode(encoded[1:]))
         steered_set = self._steered.get(encoded)
@@ -332,7 +332,7 @@ class AnswerTable:
         return hash((self.digest, self.serial))
 
 
-def _with_lazy_nodes(raw: _RawBody) -> TableBody:
+def _with_lazy_nodes(raw: _RawTableBody) -> TableBody:
     """Wrap the body so that its nodes are decoded on demand."""
     zones = {
         key: ZoneTable(
@@ -344,12 +344,12 @@ def _with_lazy_nodes(raw: _RawBody) -> TableBody:
 
 
 def _soa(zone: ZoneTable, serial: int) -> Rrset:
-    records = zone.nodes[zone.origin.lower()].sets[Type.SOA]
+    records = zone.nodes[zone.origin.lower()].sets[RRType.SOA]
     rdata = records.rdatas[0]
     if zone.serial_derived:
         serial_offset = name_end(rdata, name_end(rdata, 0))
         rdata = rdata[:serial_offset] + serial.to_bytes(4, "big") + rdata[serial_offset + 4 :]
-    return Rrset(zone.origin, Type.SOA, records.ttl, (rdata,))
+    return Rrset(zone.origin, RRType.SOA, records.ttl, (rdata,))
 
 
 def build_table(
@@ -398,12 +398,12 @@ def encode_steered(steered: SteeredSet) -> bytes:
 
 def encode_families(sets_by_rtype: Mapping[int, SteeredSet]) -> dict[int, bytes]:
     """Encode a name's steered sets. Data that the address families share is stored once, under type A."""
-    a_set = sets_by_rtype.get(Type.A)
+    a_set = sets_by_rtype.get(RRType.A)
     encoded_sets = {}
     for rtype, steered in sets_by_rtype.items():
         if (
             a_set is not None
-            and rtype == Type.AAAA
+            and rtype == RRType.AAAA
             and msgspec.structs.replace(steered, addresses=a_set.addresses) == a_set
         ):
             encoded_sets[rtype] = _SAME_AS_A_MARKER + _ENCODER.encode(steered.addresses)

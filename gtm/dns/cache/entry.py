@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
-from gtm.dns.answer import Response, Secrets
+from gtm.dns.answer import ResponderSettings, Response
 from gtm.dns.answer_table.steering import FALLBACK, VariantCycle
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.ranges import IPAddress
@@ -18,12 +18,12 @@ from gtm.dns.protocol.message import Rcode
 
 QueryCounter = list[int]
 Variant = tuple[bytes, QueryCounter]
-RotationKey = tuple[bytes, int, int]
+VariantRotationKey = tuple[bytes, int, int]
 QueryLabels = tuple[int, int, str, str]
 """Metric labels: query type, RCODE, decision, and the cluster and reason joined by a space (or empty)."""
 
 
-class AnswerCategory(StrEnum):
+class AnswerMetricCategory(StrEnum):
     """The kind of answer that a query got: the `decision` label of gtm_dns_queries_total."""
 
     STEERED = "steered"
@@ -37,7 +37,7 @@ class AnswerCategory(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NativeCacheEntry:
+class NativeCacheVariant:
     """One variant of a response, in the format of the compiled loop.
 
     `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `records_wire` holds the
@@ -62,13 +62,13 @@ class NativeCacheEntry:
 class FrontCache(Protocol):
     """A cache that answers queries before Python sees them and shares its counters (gtm.dns.native)."""
 
-    def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
+    def set_table(self, table: AnswerTable, secrets: ResponderSettings) -> bool:
         """Switch to this table and clear the cache."""
 
     def create_rotation(self, variant_order: Sequence[int]) -> Callable[[], int] | None:
         """Return a shared counter over the cycle, or None if one cannot be allocated."""
 
-    def add_entry(self, entry: NativeCacheEntry) -> bool:
+    def add_entry(self, entry: NativeCacheVariant) -> bool:
         """Add an entry. Return False if the cache is full."""
 
     def clear(self) -> None:
@@ -94,13 +94,13 @@ class CacheEntry:
     transport: str
     rcode: int
     qtype: int
-    decision: AnswerCategory
+    decision: AnswerMetricCategory
     is_steered: bool
     locality_index: int
     ede_option_encodings: tuple[bytes, ...] = ()
 
 
-class CachePool:
+class LocalityEntryPool:
     """The entries of one locality and transport, by normalized query. Entries in use survive the eviction of
     the older of two generations. `raw` indexes them by the exact bytes of queries without options.
     """
@@ -123,7 +123,9 @@ _LABELED_META_TYPES = frozenset((251, 252, 255))
 """The types above 65 that get their own metric label: IXFR, AXFR and ANY."""
 
 
-def query_labels(qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str) -> QueryLabels:
+def query_labels(
+    qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str
+) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
     return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster_and_reason
 
@@ -135,7 +137,7 @@ def to_native_entry(
     metric_labels: QueryLabels,
     *,
     table_has_signed_zone: bool,
-) -> NativeCacheEntry | None:
+) -> NativeCacheVariant | None:
     """Convert a variant for the compiled loop.
 
     Return None if it is truncated or depends on more than the name, type and locality.
@@ -158,7 +160,7 @@ def to_native_entry(
     additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
     if additionals != expected_additionals or (opt_size and not wire.endswith(ede_option)):
         return None
-    return NativeCacheEntry(
+    return NativeCacheVariant(
         name=entry.normalized_query[12:qname_end],
         qtype=entry.qtype,
         locality_index=entry.locality_index,
@@ -174,22 +176,22 @@ def to_native_entry(
     )
 
 
-def decision_of(response: Response) -> AnswerCategory:
+def decision_of(response: Response) -> AnswerMetricCategory:
     """Classify a response for the query metrics."""
     result = response.lookup_result
     if result is None:
-        return AnswerCategory.REFUSED if response.rcode == Rcode.REFUSED else AnswerCategory.ERROR
+        return AnswerMetricCategory.REFUSED if response.rcode == Rcode.REFUSED else AnswerMetricCategory.ERROR
     if result.rcode == Rcode.NXDOMAIN:
-        return AnswerCategory.NXDOMAIN
+        return AnswerMetricCategory.NXDOMAIN
     if result.selection is not None:
-        return AnswerCategory.STEERED
+        return AnswerMetricCategory.STEERED
     if not result.authoritative:
-        return AnswerCategory.REFERRAL
-    return AnswerCategory.STATIC if result.answer else AnswerCategory.NODATA
+        return AnswerMetricCategory.REFERRAL
+    return AnswerMetricCategory.STATIC if result.answer else AnswerMetricCategory.NODATA
 
 
-def with_fallback_decision(decision: AnswerCategory, cluster_and_reason: str) -> AnswerCategory:
+def with_fallback_decision(decision: AnswerMetricCategory, cluster_and_reason: str) -> AnswerMetricCategory:
     """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    if decision == AnswerCategory.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
-        return AnswerCategory.FALLBACK
+    if decision == AnswerMetricCategory.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
+        return AnswerMetricCategory.FALLBACK
     return decision

@@ -6,11 +6,11 @@ no EDNS options and a definitely negative answer. Its responses match gtm.dns.an
 """
 
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
-from gtm.dns.cache.entry import AnswerCategory
+from gtm.dns.cache.entry import AnswerMetricCategory
 from gtm.dns.cache.fast_denial import SignedDenials
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.edns import UDP_SIZE
-from gtm.dns.protocol.message import Rcode, Type, section_to_wire
+from gtm.dns.protocol.message import Rcode, RRType, section_to_wire
 from gtm.dns.responder.lookup import negative_soa
 
 _QUERY_COUNTS = (b"\0\1\0\0\0\0\0\0", b"\0\1\0\0\0\0\0\1")
@@ -19,12 +19,12 @@ _OPT_BY_DO_BIT = (
     b"\0\0\x29" + UDP_SIZE.to_bytes(2, "big") + b"\0\0\x80\0\0\0",
 )
 _MIN_TYPE, _MAX_TYPE = 1, 248
-_SLOW_PATH_TYPES = frozenset((Type.OPT, Type.DS, Type.NXNAME))
+_SLOW_PATH_TYPES = frozenset((RRType.OPT, RRType.DS, RRType.NXNAME))
 _PROOF_TYPES = frozenset((46, 47))
 """RRSIG and NSEC. A query for these types gets the proof itself as its answer."""
 
 
-NegativeResponse = tuple[bytes, Rcode, int, AnswerCategory]
+NegativeResponse = tuple[bytes, Rcode, int, AnswerMetricCategory]
 """The response, RCODE, query type and decision. The decision may differ from the RCODE (RFC 9824)."""
 
 
@@ -139,7 +139,7 @@ class NegativeResponder:
         ):
             return None
         is_truncated = denial[0][2] & 0x02
-        return *denial, qtype, AnswerCategory.ERROR if is_truncated else AnswerCategory.NXDOMAIN
+        return *denial, qtype, AnswerMetricCategory.ERROR if is_truncated else AnswerMetricCategory.NXDOMAIN
 
     def _has_delegation_or_dname(self, origin: bytes, zone: ZoneTable) -> bool:
         """Return whether the zone has any delegation or DNAME. The result is cached."""
@@ -177,8 +177,8 @@ class NegativeResponder:
         if (
             qtype in node.sets
             or qtype in node.steered
-            or Type.CNAME in node.sets
-            or Type.CNAME in node.steered
+            or RRType.CNAME in node.sets
+            or RRType.CNAME in node.steered
         ):
             return None
         return self._render(
@@ -213,12 +213,12 @@ class NegativeResponder:
             return None
         flags = bytes((0x84 | (query[2] & 1), (query[3] & 0x10) | rcode))
         counts = b"\0\1\0\0\0\1\0\1" if opt else b"\0\1\0\0\0\1\0\0"
-        decision = AnswerCategory.NODATA if rcode == Rcode.NOERROR else AnswerCategory.NXDOMAIN
+        decision = AnswerMetricCategory.NODATA if rcode == Rcode.NOERROR else AnswerMetricCategory.NXDOMAIN
         return query[:2] + flags + counts + query[12:question_end] + section + opt, rcode, qtype, decision
 
 
 def _is_delegation_or_dname(node: Node) -> bool:
-    return node.cut or Type.DNAME in node.sets
+    return node.cut or RRType.DNAME in node.sets
 
 
 def _is_under_delegation_or_dname(

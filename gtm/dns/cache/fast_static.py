@@ -10,11 +10,11 @@ import struct
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.edns import UDP_SIZE
-from gtm.dns.protocol.message import CLASS_IN, Type
+from gtm.dns.protocol.message import CLASS_IN, RRType
 
 _RR_HEADER = struct.Struct("!HHHIH")
 _QNAME_POINTER = 0xC00C
-_PLAIN_TYPES = frozenset((Type.A, Type.AAAA, 16, 44, 52, 257))
+_PLAIN_TYPES = frozenset((RRType.A, RRType.AAAA, 16, 44, 52, 257))
 """A, AAAA, TXT, SSHFP, TLSA, CAA."""
 
 _QUERY_COUNTS = (b"\0\1\0\0\0\0\0\0", b"\0\1\0\0\0\0\0\1")
@@ -91,10 +91,10 @@ class StaticResponder:
         nodes = zone.nodes
         for start in label_offsets:
             node = nodes.get(lower_name[start:])
-            if node is None or node.cut or Type.DNAME in node.sets:
+            if node is None or node.cut or RRType.DNAME in node.sets:
                 return None
         node = nodes[lower_name]
         records = node.sets.get(qtype)
-        if records is None or node.steered or Type.CNAME in node.sets or len(records.rdatas) != 1:
+        if records is None or node.steered or RRType.CNAME in node.sets or len(records.rdatas) != 1:
             return None
         return records.ttl, records.rdatas[0]

@@ -8,11 +8,11 @@ This module splits the OPT record into a core for the cache key and the options 
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.geo.ranges import ClientLocalities, IPAddress, unmapped
 from gtm.dns.protocol.cookies import check_cookie
 from gtm.dns.protocol.edns import UDP_SIZE, Edns, opt_to_wire, read_edns
-from gtm.dns.protocol.message import MalformedMessageError, RawRecord, Type
+from gtm.dns.protocol.message import MalformedMessageError, RawRecord, RRType
 
 _OPT_PREFIX = b"\0\0\x29"
 _EMPTY_OPT_SIZE = 11
@@ -26,7 +26,7 @@ _COOKIE_SHAPE_AGE_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class QueryShape:
+class EdnsShape:
     """A parsed OPT record.
 
     `normalized_opt` is an equivalent OPT record without options, and `max_response_bytes` the maximum
@@ -48,12 +48,12 @@ class QueryShape:
     is_cacheable: bool = True
 
 
-class QueryShapeCache:
+class EdnsShapeCache:
     """A bounded cache of parsed OPT records by client. Those with a cookie last a minute."""
 
     def __init__(
         self,
-        secrets: Secrets,
+        secrets: ResponderSettings,
         localities: ClientLocalities,
         locate_client: Callable[[str], tuple[int, IPAddress]],
         now: float,
@@ -61,12 +61,12 @@ class QueryShapeCache:
         self._secrets = secrets
         self._localities = localities
         self._locate_client = locate_client
-        self._udp_shapes: dict[tuple[str, bytes], QueryShape] = {}
-        self._tcp_shapes: dict[tuple[str, bytes], QueryShape] = {}
+        self._udp_shapes: dict[tuple[str, bytes], EdnsShape] = {}
+        self._tcp_shapes: dict[tuple[str, bytes], EdnsShape] = {}
         self._cookies_expired_at = now
 
-    def get(self, client_ip: str, opt_wire: bytes, transport: str, now: float) -> QueryShape | None:
-        """Return the result of `parse_query_shape` for the bytes after a query's question."""
+    def get(self, client_ip: str, opt_wire: bytes, transport: str, now: float) -> EdnsShape | None:
+        """Return the result of `parse_edns_shape` for the bytes after a query's question."""
         if now - self._cookies_expired_at > _COOKIE_SHAPE_AGE_S:
             self._cookies_expired_at = now
             for shapes in (self._udp_shapes, self._tcp_shapes):
@@ -76,7 +76,7 @@ class QueryShapeCache:
         query_shape = shapes.get((client_ip, opt_wire))
         if query_shape is None:
             _, client = self._locate_client(client_ip)
-            query_shape = parse_query_shape(opt_wire, client, transport, self._secrets, self._localities, now)
+            query_shape = parse_edns_shape(opt_wire, client, transport, self._secrets, self._localities, now)
             if query_shape is not None:
                 if len(shapes) >= _MAX_SHAPES:
                     shapes.clear()
@@ -84,14 +84,14 @@ class QueryShapeCache:
         return query_shape
 
 
-def parse_query_shape(
+def parse_edns_shape(
     opt_wire: bytes,
     client: IPAddress,
     transport: str,
-    secrets: Secrets,
+    secrets: ResponderSettings,
     localities: ClientLocalities,
     now: float,
-) -> QueryShape | None:
+) -> EdnsShape | None:
     """Parse the bytes after the question of a query from `client`.
 
     Return None, for the slow path, on extra records, other EDNS versions, errors and rejected cookies.
@@ -102,7 +102,7 @@ def parse_query_shape(
         return None
     udp_size, ttl = int.from_bytes(opt_wire[3:5], "big"), int.from_bytes(opt_wire[5:9], "big")
     try:
-        edns = read_edns([RawRecord(True, Type.OPT, udp_size, ttl, opt_wire[_EMPTY_OPT_SIZE:])], transport)
+        edns = read_edns([RawRecord(True, RRType.OPT, udp_size, ttl, opt_wire[_EMPTY_OPT_SIZE:])], transport)
     except MalformedMessageError:
         return None
     if edns is None or edns.error:
@@ -111,8 +111,13 @@ def parse_query_shape(
 
 
 def _shape_from_edns(
-    edns: Edns, client: IPAddress, transport: str, secrets: Secrets, localities: ClientLocalities, now: float
-) -> QueryShape | None:
+    edns: Edns,
+    client: IPAddress,
+    transport: str,
+    secrets: ResponderSettings,
+    localities: ClientLocalities,
+    now: float,
+) -> EdnsShape | None:
     server_cookie, has_valid_cookie = b"", False
     if edns.cookie and secrets.cookies is not None:
         cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
@@ -135,7 +140,7 @@ def _shape_from_edns(
         if scope
         else options_without_scope
     )
-    return QueryShape(
+    return EdnsShape(
         normalized_opt=bare_opt_record(max_size, dnssec_ok=edns.dnssec_ok, compact_ok=edns.compact_ok),
         max_response_bytes=max_size if transport == "udp" else 65535,
         ecs_address=ecs_address,

@@ -9,18 +9,18 @@ from collections.abc import Callable, Iterator
 from ipaddress import ip_address
 from itertools import cycle
 
-from gtm.dns.answer import Response, Secrets, respond
+from gtm.dns.answer import ResponderSettings, Response, respond
 from gtm.dns.answer_table.steering import VariantCycle, static_cycle
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.entry import (
-    AnswerCategory,
+    AnswerMetricCategory,
     CacheEntry,
-    CachePool,
     FrontCache,
+    LocalityEntryPool,
     QueryCounter,
     QueryLabels,
-    RotationKey,
     Variant,
+    VariantRotationKey,
     decision_of,
     query_labels,
     to_native_entry,
@@ -28,10 +28,10 @@ from gtm.dns.cache.entry import (
 )
 from gtm.dns.cache.fast_negative import NegativeResponder
 from gtm.dns.cache.fast_static import StaticResponder
-from gtm.dns.cache.query_key import QueryShape, QueryShapeCache, is_valid_qname
+from gtm.dns.cache.query_key import EdnsShape, EdnsShapeCache, is_valid_qname
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.edns import UDP_SIZE, caveat_options
-from gtm.dns.protocol.message import Rcode, Type
+from gtm.dns.protocol.message import Rcode, RRType
 from gtm.dns.responder.lookup_result import LookupResult
 
 CACHE_LIMIT = 49152
@@ -58,7 +58,7 @@ class ResponseCache:
     def __init__(
         self,
         table: AnswerTable,
-        secrets: Secrets,
+        secrets: ResponderSettings,
         pick_cycle_start: Callable[[int], int],
         front_cache: FrontCache | None = None,
     ) -> None:
@@ -66,8 +66,8 @@ class ResponseCache:
         self._secrets = secrets
         self._pick_cycle_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
-        self._negative_counters: dict[tuple[int, int, AnswerCategory], QueryCounter] = {}
-        self._rotations: dict[RotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
+        self._negative_counters: dict[tuple[int, int, AnswerMetricCategory], QueryCounter] = {}
+        self._rotations: dict[VariantRotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
         self.dropped = 0
         self.now = 0.0
         self.last_query_had_valid_cookie = False
@@ -76,11 +76,11 @@ class ResponseCache:
         self.set_table(table)
 
     @property
-    def secrets(self) -> Secrets:
+    def secrets(self) -> ResponderSettings:
         """The server settings and keys that responses use."""
         return self._secrets
 
-    def set_secrets(self, secrets: Secrets, table: AnswerTable | None = None) -> None:
+    def set_secrets(self, secrets: ResponderSettings, table: AnswerTable | None = None) -> None:
         """Switch to new secrets, and to `table` if one is given."""
         self._secrets = secrets
         self.set_table(table or self.table)
@@ -102,14 +102,14 @@ class ResponseCache:
         self._negative_responder = NegativeResponder(table, max_size, self._secrets.signer)
         self._static_responder = StaticResponder(table, max_size)
         locality_count = len(table.localities.names)
-        self._udp_pools = [CachePool() for _ in range(locality_count)]
-        self._tcp_pools = [CachePool() for _ in range(locality_count)]
+        self._udp_pools = [LocalityEntryPool() for _ in range(locality_count)]
+        self._tcp_pools = [LocalityEntryPool() for _ in range(locality_count)]
         self._entry_count = self._raw_key_count = 0
         self._located_clients: dict[str, tuple[int, IPAddress]] = {}
         self.caches: dict[str, dict[bytes, CacheEntry]] = {}
-        self._shapes = QueryShapeCache(self._secrets, table.localities, self._locate_client, self.now)
+        self._shapes = EdnsShapeCache(self._secrets, table.localities, self._locate_client, self.now)
 
-    def _find(self, pool: CachePool, key: bytes) -> CacheEntry | None:
+    def _find(self, pool: LocalityEntryPool, key: bytes) -> CacheEntry | None:
         """Return the entry for `key`, promoting it from the older generation if necessary."""
         entry = pool.young.get(key)
         if entry is None and pool.old:
@@ -118,7 +118,7 @@ class ResponseCache:
                 self._store(pool, key, entry)
         return entry
 
-    def _store(self, pool: CachePool, key: bytes, entry: CacheEntry) -> None:
+    def _store(self, pool: LocalityEntryPool, key: bytes, entry: CacheEntry) -> None:
         """Store an entry. When the young generations together reach the limit, evict all the old ones."""
         if self._entry_count >= CACHE_LIMIT:
             for locality_pool in (*self._udp_pools, *self._tcp_pools):
@@ -127,7 +127,7 @@ class ResponseCache:
         self._entry_count += 1
         pool.young[key] = entry
 
-    def _index_raw(self, pool: CachePool, raw_query_key: bytes, entry: CacheEntry) -> None:
+    def _index_raw(self, pool: LocalityEntryPool, raw_query_key: bytes, entry: CacheEntry) -> None:
         """Also index the entry by these raw query bytes."""
         if self._raw_key_count >= CACHE_LIMIT:
             for locality_pool in (*self._udp_pools, *self._tcp_pools):
@@ -222,7 +222,7 @@ class ResponseCache:
         query: bytes,
         qname_end: int,
         lower_name: bytes,
-        shape: QueryShape,
+        shape: EdnsShape,
         client_ip: str,
         transport: str,
     ) -> bytes | None:
@@ -281,12 +281,12 @@ class ResponseCache:
         self,
         query: bytes,
         transport: str,
-        rdlength_and_options_size: int = 2,
+        response_opt_tail_size: int = 2,
         max_response_bytes: int = 65535,
     ) -> bytes | None:
         """Return NXDOMAIN or NODATA if the fast path can prove it and the options still fit."""
         negative = self._negative_responder.answer(query, self.now, over_tcp=transport != "udp")
-        if negative is None or len(negative[0]) - 2 + rdlength_and_options_size > max_response_bytes:
+        if negative is None or len(negative[0]) - 2 + response_opt_tail_size > max_response_bytes:
             return None
         wire, rcode, qtype, decision = negative
         counter = self._negative_counters.get((qtype, rcode, decision))
@@ -300,7 +300,7 @@ class ResponseCache:
 
     def _count_removed_name_query(self, query: bytes, qtype: int) -> None:
         name = query[12 : query.find(b"\0", 12) + 1].lower()
-        if name in self.removed_name_queries and qtype in (Type.A, Type.AAAA):
+        if name in self.removed_name_queries and qtype in (RRType.A, RRType.AAAA):
             self.removed_name_queries[name] += 1
 
     def _create_entry(
@@ -362,14 +362,16 @@ class ResponseCache:
         """Create an entry with a single variant."""
         return CacheEntry(
             next_variant_index=_ALWAYS_FIRST,
-            variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerCategory.STATIC, ""))],
+            variants=[
+                (response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerMetricCategory.STATIC, ""))
+            ],
             cycle=_SINGLE_VARIANT_CYCLE,
             normalized_query=normalized_query,
             client=client,
             transport=transport,
             rcode=Rcode.NOERROR,
             qtype=qtype,
-            decision=AnswerCategory.STATIC,
+            decision=AnswerMetricCategory.STATIC,
             is_steered=False,
             locality_index=locality_index,
         )
@@ -460,17 +462,21 @@ class ResponseCache:
         )
 
     def _counter(
-        self, qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str
+        self, qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str
     ) -> QueryCounter:
         return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster_and_reason), [0])
 
-    def _count(self, qtype: int, rcode: int, decision: AnswerCategory, cluster_and_reason: str = "") -> None:
+    def _count(
+        self, qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str = ""
+    ) -> None:
         self._counter(qtype, rcode, decision, cluster_and_reason)[0] += 1
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""
         qname_end = query.find(b"\0", 12) + 1
-        self._count((query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerCategory.STATIC)
+        self._count(
+            (query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerMetricCategory.STATIC
+        )
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield query counts by type, RCODE, decision and cluster. The counts survive table changes."""

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.model.plan import Route
 from gtm.model.reason import Reason
 
@@ -18,7 +18,7 @@ ClusterRecordsByType = Mapping[str, Mapping[int, tuple[bytes, ...]]]
 
 Weights = Mapping[str, int]
 
-FAMILIES = {int(Type.A): "IPv4", int(Type.AAAA): "IPv6"}
+FAMILIES = {int(RRType.A): "IPv4", int(RRType.AAAA): "IPv6"}
 
 _RAMP_REASONS = (Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPARING)
 
@@ -48,7 +48,7 @@ def family_weights(
         and route
         and any(target.cluster in v4 and target.because.reason in _RAMP_REASONS for target in route.targets)
     ):
-        majority_types.append(Type.A)
+        majority_types.append(RRType.A)
     return {
         rtype: cluster_weights if rtype in majority_types or not majority_types else {}
         for rtype, cluster_weights in by_family.items()
@@ -75,10 +75,10 @@ def fail_over_families(
         down = {name for name, family in failed_rtype_by_cluster.items() if family == rtype}
         if down.isdisjoint(weights_by_family[rtype]):
             continue
-        types = (Type.A, Type.CNAME) if rtype == Type.A else (Type.AAAA,)
+        types = (RRType.A, RRType.CNAME) if rtype == RRType.A else (RRType.AAAA,)
         usable = {name for name in records.keys() - down if any(map(records[name].get, types))}
         failover_weights = _without_clusters(weights, down, usable, route)
-        if not failover_weights and rtype == Type.A:
+        if not failover_weights and rtype == RRType.A:
             # IPv6 needs no last resort: an empty answer makes dual-stack clients use IPv4.
             if settings.fails_open:
                 continue
@@ -86,7 +86,7 @@ def fail_over_families(
         weights_by_family[rtype] = family_weights(
             failover_weights, records, route, answers_partial_family=settings.answers_partial_family
         )[rtype]
-        if rtype == Type.A and failover_weights:
+        if rtype == RRType.A and failover_weights:
             cname_weights = failover_weights
     return weights_by_family, cname_weights
 
@@ -113,7 +113,9 @@ def partial_family_warnings(
     `family_weights_per_route` holds each route's result of `family_weights`.
     """
     if (
-        len({(not rdatas.get(Type.A), not rdatas.get(Type.AAAA)) for rdatas in records.values() if rdatas})
+        len(
+            {(not rdatas.get(RRType.A), not rdatas.get(RRType.AAAA)) for rdatas in records.values() if rdatas}
+        )
         < 2
     ):
         return []
@@ -133,7 +135,7 @@ def partial_family_warnings(
                 else "go only to the other clusters, regardless of the weights"
             )
             warnings.append(
-                f"no {family} address in {', '.join(sorted(without_family))}, so {Type(rtype).name} queries "
-                f"{effect}; add one, or see dns.partialFamily"
+                f"no {family} address in {', '.join(sorted(without_family))}, so {RRType(rtype).name} "
+                f"queries {effect}; add one, or see dns.partialFamily"
             )
     return warnings

@@ -10,7 +10,7 @@ import msgspec
 
 from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.answer_table.steering import SteeredSet
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.model.plan import ServicePlan
 from gtm.model.syntax.ip_prefix import is_address
@@ -51,7 +51,7 @@ def _weights_by_rdata(
         rdata = ip_address(value).packed if is_address(value) else name_from_text(value + ".").lower()
         rdatas: tuple[bytes, ...] = (rdata,)
         if rdata in flattened_cnames:
-            rdatas = flattened_cnames[rdata].v6 if rtype == Type.AAAA else flattened_cnames[rdata].v4
+            rdatas = flattened_cnames[rdata].v6 if rtype == RRType.AAAA else flattened_cnames[rdata].v4
         for rdata in rdatas:
             rdata_weights[rdata] = rdata_weights.get(rdata, 0) + weight / len(rdatas)
     return rdata_weights

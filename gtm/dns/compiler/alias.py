@@ -14,8 +14,8 @@ from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.answer_table.steering import SteeredSet
 from gtm.dns.answer_table.table import Node, Records, ZoneTable, encode_steered
 from gtm.dns.compiler.host_claims import apex_of
-from gtm.dns.protocol.edns import Caveat
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import ROOT, WILDCARD, ancestors, name_to_text
 from gtm.dns.rdata.parser import MAX_TTL
 from gtm.dns.zone import Zone
@@ -23,7 +23,7 @@ from gtm.model.ids import ServiceName
 
 _MAX_CHAIN = 16
 _RETRY_S = 5
-_FAMILIES = (Type.A, Type.AAAA)
+_FAMILIES = (RRType.A, RRType.AAAA)
 
 
 def external_alias_targets(zones: Iterable[Zone]) -> frozenset[bytes]:
@@ -32,7 +32,7 @@ def external_alias_targets(zones: Iterable[Zone]) -> frozenset[bytes]:
     external_targets = set()
     for zone in zones_by_key.values():
         for types in zone.records.values():
-            alias, seen = types.get(Type.ALIAS), set[bytes]()
+            alias, seen = types.get(RRType.ALIAS), set[bytes]()
             while alias is not None and (target := alias.rdatas[0].lower()) not in seen:
                 seen.add(target)
                 apex = next(
@@ -42,7 +42,7 @@ def external_alias_targets(zones: Iterable[Zone]) -> frozenset[bytes]:
                     external_targets.add(target)
                     break
                 target_records = zones_by_key[apex].records.get(target, {})
-                alias = target_records.get(Type.CNAME) or target_records.get(Type.ALIAS)
+                alias = target_records.get(RRType.CNAME) or target_records.get(RRType.ALIAS)
     return frozenset(external_targets)
 
 
@@ -58,7 +58,7 @@ class ChainEnd(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class AliasChains:
+class AliasChainResolver:
     """Follows CNAME and ALIAS records through the served zones, up to a name in `service_by_steered_name`."""
 
     tables_by_origin: Mapping[bytes, ZoneTable]
@@ -74,7 +74,7 @@ class AliasChains:
             if apex is None or key is None:
                 return ChainEnd(target, ttl)
             node = self.tables_by_origin[apex].nodes[key]
-            alias = node.sets.get(Type.CNAME) or self.zones[apex].records.get(key, {}).get(Type.ALIAS)
+            alias = node.sets.get(RRType.CNAME) or self.zones[apex].records.get(key, {}).get(RRType.ALIAS)
             if alias is None or key in self.service_by_steered_name:
                 return ChainEnd(target, ttl, key, node)
             target, ttl = alias.rdatas[0].lower(), min(ttl, alias.ttl)
@@ -88,7 +88,7 @@ class AliasChains:
             node = nodes.get(ancestor)
             if node is None:
                 break
-            if node.cut or (Type.DNAME in node.sets and ancestor != target):
+            if node.cut or (RRType.DNAME in node.sets and ancestor != target):
                 return None
             encloser = ancestor
         if encloser == target:
@@ -131,7 +131,7 @@ class AliasFlattener:
     def _alias_records(self) -> Iterator[tuple[bytes, bytes, bytes, int]]:
         for apex, zone in self.zones.items():
             for owner, types in zone.records.items():
-                alias = types.get(Type.ALIAS)
+                alias = types.get(RRType.ALIAS)
                 if alias is not None:
                     yield apex, owner, alias.rdatas[0].lower(), alias.ttl
 
@@ -139,7 +139,7 @@ class AliasFlattener:
         """Return the node with its target's addresses. An unresolved target gives errors with a short TTL."""
         resolution = self._resolve(target, max_ttl)
         if isinstance(resolution, Outside):
-            addresses = {Type.A: resolution.v4, Type.AAAA: resolution.v6}
+            addresses = {RRType.A: resolution.v4, RRType.AAAA: resolution.v6}
             sets = {
                 int(rtype): Records(resolution.ttl, packed) for rtype, packed in addresses.items() if packed
             }
@@ -160,7 +160,9 @@ class AliasFlattener:
 
     def _resolve(self, target: bytes, max_ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
-        end = AliasChains(self.tables_by_origin, self.zones, self.service_by_steered_name).follow(target)
+        end = AliasChainResolver(self.tables_by_origin, self.zones, self.service_by_steered_name).follow(
+            target
+        )
         if end is None:
             return "the chain forms a loop or is too long"
         if end.node is not None:
@@ -174,7 +176,7 @@ class AliasFlattener:
 
     def _unresolved_set(self) -> bytes:
         no_shares = (-1,) * self.locality_count
-        caveats = (int(Caveat.UNRESOLVED),) * self.locality_count
+        caveats = (int(DnsAnswerCaveat.UNRESOLVED),) * self.locality_count
         return encode_steered(SteeredSet("", _RETRY_S, 1, (), (), (), no_shares, None, caveats))
 
     def _add_finding(self, owner: bytes, reason: str) -> None:

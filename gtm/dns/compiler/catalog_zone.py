@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 
 _TTL_S = 0
 """The TTL is irrelevant, because secondaries read the catalog by zone transfer (RFC 9432 section 4.1)."""
@@ -16,8 +16,8 @@ def catalog_records(origin: bytes, member_origins: Iterable[bytes]) -> Iterator[
 
     A member's label is a hash of its name, so it is stable while the zone is listed (RFC 9432 section 4.1).
     """
-    yield b"\7version" + origin, int(Type.TXT), Records(_TTL_S, (b"\x012",))
+    yield b"\7version" + origin, int(RRType.TXT), Records(_TTL_S, (b"\x012",))
     for member in member_origins:
         label = sha256(member).hexdigest()[:32].encode()
         owner = bytes((len(label),)) + label + b"\5zones" + origin
-        yield owner, int(Type.PTR), Records(_TTL_S, (member,))
+        yield owner, int(RRType.PTR), Records(_TTL_S, (member,))

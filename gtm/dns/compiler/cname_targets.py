@@ -11,17 +11,17 @@ from dataclasses import dataclass, field
 from gtm.dns.answer_table.provenance import Outside, TableInputs
 from gtm.dns.answer_table.steering import SteeredSet
 from gtm.dns.answer_table.table import Node, encode_families
-from gtm.dns.compiler.alias import AliasChains
+from gtm.dns.compiler.alias import AliasChainResolver
 from gtm.dns.compiler.host_claims import apex_of
 from gtm.dns.compiler.steered_sets import service_sets
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 
 _UNUSABLE = Outside(0, (), ())
 
 
 @dataclass(slots=True)
-class _Resolution:
+class _CnameResolution:
     """The addresses that a CNAME target resolves to.
 
     `external_names` holds the names that need a resolver.
@@ -29,7 +29,7 @@ class _Resolution:
 
     ttls: list[int] = field(default_factory=list)
     addresses_by_rtype: dict[int, set[bytes]] = field(
-        default_factory=lambda: {Type.A: set(), Type.AAAA: set()}
+        default_factory=lambda: {RRType.A: set(), RRType.AAAA: set()}
     )
     external_names: set[bytes] = field(default_factory=set)
     has_loop: bool = False
@@ -44,14 +44,14 @@ class _Resolution:
 
 
 @dataclass(slots=True)
-class CnameTargets:
+class CnameTargetRewriter:
     """Rewrites the steered names of services that have CNAME targets.
 
     It collects `services_depended_on`, the services whose plans the result depends on; `external_names`, the
     names to resolve; and `unresolved_targets`, the targets that could not be flattened at each name.
     """
 
-    chains: AliasChains
+    chains: AliasChainResolver
     inputs: TableInputs
     external_addresses: Mapping[bytes, Outside]
     services_depended_on: set[str] = field(default_factory=set)
@@ -78,15 +78,15 @@ class CnameTargets:
         self.findings += [
             warning for warning in warnings if warning not in self.inputs.steered_sets[service].warnings
         ]
-        if self.chains.zones[apex].transfer is not None and _is_split(sets.get(Type.CNAME)):
+        if self.chains.zones[apex].transfer is not None and _is_split(sets.get(RRType.CNAME)):
             self.findings.append(
                 f"{service}: host {_text(owner_name)}: "
                 "a zone transfer cannot share a name between a CNAME and "
                 "other targets, so secondaries get only the targets with most of the weight"
             )
-        nodes[owner_name] = Node(nodes[owner_name].sets, encode_families(sets), sets[Type.A].ttl)
+        nodes[owner_name] = Node(nodes[owner_name].sets, encode_families(sets), sets[RRType.A].ttl)
 
-    def _report(self, owner_name: bytes, service: str, cname: bytes, resolution: _Resolution) -> None:
+    def _report(self, owner_name: bytes, service: str, cname: bytes, resolution: _CnameResolution) -> None:
         subject = f"{service}: host {_text(owner_name)}: CNAME target {_text(cname)}"
         if resolution.has_loop:
             self.findings.append(f"{subject} forms a loop, so it is not answered")
@@ -99,9 +99,9 @@ class CnameTargets:
                 "answered. Only DNS nodes resolve external names, through dns.resolvers"
             )
 
-    def _resolve(self, service: str, cname: bytes) -> _Resolution:
+    def _resolve(self, service: str, cname: bytes) -> _CnameResolution:
         """Follow a target through the served zones. A steered name contributes all its current targets."""
-        resolution, pending, seen = _Resolution(), [cname], set[str]()
+        resolution, pending, seen = _CnameResolution(), [cname], set[str]()
         while pending:
             target = pending.pop()
             end = self.chains.follow(target)
@@ -119,22 +119,22 @@ class CnameTargets:
             elif claiming_service not in seen:
                 seen.add(claiming_service)
                 for rtype, ttl, rdatas in self._current_targets(claiming_service):
-                    if rtype == Type.CNAME:
+                    if rtype == RRType.CNAME:
                         pending += rdatas
                     else:
                         resolution.add(rtype, ttl, rdatas)
         self.services_depended_on |= seen
         return resolution
 
-    def _add_static(self, resolution: _Resolution, chain_end_name: bytes, node: Node | None) -> None:
+    def _add_static(self, resolution: _CnameResolution, chain_end_name: bytes, node: Node | None) -> None:
         if node is not None:
             for rtype in node.sets.keys() & resolution.addresses_by_rtype.keys():
                 resolution.add(rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
             return
         resolution.external_names.add(chain_end_name)
         if addresses := self.external_addresses.get(chain_end_name):
-            resolution.add(Type.A, addresses.ttl, addresses.v4)
-            resolution.add(Type.AAAA, addresses.ttl, addresses.v6)
+            resolution.add(RRType.A, addresses.ttl, addresses.v4)
+            resolution.add(RRType.AAAA, addresses.ttl, addresses.v6)
 
     def _current_targets(self, service: str) -> Iterator[tuple[int, int, tuple[bytes, ...]]]:
         for rtype, steered in service_sets(service, self.inputs)[0].items():

@@ -15,7 +15,7 @@ from operator import attrgetter
 
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import MAX_NAME
 from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
@@ -69,7 +69,7 @@ def endpoint_records(owner_name: bytes, service: ServiceDns) -> Iterator[tuple[b
     targets: dict[bytes, None] = {}
     for endpoint in service.endpoints:
         address = ip_address(endpoint.address)
-        rtype = int(Type.A if address.version == 4 else Type.AAAA)
+        rtype = int(RRType.A if address.version == 4 else RRType.AAAA)
         addresses[owner_name, rtype][address.packed] = None
         name = _label_to_wire(endpoint.hostname) + _label_to_wire(endpoint.cluster) + owner_name
         if len(name) <= MAX_NAME:
@@ -81,8 +81,8 @@ def endpoint_records(owner_name: bytes, service: ServiceDns) -> Iterator[tuple[b
         owner = _label_to_wire(f"_{port_name}") + b"\x04_tcp" + owner_name
         if targets and len(port_name) < 63 and len(owner) <= MAX_NAME:
             rdatas = tuple(_SRV_HEADER.pack(0, 0, port) + target for target in targets)
-            yield owner, int(Type.SRV), Records(service.ttl, rdatas)
+            yield owner, int(RRType.SRV), Records(service.ttl, rdatas)
 
 
-def _label_to_wire(text: str) -> bytes:
-    return bytes((len(text),)) + text.lower().encode()
+def _label_to_wire(plain_label: str) -> bytes:
+    return bytes((len(plain_label),)) + plain_label.lower().encode()

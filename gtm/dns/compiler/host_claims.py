@@ -12,7 +12,7 @@ from gtm.dns.answer_table.provenance import TableInputs
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.answer_table.table import Node, Records, ZoneTable
 from gtm.dns.compiler.headless import endpoint_records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import (
     MAX_NAME,
     WILDCARD,
@@ -25,7 +25,7 @@ from gtm.dns.zone import Zone
 from gtm.model.ids import ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan
 
-_ADDRESS_TYPES = frozenset({int(Type.A), int(Type.AAAA)})
+_ADDRESS_TYPES = frozenset({int(RRType.A), int(RRType.AAAA)})
 _SCHEMA_VERSION = b"\x051.0.0"
 _SCHEMA_TTL = 3600
 _PORT_TTL = 60
@@ -59,7 +59,7 @@ class HostClaims:
         ):
             service_plan = plan.services[service]
             for host, key in self._names(service, service_plan):
-                if self._is_reported(service, host):
+                if self._is_only_from_clusters(service, host):
                     reported_claims.append((service, service_plan, host, key))
                 else:
                     self._claim(service, service_plan, host, key)
@@ -109,15 +109,17 @@ class HostClaims:
             return
         self.service_by_steered_name[owner_name] = service
         zone_sets = _static_rrsets(zone, owner_name)
-        sets = {rtype: records for rtype, records in zone_sets.items() if rtype not in (Type.A, Type.AAAA)}
+        sets = {
+            rtype: records for rtype, records in zone_sets.items() if rtype not in (RRType.A, RRType.AAAA)
+        }
         if len(sets) < len(zone_sets):
             self.claim_errors.append(f"{service}: host {host}: the zone's own A and AAAA records are ignored")
         families = self.inputs.steered_sets[service].encoded_sets
         zone.nodes[owner_name] = Node(sets=sets, steered=families, steered_ttl=service_plan.ttl_s)
-        if Type.DNAME not in sets and not owner_name.startswith(WILDCARD):
+        if RRType.DNAME not in sets and not owner_name.startswith(WILDCARD):
             self._add_ports(zone, owner_name, self._service_dns(service))
 
-    def _is_reported(self, service: str, host: str) -> bool:
+    def _is_only_from_clusters(self, service: str, host: str) -> bool:
         """Return whether the host comes only from clusters' ingress controllers and not from a resource."""
         resource = self._service_dns(service).resource
         return resource is not None and not resource.spec.hosts and host in self.inputs.plans[service].hosts
@@ -143,7 +145,7 @@ class HostClaims:
         if namespace_filter and service.partition("/")[0] not in namespace_filter:
             return f"zone {name_to_text(zone.origin)} is only for namespaces {', '.join(namespace_filter)}"
         node = zone.nodes.get(owner_name)
-        if node is not None and Type.CNAME in node.sets:
+        if node is not None and RRType.CNAME in node.sets:
             return "the zone has a CNAME there; remove it"
         ancestor, apex = owner_name, zone.origin.lower()
         while ancestor != apex:
@@ -152,7 +154,7 @@ class HostClaims:
                 return f"is below the delegation of {name_to_text(ancestor)}"
             ancestor = parent_of(ancestor)
             parent = zone.nodes.get(ancestor)
-            if parent is not None and Type.DNAME in parent.sets:
+            if parent is not None and RRType.DNAME in parent.sets:
                 return f"is below the DNAME at {name_to_text(ancestor)}"
         return None
 
@@ -164,7 +166,7 @@ class HostClaims:
             if len(owner) > MAX_NAME or len(label) > 63:
                 continue
             rdata = _SRV_HEADER.pack(0, 0, port) + owner_name
-            _add_if_free(zone, owner, Type.SRV, Records(_PORT_TTL, (rdata,)))
+            _add_if_free(zone, owner, RRType.SRV, Records(_PORT_TTL, (rdata,)))
 
     def _add_schema_versions(self) -> None:
         """Add the `dns-version` TXT record (Multicluster Services DNS specification, section 2.2)."""
@@ -172,7 +174,7 @@ class HostClaims:
             if zone.multicluster:
                 owner = b"\x0bdns-version" + key
                 _add_if_free(
-                    self.tables_by_origin[key], owner, Type.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,))
+                    self.tables_by_origin[key], owner, RRType.TXT, Records(_SCHEMA_TTL, (_SCHEMA_VERSION,))
                 )
 
 
@@ -193,7 +195,7 @@ def _add_if_free(zone: ZoneTable, owner: bytes, rtype: int, records: Records) ->
     node = zone.nodes.get(owner)
     if node is None:
         zone.nodes[owner] = Node(sets={int(rtype): records})
-    elif not node.cut and Type.CNAME not in node.sets and rtype not in node.sets:
+    elif not node.cut and RRType.CNAME not in node.sets and rtype not in node.sets:
         sets = dict(sorted({**node.sets, int(rtype): records}.items()))
         zone.nodes[owner] = Node(sets, node.steered, node.steered_ttl)
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from gtm.dns.answer_table.provenance import (
-    GatewayAddresses,
+    GatewayAddressesByCluster,
     Outside,
     ServiceSteeredSets,
     TableInputs,
@@ -32,8 +32,8 @@ from gtm.dns.compiler.address_families import (
 )
 from gtm.dns.compiler.address_weights import with_address_weights
 from gtm.dns.geo.ranges import ClientLocalities
-from gtm.dns.protocol.edns import Caveat
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.rdata.parser import MAX_TTL
 from gtm.model.changes import changed_keys
@@ -108,7 +108,7 @@ def compile_steered_sets(
 def _changed_services(
     plan: RoutingPlan,
     services: Mapping[str, ServiceDns],
-    gateway_addresses: GatewayAddresses,
+    gateway_addresses: GatewayAddressesByCluster,
     clusters_with_stale_reports: frozenset[str],
     previous: TableInputs,
 ) -> set[str]:
@@ -197,7 +197,7 @@ def service_sets(
             ):
                 weights[locality] = _first_fallback(route, records)
                 if not weights[locality]:
-                    caveats[locality] = Caveat.UNRESOLVED
+                    caveats[locality] = DnsAnswerCaveat.UNRESOLVED
     answered_weights = [
         family_weights(route_weights, records, route, answers_partial_family=settings.answers_partial_family)
         for route_weights, route in zip(weights, routes, strict=True)
@@ -231,7 +231,7 @@ def service_sets(
         caveats=tuple(map(int, caveats)) if any(caveats) else (),
     )
     sets = _family_sets(base_set, routes, answered_weights, records)
-    if any(Type.CNAME in rdatas for rdatas in records.values()):
+    if any(RRType.CNAME in rdatas for rdatas in records.values()):
         sets |= _cname_set(base_set, routes, weights, records)
     return with_address_weights(sets, service_plan, flattened_cnames or {}), warnings
 
@@ -251,7 +251,7 @@ def _last_resort_settings(settings: ServiceDns, service_plan: ServicePlan, route
 def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
     """Return the record type of the address family that is down, by cluster."""
     return {
-        name: Type.AAAA if ":" in cluster.failed_addresses[0] else Type.A
+        name: RRType.AAAA if ":" in cluster.failed_addresses[0] else RRType.A
         for name, cluster in service_plan.clusters.items()
         if cluster.failed_addresses
     }
@@ -286,16 +286,16 @@ def _cname_set(
     """Return the CNAME set, with shares only for the localities where a CNAME target has one."""
     cname_weights: list[Weights] = []
     for route_weights in weights_by_locality:
-        if any(Type.CNAME in records[name] for name in route_weights):
+        if any(RRType.CNAME in records[name] for name in route_weights):
             cname_weights.append({name: weight for name, weight in route_weights.items() if records[name]})
         else:
             cname_weights.append({})
     clusters = tuple(sorted({name for route_weights in cname_weights for name in route_weights}))
     if not clusters:
         return {}
-    targets = tuple([records[name].get(Type.CNAME, ()) for name in clusters])
+    targets = tuple([records[name].get(RRType.CNAME, ()) for name in clusters])
     cname_set = _with_shares(template_set, clusters, routes, cname_weights)
-    return {int(Type.CNAME): msgspec.structs.replace(cname_set, addresses=targets)}
+    return {int(RRType.CNAME): msgspec.structs.replace(cname_set, addresses=targets)}
 
 
 def _replace_cnames(
@@ -304,7 +304,7 @@ def _replace_cnames(
     """Replace CNAME targets in `records_by_cluster`. Return the lowest TTL of each changed cluster."""
     ttls = {}
     for name, rdatas in records_by_cluster.items():
-        cnames = rdatas.get(Type.CNAME, ())
+        cnames = rdatas.get(RRType.CNAME, ())
         if replacements := [flattened_cnames[cname] for cname in cnames if cname in flattened_cnames]:
             ttls[name] = min(
                 (addresses.ttl for addresses in replacements if addresses.v4 or addresses.v6), default=MAX_TTL
@@ -323,23 +323,23 @@ def _first_fallback(route: Route, records: ClusterRecordsByType) -> Weights:
     return next(({name: 1} for name in names if records.get(name)), {})
 
 
-def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> Caveat:
+def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> DnsAnswerCaveat:
     """Return the caveat for this route's clients. It is the same for both address families."""
     reason = route.outcome.reason if route is not None and route.outcome is not None else None
     if reason == Reason.FAIL_OPEN:
-        return Caveat.FAIL_OPEN
+        return DnsAnswerCaveat.FAIL_OPEN
     if reason == Reason.ALL_DOWN_FALLBACK:
-        return Caveat.FALLBACK
+        return DnsAnswerCaveat.FALLBACK
     if route is None or not route.targets:
-        return Caveat.ALL_DOWN
+        return DnsAnswerCaveat.ALL_DOWN
     has_stale_target = clusters_with_stale_reports and any(
         target.cluster in clusters_with_stale_reports for target in route.targets
     )
-    return Caveat.STALE if has_stale_target else Caveat.NONE
+    return DnsAnswerCaveat.STALE if has_stale_target else DnsAnswerCaveat.NONE
 
 
 def _cluster_records(
-    cluster: str, service_plan: ServicePlan, gateway_addresses: GatewayAddresses
+    cluster: str, service_plan: ServicePlan, gateway_addresses: GatewayAddressesByCluster
 ) -> Mapping[int, tuple[bytes, ...]]:
     """Return a cluster's RDATA by type: its targets, or else its usable gateways' addresses in name order."""
     cluster_plan = service_plan.clusters.get(cluster)
@@ -357,15 +357,15 @@ def _cluster_records(
         gateways = gateway_addresses.get(cluster, {})
         packed = [gateways[name] for name in sorted(cluster_plan.public_gateways) if name in gateways]
     return _by_type(
-        [address for by_type in packed for address in by_type[Type.A]],
-        [address for by_type in packed for address in by_type[Type.AAAA]],
+        [address for by_type in packed for address in by_type[RRType.A]],
+        [address for by_type in packed for address in by_type[RRType.AAAA]],
         [_wire_name(name) for name in cnames],
     )
 
 
 def _by_type(v4: list[bytes], v6: list[bytes], cnames: list[bytes]) -> dict[int, tuple[bytes, ...]]:
     """Return the RDATA without duplicates, and only the types that have any."""
-    lists = ((Type.A, v4), (Type.AAAA, v6), (Type.CNAME, cnames))
+    lists = ((RRType.A, v4), (RRType.AAAA, v6), (RRType.CNAME, cnames))
     return {rtype: tuple(dict.fromkeys(rdatas)) for rtype, rdatas in lists if rdatas}
 
 
@@ -374,13 +374,13 @@ def _wire_name(text: str) -> bytes:
 
 
 def _pack_addresses(addresses: Iterable[str]) -> dict[int, tuple[bytes, ...]]:
-    by_type: dict[int, dict[bytes, None]] = {Type.A: {}, Type.AAAA: {}}
+    by_type: dict[int, dict[bytes, None]] = {RRType.A: {}, RRType.AAAA: {}}
     for text in addresses:
         try:
             address = ip_address(text)
         except ValueError:
             continue  # an agent may report a host name, which cannot go into an A or AAAA record
-        by_type[Type.A if address.version == 4 else Type.AAAA][address.packed] = None
+        by_type[RRType.A if address.version == 4 else RRType.AAAA][address.packed] = None
     return {rtype: tuple(packed) for rtype, packed in by_type.items()}
 
 
@@ -396,7 +396,10 @@ def _client_routes(service_plan: ServicePlan, localities: Sequence[str]) -> list
 
 
 def _with_shares(
-    steered: SteeredSet, clusters: tuple[str, ...], routes: _Routes, weights_by_locality: Sequence[Weights]
+    template_set: SteeredSet,
+    clusters: tuple[str, ...],
+    routes: _Routes,
+    weights_by_locality: Sequence[Weights],
 ) -> SteeredSet:
     """Add each locality's shares, in cluster name order."""
     route_reasons = _route_reasons(routes)
@@ -424,7 +427,7 @@ def _with_shares(
             )
         by_locality.append(shares.setdefault((route_shares, reasons), len(shares)))
     return msgspec.structs.replace(
-        steered,
+        template_set,
         clusters=clusters,
         shares=tuple([route_shares for route_shares, _ in shares]),
         by_locality=tuple(by_locality),

@@ -12,14 +12,14 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from gtm.dns.dnssec.keyfile import KeyPair
-from gtm.dns.dnssec.signer import Sign
+from gtm.dns.dnssec.keyfile import ZoneKeyPair
+from gtm.dns.dnssec.signer import SignBytes
 
 
-def signing_functions(key_pairs: Iterable[KeyPair]) -> Mapping[bytes, Sign]:
+def signing_functions(key_pairs: Iterable[ZoneKeyPair]) -> Mapping[bytes, SignBytes]:
     """Return a signing function for each key, indexed by DNSKEY RDATA."""
     scheme = _scheme()
-    functions: dict[bytes, Sign] = {}
+    functions: dict[bytes, SignBytes] = {}
     for pair in key_pairs:
         if isinstance(pair.private_key, Ed25519PrivateKey):
             functions[pair.key.dnskey] = pair.private_key.sign
@@ -35,7 +35,7 @@ def _scheme() -> ECDSA:
         return ECDSA(SHA256())
 
 
-def _ecdsa(private_key: EllipticCurvePrivateKey, scheme: ECDSA) -> Sign:
+def _ecdsa(private_key: EllipticCurvePrivateKey, scheme: ECDSA) -> SignBytes:
     def sign(data: bytes) -> bytes:
         r, s = decode_dss_signature(private_key.sign(data, scheme))
         return r.to_bytes(32, "big") + s.to_bytes(32, "big")

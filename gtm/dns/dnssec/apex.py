@@ -7,10 +7,10 @@ Results are cached so that unchanged zones are not compiled again.
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gtm.dns.dnssec.key_timing import KeySets, ZoneKey, key_sets
+from gtm.dns.dnssec.key_timing import DnssecKeySets, ZoneKey, key_sets
 from gtm.dns.dnssec.records import CDNSKEY, CDS, DNSKEY, NSEC, RRSIG
 from gtm.dns.protocol.key_set import VALIDITY_S, Signing
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.zone import Zone
 from gtm.dns.zones.validation import RecordSet
 
@@ -22,7 +22,7 @@ _DAY_S = 86400
 
 def key_ttl_s(zone: Zone) -> int:
     """Return the DNSKEY TTL: the TTL of the apex NS records, capped at one hour."""
-    return min(zone.records[zone.key][Type.NS].ttl, MAX_KEY_TTL_S)
+    return min(zone.records[zone.key][RRType.NS].ttl, MAX_KEY_TTL_S)
 
 
 def serial_days(zone: Zone, now: float) -> int:
@@ -45,7 +45,7 @@ def _increase_serial(soa: RecordSet, serial_increase: int) -> RecordSet:
 
 
 def with_keys(
-    zone: Zone, key_sets: KeySets, signature_validity_s: int = VALIDITY_S, serial_increase: int = 0
+    zone: Zone, key_sets: DnssecKeySets, signature_validity_s: int = VALIDITY_S, serial_increase: int = 0
 ) -> Zone:
     """Return the zone with these keys and its serial increased by `serial_increase`.
 
@@ -56,7 +56,7 @@ def with_keys(
         owner: {rtype: rrset for rtype, rrset in types.items() if rtype not in _GENERATED_TYPES}
         for owner, types in zone.records.items()
     }
-    records[zone.key][Type.SOA] = _increase_serial(records[zone.key][Type.SOA], serial_increase)
+    records[zone.key][RRType.SOA] = _increase_serial(records[zone.key][RRType.SOA], serial_increase)
     ttl = key_ttl_s(zone)
     for rtype, rdatas in (
         (DNSKEY, key_sets.dnskey_rdatas),
@@ -77,7 +77,7 @@ def with_keys(
 @dataclass(frozen=True, slots=True)
 class _CachedZone:
     unsigned_zone: Zone
-    key_sets: KeySets
+    key_sets: DnssecKeySets
     serial_increase: int
     zone_with_keys: Zone
 

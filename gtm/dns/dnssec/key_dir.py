@@ -7,7 +7,7 @@ An unreadable file does not affect other keys. A loaded key stays in memory unti
 from collections.abc import Iterable
 from pathlib import Path
 
-from gtm.dns.dnssec.keyfile import KeyPair, private_file_text, public_file_text, read_pair
+from gtm.dns.dnssec.keyfile import ZoneKeyPair, private_file_text, public_file_text, read_pair
 from gtm.dns.dnssec.loaded_keys import LoadedKeys
 from gtm.federation.key_files import require_private
 from gtm.files.atomic import replace_files
@@ -23,7 +23,7 @@ class KeyDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._stamps: dict[Path, tuple[int, int, int]] = {}
-        self._pairs: dict[str, KeyPair] = {}
+        self._pairs: dict[str, ZoneKeyPair] = {}
         self._errors: dict[str, str] = {}
 
     def read(self) -> LoadedKeys:
@@ -56,7 +56,7 @@ class KeyDirectory:
             self._errors[stem] = f"{private_key_file}: {error.strerror}; check the path and its permissions"
 
 
-def write_keys(directory: Path, key_pairs: Iterable[KeyPair], ttl: int) -> None:
+def write_keys(directory: Path, key_pairs: Iterable[ZoneKeyPair], ttl: int) -> None:
     """Write the key files, either all or none. Raises ConfigError."""
     files = []
     for pair in key_pairs:

@@ -32,7 +32,7 @@ _TIME_FIELDS = ("Created", "Publish", "Activate", "Inactive", "Delete", "SyncPub
 
 
 @dataclass(frozen=True, slots=True)
-class KeyPair:
+class ZoneKeyPair:
     """A zone key and its private key, which is excluded from repr."""
 
     key: ZoneKey
@@ -44,12 +44,12 @@ class KeyPair:
         return f"K{name_to_text(self.key.zone)}+{self.key.algorithm:03d}+{self.key.tag:05d}"
 
 
-def generate_key_pair(zone: str, algorithm: Algorithm, times: KeyTimes, *, is_ksk: bool) -> KeyPair:
+def generate_key_pair(zone: str, algorithm: Algorithm, times: KeyTimes, *, is_ksk: bool) -> ZoneKeyPair:
     """Generate a key pair. `is_ksk` sets the SEP flag."""
     is_ecdsa = algorithm is Algorithm.ECDSAP256SHA256
     private_key: PrivateKey = generate_private_key(SECP256R1()) if is_ecdsa else Ed25519PrivateKey.generate()
     owner = name_from_text(zone.rstrip(".") + ".").lower()
-    return KeyPair(_zone_key(owner, algorithm, private_key, times, is_ksk=is_ksk), private_key)
+    return ZoneKeyPair(_zone_key(owner, algorithm, private_key, times, is_ksk=is_ksk), private_key)
 
 
 def _zone_key(
@@ -63,7 +63,7 @@ def _zone_key(
     return ZoneKey(zone=zone, algorithm=algorithm, public_key=key_bytes, is_ksk=is_ksk, times=times)
 
 
-def read_pair(file_stem: str, private_key_text: str) -> KeyPair:
+def read_pair(file_stem: str, private_key_text: str) -> ZoneKeyPair:
     """Parse the `.private` file named `file_stem`. Raises ConfigError, which never quotes the file."""
     zone, algorithm, tag = _parse_stem(file_stem)
     fields = dict(line.split(":", 1) for line in private_key_text.splitlines() if ":" in line)
@@ -79,7 +79,7 @@ def read_pair(file_stem: str, private_key_text: str) -> KeyPair:
     for is_ksk in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
         key = _zone_key(zone, algorithm, private_key, times, is_ksk=is_ksk)
         if key.tag == tag:
-            return KeyPair(key, private_key)
+            return ZoneKeyPair(key, private_key)
     raise ConfigError([f"{file_stem}.private: the key tag does not match the file name"])
 
 
@@ -125,7 +125,7 @@ def _parse_time(bind_timestamp: str) -> int:
     return int(datetime.strptime(digits, "%Y%m%d%H%M%S").replace(tzinfo=UTC).timestamp())
 
 
-def private_file_text(pair: KeyPair) -> str:
+def private_file_text(pair: ZoneKeyPair) -> str:
     """Return the text of the `.private` file."""
     if isinstance(pair.private_key, Ed25519PrivateKey):
         key_bytes = pair.private_key.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
@@ -141,7 +141,7 @@ def private_file_text(pair: KeyPair) -> str:
     return "\n".join(lines) + "\n"
 
 
-def public_file_text(pair: KeyPair, ttl: int) -> str:
+def public_file_text(pair: ZoneKeyPair, ttl: int) -> str:
     """Return the text of the `.key` file: the DNSKEY record, with timing metadata as comments."""
     key = pair.key
     kind = "key-signing" if key.is_ksk else "zone-signing"
@@ -171,5 +171,5 @@ def _format_time(timestamp: int) -> str:
     return datetime.fromtimestamp(timestamp, UTC).strftime("%Y%m%d%H%M%S")
 
 
-def with_times(pair: KeyPair, times: KeyTimes) -> KeyPair:
-    return KeyPair(replace(pair.key, times=times), pair.private_key)
+def with_times(pair: ZoneKeyPair, times: KeyTimes) -> ZoneKeyPair:
+    return ZoneKeyPair(replace(pair.key, times=times), pair.private_key)

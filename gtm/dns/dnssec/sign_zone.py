@@ -10,11 +10,11 @@ from itertools import chain, pairwise
 from gtm.dns.answer_table.table import ZoneTable
 from gtm.dns.dnssec.records import NSEC, RRSIG
 from gtm.dns.dnssec.signer import Signer
-from gtm.dns.protocol.message import Rrset, Type
+from gtm.dns.protocol.message import Rrset, RRType
 from gtm.dns.protocol.name import is_within, labels_of
 from gtm.dns.protocol.rdatatype import type_bitmap
 
-_PARENT_SIDE_TYPES = frozenset((Type.NS, Type.DS))
+_PARENT_SIDE_TYPES = frozenset((RRType.NS, RRType.DS))
 
 
 def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) -> Iterator[Rrset]:
@@ -32,7 +32,7 @@ def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) ->
         if owner not in order:
             order[owner] = canonical_order(owner)
         by_owner.setdefault(owner, {})[rrset.rtype] = rrset
-    soa = by_owner[apex][Type.SOA]
+    soa = by_owner[apex][RRType.SOA]
     ttl = min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
     names = _authoritative_names(sorted(order, key=order.__getitem__), by_owner, apex)
     for (owner, is_cut), (next_name, _) in pairwise(chain(names, ((apex, False),))):
@@ -44,7 +44,7 @@ def sign_whole_zone(zone: ZoneTable, rrsets: Iterable[Rrset], signer: Signer) ->
         nsec = Rrset(owner, NSEC, ttl, (next_name + type_bitmap(frozenset((*own_rrsets, NSEC, RRSIG))),))
         yield nsec
         for rrset in (*own_rrsets.values(), nsec):
-            if not is_cut or rrset.rtype != Type.NS:
+            if not is_cut or rrset.rtype != RRType.NS:
                 yield signer.sign(rrset, zone.origin, zone.signing)
 
 
@@ -55,7 +55,7 @@ def _authoritative_names(
     cut: bytes | None = None
     for owner in sorted_owners:
         if cut is None or not is_within(owner, cut):
-            cut = owner if owner != apex and Type.NS in rrsets_by_owner[owner] else None
+            cut = owner if owner != apex and RRType.NS in rrsets_by_owner[owner] else None
             yield owner, cut is not None
 
 

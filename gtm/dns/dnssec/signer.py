@@ -26,7 +26,7 @@ _MAX_CACHED = 32768
 _MIN_BURST = 4
 """The cost of the most expensive signature."""
 
-Sign = Callable[[bytes], bytes]
+SignBytes = Callable[[bytes], bytes]
 
 
 class SignerProvider(Protocol):
@@ -129,7 +129,7 @@ class Signer:
 
     def __init__(
         self,
-        sign_function_by_dnskey: Mapping[bytes, Sign],
+        sign_function_by_dnskey: Mapping[bytes, SignBytes],
         now: float,
         cache: SignatureCache | None = None,
         udp_tcp_budgets: tuple[SigningBudget, SigningBudget] | None = None,
@@ -139,7 +139,9 @@ class Signer:
         self.cache = cache or SignatureCache()
         self.budgets = udp_tcp_budgets or (SigningBudget(0), SigningBudget(0))
 
-    def renewed(self, now: float, sign_function_by_dnskey: Mapping[bytes, Sign] | None = None) -> "Signer":
+    def renewed(
+        self, now: float, sign_function_by_dnskey: Mapping[bytes, SignBytes] | None = None
+    ) -> "Signer":
         """Return a signer for a new time step or new keys, or self if neither changed."""
         if sign_function_by_dnskey is None and int(now) // STEP_S * STEP_S == self.step_start:
             return self
@@ -186,18 +188,18 @@ class Signer:
 
     def _rrsig_rdata(
         self,
-        key: SigningKey,
+        public_key: SigningKey,
         rrsig_header: bytes,
         rrset_wire: bytes,
         charge_budget: Callable[[], None] | None,
     ) -> bytes:
-        cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=key.dnskey[-32:]).digest()
+        cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=public_key.dnskey[-32:]).digest()
         is_nonexistent = charge_budget is not None
         signature = self.cache.get(cache_key, is_nonexistent_name=is_nonexistent)
         if signature is None:
-            sign = self.keys.get(key.dnskey)
+            sign = self.keys.get(public_key.dnskey)
             if sign is None:
-                raise MissingPrivateKey(key.tag)
+                raise MissingPrivateKey(public_key.tag)
             if charge_budget is not None:
                 charge_budget()
             signature = sign(rrsig_header + rrset_wire)

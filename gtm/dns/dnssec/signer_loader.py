@@ -11,7 +11,7 @@ from time import perf_counter
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.dnssec.algorithms import signing_functions
 from gtm.dns.dnssec.key_dir import KeyDirectory
-from gtm.dns.dnssec.signer import Sign, Signer, SigningBudget
+from gtm.dns.dnssec.signer import SignBytes, Signer, SigningBudget
 from gtm.dns.protocol.name import name_to_text
 
 
@@ -42,7 +42,7 @@ class SignerLoader:
         self.error = _missing_keys_error(table, self._signer)
         return self._signer
 
-    def _timed(self, sign: Sign) -> Sign:
+    def _timed(self, sign: SignBytes) -> SignBytes:
         def timed(data: bytes) -> bytes:
             started_at = perf_counter()
             signature = sign(data)

@@ -158,19 +158,19 @@ def _flatten_prefixes(
 
 
 def _overlay_intervals(
-    base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]], fallback_locality_index: int
+    base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]], default_locality_index: int
 ) -> AddressIntervals:
-    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `fallback_locality_index`."""
+    """Overlay the prefix intervals on `base`, and assign unmatched addresses to `default_locality_index`."""
     return merge_intervals(
         base.address_bits,
         _overlay_points(
-            base, merge_intervals(base.address_bits, start_locality_pairs), fallback_locality_index
+            base, merge_intervals(base.address_bits, start_locality_pairs), default_locality_index
         ),
     )
 
 
 def _overlay_points(
-    base: AddressIntervals, overlay: AddressIntervals, fallback_locality_index: int
+    base: AddressIntervals, overlay: AddressIntervals, default_locality_index: int
 ) -> Iterator[tuple[int, int]]:
     position = 0
     for index, (start, locality_index) in enumerate(
@@ -187,7 +187,7 @@ def _overlay_points(
             base_locality_index = base.locality_indices[base_index]
             yield (
                 max(start, base.starts[base_index]),
-                fallback_locality_index if base_locality_index == NO_LOCALITY else base_locality_index,
+                default_locality_index if base_locality_index == NO_LOCALITY else base_locality_index,
             )
             base_index += 1
 

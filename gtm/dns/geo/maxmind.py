@@ -15,13 +15,13 @@ import maxminddb
 
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, PlaceLocalityIndex, merge_intervals, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
-from gtm.dns.geo.record_layouts import Place, place_of
+from gtm.dns.geo.record_layouts import Place, place_from_mmdb_record
 from gtm.files.changes import file_change_stamp
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 
 
-class GeographyFile:
+class GeographyCache:
     """Caches a client map's MaxMind data until the file or the map's places change.
 
     It is thread-safe: the first caller reads the file while the others wait.
@@ -55,36 +55,40 @@ def _as_config_error(mmdb_path: Path) -> Iterator[None]:
         ) from error
 
 
-def read_place(path: Path, client: IPAddress) -> Place:
+def look_up_geoip_place(mmdb_path: Path, client: IPAddress) -> Place:
     """Look up one client, without reading the whole file. Raises ConfigError."""
     client = unmapped(client)
-    with _as_config_error(path), maxminddb.open_database(str(path)) as reader:
-        return place_of(reader.get(client) if client.version <= reader.metadata().ip_version else None)
+    with _as_config_error(mmdb_path), maxminddb.open_database(str(mmdb_path)) as reader:
+        return place_from_mmdb_record(
+            reader.get(client) if client.version <= reader.metadata().ip_version else None
+        )
 
 
-def read_geography(path: Path, places: PlaceLocalityIndex) -> Geography:
+def read_geography(mmdb_path: Path, places: PlaceLocalityIndex) -> Geography:
     """Map every network in the file to the locality of its place."""
     v4: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     v6: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     locality_by_place: dict[Place, int] = {}
-    with maxminddb.open_database(str(path)) as reader:
+    with maxminddb.open_database(str(mmdb_path)) as reader:
         for network, record in reader:
-            place = place_of(record)
+            place = place_from_mmdb_record(record)
             if place not in locality_by_place:
                 locality_by_place[place] = places.find(*place)
             _append(v4 if network.version == 4 else v6, network, locality_by_place[place])
     return Geography(
         merge_intervals(32, _within_address_space(v4, 32)),
         merge_intervals(128, _within_address_space(v6, 128)),
-        tuple(_missing_fields(path, locality_by_place, places)),
+        tuple(_missing_fields(mmdb_path, locality_by_place, places)),
     )
 
 
-def _missing_fields(path: Path, seen_places: Collection[Place], places: PlaceLocalityIndex) -> Iterator[str]:
+def _missing_fields(
+    mmdb_path: Path, seen_places: Collection[Place], places: PlaceLocalityIndex
+) -> Iterator[str]:
     """Yield a warning for each kind of place that the client map needs and that no record has."""
     if not any(place.continent or place.country for place in seen_places):
         yield (
-            f"ClientMap: {path} has no usable location fields, so clients that match no prefix get the "
+            f"ClientMap: {mmdb_path} has no usable location fields, so clients that match no prefix get the "
             "default locality; use a country or city database"
         )
         return
@@ -95,8 +99,8 @@ def _missing_fields(path: Path, seen_places: Collection[Place], places: PlaceLoc
     ):
         if listed and not present:
             yield (
-                f"ClientMap: {path} has no {kind} codes, so no client matches {', '.join(sorted(listed))}; "
-                "use a database that has them"
+                f"ClientMap: {mmdb_path} has no {kind} codes, so no client matches "
+                f"{', '.join(sorted(listed))}; use a database that has them"
             )
 
 

@@ -32,7 +32,7 @@ class Place(NamedTuple):
     subdivisions: tuple[str, ...] = ()
 
 
-def place_of(record: object) -> Place:
+def place_from_mmdb_record(record: object) -> Place:
     if not isinstance(record, dict):
         return Place()
     nested = _nested_place(record)

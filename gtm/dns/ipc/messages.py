@@ -13,9 +13,9 @@ COMPILED = "compiled"
 
 TypeRcodeDecisionClusterAndCount = tuple[int, int, str, str, int]
 """The labels of a query counter, followed by its value."""
-KindActionAndCount = tuple[str, str, int]
+RateLimitKindActionAndCount = tuple[str, str, int]
 """The labels of a counter of rate-limited responses, followed by its value."""
-ReasonAndCount = tuple[str, int]
+TcpCloseReasonAndCount = tuple[str, int]
 """A reason for closing TCP connections, and the number of connections closed for it."""
 CreatedAndReusedCounts = tuple[int, int]
 """The numbers of created and reused DNSSEC signatures."""
@@ -23,7 +23,7 @@ NameAndQueryCount = tuple[bytes, int]
 """A DNS name and the number of queries for it."""
 ServerOptionsJson = str
 """A `ServerOptions`, encoded as JSON."""
-CompiledOrFallbackReason = str
+CompiledLoopStatusText = str
 """`COMPILED`, or the reason why the worker runs the Python loop."""
 
 
@@ -61,15 +61,15 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of datagrams that got no response."""
     counts: tuple[TypeRcodeDecisionClusterAndCount, ...] = ()
     """Answered queries, as rows of type, RCODE, decision, cluster and count."""
-    limited: tuple[KindActionAndCount, ...] = ()
+    limited: tuple[RateLimitKindActionAndCount, ...] = ()
     """Rate-limited responses, as rows of kind, action and count."""
     connections: int = 0
     """The number of open TCP connections."""
     accepted: int = 0
     """The number of accepted TCP connections."""
-    loop: CompiledOrFallbackReason = ""
+    loop: CompiledLoopStatusText = ""
     """COMPILED, or the reason for the fallback to Python."""
-    ended: tuple[ReasonAndCount, ...] = ()
+    ended: tuple[TcpCloseReasonAndCount, ...] = ()
     """TCP connections that the server closed, as rows of reason and count."""
     signatures: CreatedAndReusedCounts = (0, 0)
     """The numbers of created and reused DNSSEC signatures."""

@@ -14,14 +14,14 @@ from functools import partial
 from itertools import product
 from typing import Any
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
-from gtm.dns.cache.entry import NativeCacheEntry, QueryLabels
+from gtm.dns.cache.entry import NativeCacheVariant, QueryLabels
 from gtm.dns.cache.fast_negative import soa_section
 from gtm.dns.config import ServerOptions
 from gtm.dns.protocol.message import Rcode
 from gtm.dns.responder.response_rate_limit import RateLimitAction, RateLimits, ResponseKind
-from gtm.dns.transport.udp import Peer
+from gtm.dns.transport.udp import UdpPeerAddress
 from gtm.native.build import DNS_LOOP, NotBuilt
 
 CACHE_BYTES = 16 * 1024 * 1024
@@ -75,7 +75,7 @@ class _UnhandledQuery(ctypes.Structure):
     )
 
 
-class _CacheEntry(ctypes.Structure):
+class _CachedAnswerStruct(ctypes.Structure):
     _fields_ = (
         *((name, ctypes.c_char_p) for name in ("name", "body", "ede_option")),
         ("rotation", ctypes.c_void_p),
@@ -174,7 +174,7 @@ class CompiledLoop:
         """Return a shared rotation counter, or None if there are too many variants."""
         return SharedRotation(variant_order) if max(variant_order) < _MAX_VARIANTS else None
 
-    def set_table(self, table: AnswerTable, secrets: Secrets) -> bool:
+    def set_table(self, table: AnswerTable, secrets: ResponderSettings) -> bool:
         """Switch to `table`. Return False if C cannot use it, so that Python must answer all queries."""
         table_bytes = b"" if table.not_ready else table.encoded_body
         self.table_rejected = bool(table_bytes)
@@ -203,7 +203,7 @@ class CompiledLoop:
             ttl_offset, int.from_bytes(soa_wire[ttl_offset : ttl_offset + 4], "big"),
         )  # fmt: skip
 
-    def add_entry(self, entry: NativeCacheEntry) -> bool:
+    def add_entry(self, entry: NativeCacheVariant) -> bool:
         """Cache an answer. Return False if the cache is full and must be cleared first."""
         rotation = entry.next_variant_index if isinstance(entry.next_variant_index, SharedRotation) else None
         counter_index = self._counter_index(entry.metric_labels)
@@ -216,7 +216,7 @@ class CompiledLoop:
         address = ctypes.addressof(rotation.buffer) if rotation is not None else None
         rcode = entry.header[3] & 0xF
         counts = struct.unpack("!HHH", entry.header[6:12])
-        c_entry = _CacheEntry(
+        c_entry = _CachedAnswerStruct(
             entry.name, entry.records_wire, entry.ede_option, address,
             len(entry.name), len(entry.records_wire), len(entry.ede_option), counter_index,
             entry.qtype, entry.locality_index, entry.variant_count, entry.variant_index,
@@ -268,7 +268,7 @@ class CompiledLoop:
             return b""
         return self._reply.raw[:size] if size else None
 
-    def serve(self, fd: int, now: int) -> tuple[list[tuple[bytes, Peer]], bool]:
+    def serve(self, fd: int, now: int) -> tuple[list[tuple[bytes, UdpPeerAddress]], bool]:
         """Serve queries on a UDP socket. Return the unhandled queries with their senders, and whether the
         socket is drained. If it is not, call again.
         """
@@ -287,7 +287,7 @@ class CompiledLoop:
         """Set the UDP sockets that `wait` serves."""
         self._udp_fds = (ctypes.c_int * len(udp_fds))(*udp_fds)
 
-    def wait(self, epoll_fd: int) -> tuple[list[tuple[bytes, Peer]], int]:
+    def wait(self, epoll_fd: int) -> tuple[list[tuple[bytes, UdpPeerAddress]], int]:
         """Serve until a query or another descriptor of `epoll_fd` needs Python.
 
         Return the unhandled queries and their socket. Returns within about 1 s when idle and 100 ms when
@@ -299,7 +299,7 @@ class CompiledLoop:
         )  # fmt: skip
         return [self._read_unhandled(self._unhandled[index]) for index in range(count)], self._source_fd.value
 
-    def _read_unhandled(self, unhandled_query: _UnhandledQuery) -> tuple[bytes, Peer]:
+    def _read_unhandled(self, unhandled_query: _UnhandledQuery) -> tuple[bytes, UdpPeerAddress]:
         query = ctypes.string_at(unhandled_query.query, unhandled_query.size)
         packed = bytes(unhandled_query.address[: unhandled_query.address_size])
         host = self._ip_text_by_packed.get(packed)
@@ -308,7 +308,7 @@ class CompiledLoop:
                 self._ip_text_by_packed.clear()
             family = socket.AF_INET if len(packed) == 4 else socket.AF_INET6
             host = self._ip_text_by_packed[packed] = socket.inet_ntop(family, packed)
-        peer: Peer = (
+        peer: UdpPeerAddress = (
             (host, unhandled_query.port)
             if len(packed) == 4
             else (host, unhandled_query.port, unhandled_query.flow, unhandled_query.scope_id)

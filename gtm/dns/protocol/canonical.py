@@ -6,13 +6,15 @@ Workers load this module to sign, so it has few imports.
 
 from collections.abc import Mapping
 
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 
 _NAPTR = 35
 _NAME_OFFSETS: Mapping[int, int] = {
-    **dict.fromkeys((Type.NS, 3, 4, Type.CNAME, 7, 8, 9, Type.PTR, 14, 17, Type.DNAME, Type.ALIAS), 0),
-    **dict.fromkeys((Type.MX, 18, 21, 26, 36), 2),
-    Type.SRV: 6,
+    **dict.fromkeys(
+        (RRType.NS, 3, 4, RRType.CNAME, 7, 8, 9, RRType.PTR, 14, 17, RRType.DNAME, RRType.ALIAS), 0
+    ),
+    **dict.fromkeys((RRType.MX, 18, 21, 26, 36), 2),
+    RRType.SRV: 6,
 }
 """The offset of the trailing domain names in the RDATA of each type."""
 
@@ -24,7 +26,7 @@ def canonical_rdata(rtype: int, rdata: bytes) -> bytes:
     start = _NAME_OFFSETS.get(rtype)
     if start is not None:
         return rdata[:start] + rdata[start:].lower()
-    if rtype == Type.SOA:
+    if rtype == RRType.SOA:
         timers_offset = len(rdata) - 20
         return rdata[:timers_offset].lower() + rdata[timers_offset:]
     if rtype == _NAPTR:

@@ -78,7 +78,7 @@ def check_cookie(
     seconds = int(now) & 0xFFFFFFFF
     is_valid = needs_renewal = False
     if len(server_cookie) == _SERVER_SIZE and server_cookie[0] == 1:
-        age = _age(seconds, int.from_bytes(server_cookie[4:8], "big"))
+        age = _cookie_age_s(seconds, int.from_bytes(server_cookie[4:8], "big"))
         if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
             for index, secret in enumerate(secrets.secrets):
                 if (
@@ -99,7 +99,7 @@ def make_cookie(client_cookie: bytes, packed_client_ip: bytes, now: float, secre
     return header + siphash24(secrets.secrets[0], client_cookie + header + packed_client_ip)
 
 
-def _age(now: int, timestamp: int) -> int:
+def _cookie_age_s(now: int, timestamp: int) -> int:
     """Return `now` - `timestamp` in serial number arithmetic (RFC 1982). It is negative for a future time."""
     return ((now - timestamp + 0x80000000) & 0xFFFFFFFF) - 0x80000000
 

@@ -15,7 +15,7 @@ from gtm.dns.protocol.message import (
     HEADER,
     MalformedMessageError,
     RawRecord,
-    Type,
+    RRType,
     question_from_wire,
     records_from_wire,
 )
@@ -30,7 +30,7 @@ NSID, ECS, COOKIE, KEEPALIVE, PADDING, EDE = 3, 8, 10, 11, 12, 15
 _OPTION = struct.Struct("!HH")
 
 
-class Caveat(IntEnum):
+class DnsAnswerCaveat(IntEnum):
     """A condition of a steered answer that is reported as an Extended DNS Error (RFC 8914)."""
 
     NONE = 0
@@ -41,7 +41,7 @@ class Caveat(IntEnum):
     UNRESOLVED = 5
 
 
-class Ede(IntEnum):
+class EdeCode(IntEnum):
     """The Extended DNS Error codes (RFC 8914) that the server sends."""
 
     OTHER = 0
@@ -57,24 +57,27 @@ class Ede(IntEnum):
 
 
 EDE_TEXTS = {
-    Ede.STALE_ANSWER: "health data is stale; this answer uses the last known state",
-    Ede.NO_SIGNATURES: "this server cannot sign the response at the moment; try another name server",
-    Ede.PROHIBITED: "zone transfer is not allowed here",
-    Ede.NOT_SUPPORTED: "this kind of query is not supported",
-    Ede.NOT_READY: "this server has no current data yet; try another name server",
-    Ede.NOT_AUTHORITATIVE: "this server is not authoritative for the name",
-    Ede.INVALID_DATA: "this server could not load the zone; try another name server",
-    Ede.NO_REACHABLE_AUTHORITY: "this server could not resolve the ALIAS target",
-    Ede.INVALID_QUERY_TYPE: "this type is not valid in a query",
+    EdeCode.STALE_ANSWER: "health data is stale; this answer uses the last known state",
+    EdeCode.NO_SIGNATURES: "this server cannot sign the response at the moment; try another name server",
+    EdeCode.PROHIBITED: "zone transfer is not allowed here",
+    EdeCode.NOT_SUPPORTED: "this kind of query is not supported",
+    EdeCode.NOT_READY: "this server has no current data yet; try another name server",
+    EdeCode.NOT_AUTHORITATIVE: "this server is not authoritative for the name",
+    EdeCode.INVALID_DATA: "this server could not load the zone; try another name server",
+    EdeCode.NO_REACHABLE_AUTHORITY: "this server could not resolve the ALIAS target",
+    EdeCode.INVALID_QUERY_TYPE: "this type is not valid in a query",
 }
 """The EXTRA-TEXT of each error. It is omitted if it does not fit (RFC 8914 section 3)."""
 
 CAVEATS = {
-    Caveat.STALE: (Ede.STALE_ANSWER, EDE_TEXTS[Ede.STALE_ANSWER]),
-    Caveat.FAIL_OPEN: (Ede.OTHER, "no cluster of this service is up; all are offered"),
-    Caveat.ALL_DOWN: (Ede.OTHER, "no cluster of this service is up"),
-    Caveat.FALLBACK: (Ede.OTHER, "no cluster of this service is up; these are its fallback addresses"),
-    Caveat.UNRESOLVED: (Ede.NO_REACHABLE_AUTHORITY, EDE_TEXTS[Ede.NO_REACHABLE_AUTHORITY]),
+    DnsAnswerCaveat.STALE: (EdeCode.STALE_ANSWER, EDE_TEXTS[EdeCode.STALE_ANSWER]),
+    DnsAnswerCaveat.FAIL_OPEN: (EdeCode.OTHER, "no cluster of this service is up; all are offered"),
+    DnsAnswerCaveat.ALL_DOWN: (EdeCode.OTHER, "no cluster of this service is up"),
+    DnsAnswerCaveat.FALLBACK: (
+        EdeCode.OTHER,
+        "no cluster of this service is up; these are its fallback addresses",
+    ),
+    DnsAnswerCaveat.UNRESOLVED: (EdeCode.NO_REACHABLE_AUTHORITY, EDE_TEXTS[EdeCode.NO_REACHABLE_AUTHORITY]),
 }
 """The extended error code and text for each caveat."""
 
@@ -129,7 +132,7 @@ def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
 
     Raises MalformedMessageError for two OPT records, a non-root owner or truncated options.
     """
-    opt_records = [record for record in records if record.rtype == Type.OPT]
+    opt_records = [record for record in records if record.rtype == RRType.OPT]
     if not opt_records:
         return None
     if len(opt_records) > 1:
@@ -171,7 +174,7 @@ def has_option(query: bytes, option_code: int) -> bool:
         records, _ = records_from_wire(
             query, question_from_wire(query).end_offset, sum(HEADER.unpack_from(query)[3:])
         )
-        opt_rdatas = [record.rdata for record in records if record.rtype == Type.OPT]
+        opt_rdatas = [record.rdata for record in records if record.rtype == RRType.OPT]
         return any(code == option_code for rdata in opt_rdatas for code, _ in split_options(rdata))
     except MalformedMessageError:
         return False
@@ -261,12 +264,12 @@ def opt_to_wire(
         options += option_to_wire(EDE, ede.to_bytes(2, "big") + ede_text.encode())
     flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if echo_compact_ok and query_edns.compact_ok else 0)
     ttl = (extended_rcode << 24) | flags
-    return b"\0" + struct.pack("!HHIH", Type.OPT, UDP_SIZE, ttl, len(options)) + options
+    return b"\0" + struct.pack("!HHIH", RRType.OPT, UDP_SIZE, ttl, len(options)) + options
 
 
-def caveat_options(caveat: Caveat) -> tuple[bytes, ...]:
+def caveat_options(caveat: DnsAnswerCaveat) -> tuple[bytes, ...]:
     """Return a caveat's extended error option with and without text, or nothing for no caveat."""
-    if caveat == Caveat.NONE:
+    if caveat == DnsAnswerCaveat.NONE:
         return ()
     code, text = CAVEATS[caveat]
     return tuple(

@@ -33,7 +33,7 @@ class Rcode(IntEnum):
     BADCOOKIE = 23
 
 
-class Type(IntEnum):
+class RRType(IntEnum):
     """Record types that the server treats in a special way."""
 
     A = 1
@@ -63,7 +63,13 @@ class Type(IntEnum):
     ALIAS = 65401
 
 
-TARGET_OFFSET: Mapping[int, int] = {Type.NS: 0, Type.MX: 2, Type.SRV: 6, Type.SVCB: 2, Type.HTTPS: 2}
+TARGET_OFFSET: Mapping[int, int] = {
+    RRType.NS: 0,
+    RRType.MX: 2,
+    RRType.SRV: 6,
+    RRType.SVCB: 2,
+    RRType.HTTPS: 2,
+}
 """The offset of the target name in RDATA, for types that need additional section processing."""
 
 
@@ -205,12 +211,12 @@ class MessageWriter:
         return sum(self.rrset(rrset) for rrset in rrsets)
 
     def _rdata(self, rtype: int, rdata: bytes) -> None:
-        if rtype in (Type.NS, Type.CNAME, Type.PTR):
+        if rtype in (RRType.NS, RRType.CNAME, RRType.PTR):
             self.name(rdata)
-        elif rtype == Type.MX:
+        elif rtype == RRType.MX:
             self.buffer += rdata[:2]
             self.name(rdata[2:])
-        elif rtype == Type.SOA:
+        elif rtype == RRType.SOA:
             mname_end = name_end(rdata, 0)
             rname_end = name_end(rdata, mname_end)
             self.name(rdata[:mname_end])

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from gtm.dns.protocol.message import MalformedMessageError, Type, question_from_wire, records_from_wire
+from gtm.dns.protocol.message import MalformedMessageError, RRType, question_from_wire, records_from_wire
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.model.errors import ConfigError
 from gtm.model.ids import UnixTimeWholeSeconds
@@ -91,7 +91,7 @@ def parse_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class SignedQuery:
+class UnverifiedTsigQuery:
     """A query's TSIG record. `message_without_tsig` is the query as it was signed, with its original ID."""
 
     message_without_tsig: bytes
@@ -110,7 +110,7 @@ class SignedQuery:
         )
 
 
-def tsig_from_wire(query: bytes) -> SignedQuery | None:
+def tsig_from_wire(query: bytes) -> UnverifiedTsigQuery | None:
     """Parse the query's TSIG record, or return None if it has none.
 
     Raises MalformedMessageError if the record is malformed, repeated or not last (RFC 8945 section 5.2).
@@ -121,9 +121,9 @@ def tsig_from_wire(query: bytes) -> SignedQuery | None:
         return None
     records, start = records_from_wire(query, question_from_wire(query).end_offset, count - 1)
     last, end = records_from_wire(query, start, 1)
-    if any(record.rtype == Type.TSIG for record in records):
+    if any(record.rtype == RRType.TSIG for record in records):
         raise MalformedMessageError("a TSIG record isn't the last one (RFC 8945 section 5.1)")
-    if last[0].rtype != Type.TSIG:
+    if last[0].rtype != RRType.TSIG:
         return None
     if not additionals or last[0].rclass != _CLASS_ANY or last[0].ttl or end != len(query):
         raise MalformedMessageError(
@@ -143,7 +143,7 @@ def tsig_from_wire(query: bytes) -> SignedQuery | None:
     message = (
         original_id.to_bytes(2, "big") + query[2:10] + (additionals - 1).to_bytes(2, "big") + query[12:start]
     )
-    return SignedQuery(
+    return UnverifiedTsigQuery(
         message,
         _name_from_wire(query, start)[0],
         algorithm,
@@ -155,7 +155,7 @@ def tsig_from_wire(query: bytes) -> SignedQuery | None:
     )
 
 
-def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
+def verify_tsig(query: UnverifiedTsigQuery, keys: TsigKeys, now: float) -> TsigError:
     """Verify a query's signature, with the checks in the order of RFC 8945 section 5.2.
 
     Raises MalformedMessageError for an invalid MAC length (section 5.2.2.1).
@@ -176,7 +176,7 @@ def verify_tsig(query: SignedQuery, keys: TsigKeys, now: float) -> TsigError:
 
 
 def append_tsig_error(
-    response: bytes, query: SignedQuery, error: TsigError, keys: TsigKeys, now: float
+    response: bytes, query: UnverifiedTsigQuery, error: TsigError, keys: TsigKeys, now: float
 ) -> bytes:
     """Append a TSIG error to the response. It is signed unless the key or MAC was wrong (section 5.3.2)."""
     other_data = int(now).to_bytes(6, "big") if error is TsigError.BADTIME else b""
@@ -242,7 +242,7 @@ def _append_tsig(
     rdata = algorithm + time_signed.to_bytes(6, "big") + fudge.to_bytes(2, "big") + _length_prefixed(mac)
     rdata += message[:2] + struct.pack("!HH", error, len(other_data)) + other_data
     count = int.from_bytes(message[10:12], "big") + 1
-    record = key_name + _RR_HEADER.pack(Type.TSIG, _CLASS_ANY, 0, len(rdata)) + rdata
+    record = key_name + _RR_HEADER.pack(RRType.TSIG, _CLASS_ANY, 0, len(rdata)) + rdata
     return message[:10] + count.to_bytes(2, "big") + message[12:] + record
 
 

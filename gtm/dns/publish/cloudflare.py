@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.dns.publish.cloudflare_records import (
     MAX_BATCH,
@@ -27,7 +27,7 @@ from gtm.dns.publish.lease import lease_name
 from gtm.dns.publish.provider import MAX_PAGES, ChangeRejected, Provider, redact
 from gtm.dns.publish.rdata_text import type_number
 from gtm.dns.publish.report import PublishFault
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.document import CloudflarePart, DnsPublicationSpec
 
 _T = TypeVar("_T")
@@ -79,7 +79,7 @@ class Cloudflare(Provider):
         self._lease: list[CloudflareRecord] = []
         self._records: dict[tuple[bytes, int], list[CloudflareRecord]] = {}
 
-    async def read_zone(self) -> Contents:
+    async def read_zone(self) -> ZoneContents:
         groups: dict[tuple[bytes, int], list[CloudflareRecord]] = {}
         for record in await self._list():
             try:
@@ -95,7 +95,7 @@ class Cloudflare(Provider):
 
     async def read_lease(self) -> tuple[bytes, ...]:
         self._lease = self._lease_records(await self._list(name={"exact": self._lease_name_text}, type="TXT"))
-        return parse_records(Type.TXT, self._lease).rdatas
+        return parse_records(RRType.TXT, self._lease).rdatas
 
     def adapt(self, names: Mapping[bytes, DesiredName]) -> Mapping[bytes, DesiredName]:
         label, ttl = self._spec.registry_label, self._spec.ttl

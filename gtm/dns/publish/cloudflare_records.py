@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import NameChange
@@ -24,7 +24,7 @@ from gtm.model.document.dns.publication import CLOUDFLARE_MIN_TTL_S
 MAX_BATCH = 200
 """The limit of the Free plan."""
 _AUTOMATIC_TTL, _MAX_TTL_S = 1, 86400
-_PROXIABLE = (int(Type.A), int(Type.AAAA), int(Type.CNAME))
+_PROXIABLE = (int(RRType.A), int(RRType.AAAA), int(RRType.CNAME))
 _PROXIED_COMMENT = "gtm: the name is proxied"
 _SRV_FIELDS = ("priority", "weight", "port", "target")
 
@@ -40,17 +40,17 @@ class CloudflareRecord(msgspec.Struct, frozen=True):
     data: dict[str, object] | None = None
 
 
-Zone = Mapping[tuple[bytes, int], Sequence[CloudflareRecord]]
-Body = dict[str, object]
+CloudflareZoneRecords = Mapping[tuple[bytes, int], Sequence[CloudflareRecord]]
+CloudflareRecordBody = dict[str, object]
 
 
 @dataclass(slots=True)
 class CloudflareBatch:
     """Cloudflare runs the deletes first, so a CNAME can replace addresses."""
 
-    deletes: list[Body] = field(default_factory=list)
-    patches: list[Body] = field(default_factory=list)
-    posts: list[Body] = field(default_factory=list)
+    deletes: list[CloudflareRecordBody] = field(default_factory=list)
+    patches: list[CloudflareRecordBody] = field(default_factory=list)
+    posts: list[CloudflareRecordBody] = field(default_factory=list)
 
     def __len__(self) -> int:
         return len(self.deletes) + len(self.patches) + len(self.posts)
@@ -65,17 +65,17 @@ class CloudflareBatch:
         """Add a compare-and-swap: the batch fails if another writer has already deleted a record's ID."""
         self.deletes += [{"id": record.id} for record in existing_records]
         if new_rdata is not None:
-            body = _body(name, Type.TXT, REGISTRY_TTL_S, new_rdata)
+            body = _body(name, RRType.TXT, REGISTRY_TTL_S, new_rdata)
             self.posts.append(body | {"comment": comment} if comment else body)
 
-    def add(self, change: NameChange, zone_records: Zone) -> None:
+    def add(self, change: NameChange, zone_records: CloudflareZoneRecords) -> None:
         proxied = _is_proxied(change.name, change.registry_name, zone_records)
         for rtype in sorted(change.old_rrsets.keys() | change.new_rrsets.keys()):
             records = change.new_rrsets.get(rtype, Records(0, ()))
             existing = zone_records.get((change.name, rtype), ())
             self._replace_set(change.name, rtype, existing, records, proxied=proxied and rtype in _PROXIABLE)
         claim = render_claim(change.new_claim) if change.new_claim else None
-        owner_records = zone_records.get((change.registry_name, Type.TXT), ())
+        owner_records = zone_records.get((change.registry_name, RRType.TXT), ())
         self.replace_txt(change.registry_name, owner_records, claim, _PROXIED_COMMENT if proxied else "")
 
     def _replace_set(
@@ -113,7 +113,11 @@ def parse_records(rtype: int, records: Sequence[CloudflareRecord]) -> Records:
 
 
 def with_valid_ttls(
-    name: bytes, desired: DesiredName, zone_records: Zone, registry_label: str, explicit_ttl: float | None
+    name: bytes,
+    desired: DesiredName,
+    zone_records: CloudflareZoneRecords,
+    registry_label: str,
+    explicit_ttl: float | None,
 ) -> DesiredName:
     """Limit TTLs to Cloudflare's range.
 
@@ -130,29 +134,33 @@ def with_valid_ttls(
     return replace(desired, rrsets=rrsets)
 
 
-def _is_proxied(name: bytes, registry_record_name: bytes, zone_records: Zone) -> bool:
+def _is_proxied(name: bytes, registry_record_name: bytes, zone_records: CloudflareZoneRecords) -> bool:
     """Return whether a name is proxied. While it has no addresses, the owner record's comment says so."""
     records = [record for rtype in _PROXIABLE for record in zone_records.get((name, rtype), ())]
     if records:
         return any(record.proxied for record in records)
     return any(
         record.comment == _PROXIED_COMMENT
-        for record in zone_records.get((registry_record_name, Type.TXT), ())
+        for record in zone_records.get((registry_record_name, RRType.TXT), ())
     )
 
 
 def _rdata(rtype: int, record: CloudflareRecord) -> bytes | None:
     text = record.content or ""
-    if rtype == Type.SRV and record.data:
+    if rtype == RRType.SRV and record.data:
         text = " ".join(str(record.data.get(key)) for key in _SRV_FIELDS)
-    elif rtype == Type.TXT and not text.startswith('"'):
+    elif rtype == RRType.TXT and not text.startswith('"'):
         text = f'"{text}"'  # Cloudflare returns the text as it was entered, with or without quotes
     return next(iter(parse_rdatas(rtype, (text,))), None)
 
 
-def _body(name: bytes, rtype: int, ttl: int, rdata: bytes) -> Body:
-    body: Body = {"name": name_to_text(name).removesuffix("."), "type": type_name(rtype), "ttl": ttl}
-    if rtype == Type.SRV:
+def _body(name: bytes, rtype: int, ttl: int, rdata: bytes) -> CloudflareRecordBody:
+    body: CloudflareRecordBody = {
+        "name": name_to_text(name).removesuffix("."),
+        "type": type_name(rtype),
+        "ttl": ttl,
+    }
+    if rtype == RRType.SRV:
         values = (*struct.unpack_from("!HHH", rdata), name_to_text(rdata[6:]).removesuffix("."))
         return body | {"data": dict(zip(_SRV_FIELDS, values, strict=True))}
     return body | {"content": rdata_to_text(rtype, rdata).removesuffix(".")}

@@ -15,8 +15,8 @@ import msgspec
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, Records
-from gtm.dns.protocol.edns import Caveat
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import labels_of, name_from_text, name_to_text
 from gtm.dns.publish.weights import percentages, set_identifier
 from gtm.dns.table import compile_table
@@ -26,7 +26,7 @@ from gtm.model.document import ClientMapSpec, DnsPublicationSpec
 from gtm.model.ids import RecordTypeCode, ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan
 
-_SERVER_APEX_TYPES = frozenset((Type.SOA, Type.NS))
+_SERVER_APEX_TYPES = frozenset((RRType.SOA, RRType.NS))
 _STUB_SOA = b"\0\0" + bytes(20)
 
 
@@ -40,7 +40,7 @@ class PublicationInputs:
     client_map: ClientMapSpec | None = None
 
 
-class WeightedSet(msgspec.Struct, frozen=True, order=True):
+class WeightedClusterRecords(msgspec.Struct, frozen=True, order=True):
     """One cluster's records, and the percentage of responses that contain them."""
 
     cluster: str
@@ -51,10 +51,10 @@ class WeightedSet(msgspec.Struct, frozen=True, order=True):
 class WeightedRecords(Records, frozen=True):
     """An RRset for which the provider answers with one of `sets`. `rdatas` holds the records of all."""
 
-    sets: tuple[WeightedSet, ...]
+    sets: tuple[WeightedClusterRecords, ...]
 
     @classmethod
-    def of(cls, ttl: int, sets: Iterable[WeightedSet]) -> "WeightedRecords":
+    def of(cls, ttl: int, sets: Iterable[WeightedClusterRecords]) -> "WeightedRecords":
         ordered = tuple(sorted(sets))
         return cls(ttl, tuple(sorted({rdata for share in ordered for rdata in share.rdatas})), ordered)
 
@@ -104,7 +104,7 @@ def desired_records(
             ttl = int(spec.ttl) if spec.ttl is not None else node.steered_ttl or 0
             types.add(rtype)
             limit = steered.max_answers if spec.max_answers is None else spec.max_answers
-            limit = 1 if rtype == Type.CNAME else limit
+            limit = 1 if rtype == RRType.CNAME else limit
             if use_weighted_records:
                 records: Records = _weighted_records(ttl, shares, limit)
             else:
@@ -145,7 +145,7 @@ def publication_table(
     plan = msgspec.structs.replace(inputs.plan, services=service_plans)
     table = compile_table([zone], plan, client_map, services=inputs.services)
     for name, node in table.zones[origin].nodes.items():
-        cnames = table.steered(node, Type.CNAME)
+        cnames = table.steered(node, RRType.CNAME)
         if cnames is not None and len(cnames.shares_of(0) or ()) > 1:
             effect = "only the targets with most of the weight are published"
             findings += (
@@ -169,8 +169,10 @@ def _only_clusters(plan: ServicePlan, cluster_filter: Collection[str]) -> Servic
 
 def is_unresolved(table: AnswerTable, node: Node) -> bool:
     """Return whether a service's name has no records only because its CNAME targets cannot be answered."""
-    steered = table.steered(node, Type.A)
-    return steered is not None and bool(steered.service) and steered.caveat_of(0) is Caveat.UNRESOLVED
+    steered = table.steered(node, RRType.A)
+    return (
+        steered is not None and bool(steered.service) and steered.caveat_of(0) is DnsAnswerCaveat.UNRESOLVED
+    )
 
 
 def steered_shares(
@@ -180,7 +182,7 @@ def steered_shares(
     targets hold most of the weight, return only their shares.
     """
     shares_by_type = []
-    for rtype in (int(Type.CNAME), int(Type.A), int(Type.AAAA)):
+    for rtype in (int(RRType.CNAME), int(RRType.A), int(RRType.AAAA)):
         steered = table.steered(node, rtype)
         if steered is None:
             continue
@@ -193,7 +195,7 @@ def steered_shares(
             for share in shares
             if not cluster_filter or share.cluster in cluster_filter or share.cluster == FALLBACK
         ]
-        if rtype != Type.CNAME:
+        if rtype != RRType.CNAME:
             shares_by_type.append((rtype, allowed, steered))
         elif main_cname([(share.weight, share.addresses) for share in allowed]):
             return [(rtype, [share for share in allowed if share.addresses], steered)]
@@ -223,7 +225,9 @@ def _weighted_records(
     serving = {set_identifier(share.cluster): share for share in shares if share.weight and share.addresses}
     weights = percentages({cluster: share.weight for cluster, share in serving.items()})
     sets = (
-        WeightedSet(cluster, weights[cluster], choose_addresses((share,), 0, max_answers_per_cluster))
+        WeightedClusterRecords(
+            cluster, weights[cluster], choose_addresses((share,), 0, max_answers_per_cluster)
+        )
         for cluster, share in serving.items()
     )
     return WeightedRecords.of(ttl, sets)
@@ -235,7 +239,7 @@ def _is_below(host: str, zone: str) -> bool:
 
 def _empty_zone(origin: bytes, own_zone: Zone | None) -> Zone:
     """Return a zone without static records, which the external server already has."""
-    records = {origin: {int(Type.SOA): RecordSet(0, (_STUB_SOA,)), int(Type.NS): RecordSet(0, (b"\0",))}}
+    records = {origin: {int(RRType.SOA): RecordSet(0, (_STUB_SOA,)), int(RRType.NS): RecordSet(0, (b"\0",))}}
     if own_zone is None:
         return Zone(origin=origin, records=records)
     return Zone(

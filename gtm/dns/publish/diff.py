@@ -13,13 +13,13 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.publish.desired import DesiredName, WeightedRecords
 from gtm.dns.publish.txt_registry import (
-    Contents,
     OwnerClaim,
     TxtRegistration,
+    ZoneContents,
     registrations,
     registry_name,
     render_claim,
@@ -28,7 +28,7 @@ from gtm.dns.rdata.parser import type_name
 from gtm.model.ids import RecordTypeCode
 
 MASS_DELETION_FRACTION, MASS_DELETION_COUNT = 0.3, 3
-_BESIDE_CNAME = frozenset((int(Type.CNAME), 46, 47))
+_BESIDE_CNAME = frozenset((int(RRType.CNAME), 46, 47))
 """CNAME, RRSIG and NSEC (RFC 4035 section 2.5)."""
 
 
@@ -67,7 +67,7 @@ class NameChange:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ForeignName:
+class UnwritableName:
     """A desired name that gtm must not write, and the reason.
 
     `has_leftover_owned_records` means that its old records stay.
@@ -87,13 +87,13 @@ class PublicationDiff:
 
     changes: tuple[NameChange, ...] = ()
     pending_deletions: tuple[NameChange, ...] = ()
-    foreign_names: tuple[ForeignName, ...] = ()
+    foreign_names: tuple[UnwritableName, ...] = ()
     owned_count: int = 0
 
 
 def compare(
     desired: Mapping[bytes, DesiredName],
-    contents: Contents,
+    contents: ZoneContents,
     *,
     owner_id: str,
     registry_label: str,
@@ -108,7 +108,7 @@ def compare(
         if registration.claim and registration.claim.owner_id == owner_id
     }
     changes: list[NameChange] = []
-    foreign: list[ForeignName] = []
+    foreign: list[UnwritableName] = []
     for name in sorted(desired.keys() | owned_names):
         difference = _diff_name(
             name,
@@ -142,7 +142,7 @@ def is_mass_deletion(removed_name_count: int, owned_name_count: int) -> bool:
     )
 
 
-def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
+def apply(contents: ZoneContents, changes: tuple[NameChange, ...]) -> ZoneContents:
     """Return the zone's contents after the changes, assuming no other writer."""
     result = {name: dict(sets) for name, sets in contents.items()}
     for change in changes:
@@ -152,7 +152,7 @@ def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
         sets.update(change.new_rrsets)
         result.pop(change.registry_name, None)
         if change.new_claim is not None:
-            result[change.registry_name] = {int(Type.TXT): Records(0, (render_claim(change.new_claim),))}
+            result[change.registry_name] = {int(RRType.TXT): Records(0, (render_claim(change.new_claim),))}
         if not sets:
             del result[change.name]
     return result
@@ -161,22 +161,22 @@ def apply(contents: Contents, changes: tuple[NameChange, ...]) -> Contents:
 def _diff_name(
     name: bytes,
     desired: DesiredName | None,
-    contents: Contents,
+    contents: ZoneContents,
     registration: TxtRegistration | None,
     owner_id: str,
     registry_label: str,
     *,
     adopt_existing: bool,
-) -> NameChange | ForeignName | None:
+) -> NameChange | UnwritableName | None:
     registry = registry_name(name, registry_label)
     if registry is None:
-        return ForeignName(name=name, reason="is too long for an owner record beside it; shorten the host")
+        return UnwritableName(name=name, reason="is too long for an owner record beside it; shorten the host")
     claim = registration.claim if registration else None
     if registration is not None and (claim is None or claim.owner_id != owner_id):
         ownership = (
             f"belongs to owner {claim.owner_id}" if claim else "has an owner record that can't be read"
         )
-        return ForeignName(name=name, reason=f"{ownership}; gtm does not update it")
+        return UnwritableName(name=name, reason=f"{ownership}; gtm does not update it")
     present = contents.get(name, {})
     registry_rdatas = registration.rdatas if registration else ()
     owned_types = claim.owned_types if claim else ()
@@ -188,11 +188,13 @@ def _diff_name(
     if desired.is_unresolved:
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
         return (
-            ForeignName(name=name, reason=reason, has_leftover_owned_records=True) if owned_rrsets else None
+            UnwritableName(name=name, reason=reason, has_leftover_owned_records=True)
+            if owned_rrsets
+            else None
         )
     conflict = _conflict_reason(desired, present, owned_types, adopt_existing=adopt_existing)
     if conflict:
-        return ForeignName(name=name, reason=conflict, has_leftover_owned_records=bool(owned_rrsets))
+        return UnwritableName(name=name, reason=conflict, has_leftover_owned_records=bool(owned_rrsets))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
     if claim and claim.owned_types == desired.owned_types and _same_rrsets(existing, desired.rrsets):
         return None
@@ -218,10 +220,10 @@ def _diff_name(
 def _exclusive_types(desired: DesiredName) -> Iterator[int]:
     """Yield the types that would conflict at the name: the desired types, and CNAME or else addresses."""
     yield from desired.owned_types
-    if Type.CNAME in desired.owned_types:
-        yield from (int(Type.A), int(Type.AAAA))
+    if RRType.CNAME in desired.owned_types:
+        yield from (int(RRType.A), int(RRType.AAAA))
     else:
-        yield int(Type.CNAME)
+        yield int(RRType.CNAME)
 
 
 def _conflict_reason(
@@ -233,19 +235,19 @@ def _conflict_reason(
 ) -> str | None:
     """Return the reason why existing records prevent writing the name, or None."""
     if (
-        Type.CNAME in existing_rrsets
-        and Type.CNAME not in owned_types
-        and not (adopt_existing and Type.CNAME in desired.owned_types)
+        RRType.CNAME in existing_rrsets
+        and RRType.CNAME not in owned_types
+        and not (adopt_existing and RRType.CNAME in desired.owned_types)
     ):
         return "is an alias (CNAME) that gtm does not own; remove it on the server"
     other_types = sorted(
         existing_rrsets.keys()
         - _BESIDE_CNAME
         - {*owned_types}
-        - ({Type.A, Type.AAAA} if adopt_existing else set())
+        - ({RRType.A, RRType.AAAA} if adopt_existing else set())
     )
     if (
-        Type.CNAME in desired.owned_types and other_types
+        RRType.CNAME in desired.owned_types and other_types
     ):  # the server would ignore the CNAME (RFC 2136 section 3.4.2.2)
         types = ", ".join(type_name(rtype) for rtype in other_types)
         return f"needs a CNAME, but has {types} records that gtm does not own, so it is left as it is"

@@ -26,7 +26,7 @@ import yaml
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS
 from gtm.dns.answer_table.steering import FALLBACK
 from gtm.dns.answer_table.table import AnswerTable, Node
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.publish.desired import (
     PublicationInputs,
@@ -36,7 +36,7 @@ from gtm.dns.publish.desired import (
     publication_table,
     steered_shares,
 )
-from gtm.dns.publish.weights import Targets, percentages, set_identifier, with_departed_clusters
+from gtm.dns.publish.weights import RecordTargets, percentages, set_identifier, with_departed_clusters
 from gtm.dns.rdata.parser import type_name
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.ids import ServiceName
@@ -51,7 +51,7 @@ _IP_VERSIONS = {"A": 4, "AAAA": 6}
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _DUMPER = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
-Body = Mapping[str, Any]
+KubernetesObjectJson = Mapping[str, Any]
 """A Kubernetes object as JSON."""
 
 
@@ -64,7 +64,7 @@ class EndpointObject:
     service: ServiceName
     manifest_text: str
     record_lines: tuple[str, ...]
-    body: Body = field(default_factory=dict)
+    body: KubernetesObjectJson = field(default_factory=dict)
     withdrawn_types: tuple[str, ...] = ()
     """Record types that were published before and that no cluster can serve."""
 
@@ -104,7 +104,7 @@ class _ProviderProperty(msgspec.Struct):
 
 class _StoredEndpoint(msgspec.Struct, rename="camel"):
     record_type: str
-    targets: Targets
+    targets: RecordTargets
     ttl: int = msgspec.field(default=0, name="recordTTL")
     set_identifier: str = ""
     provider_specific: tuple[_ProviderProperty, ...] = ()
@@ -115,7 +115,7 @@ def endpoint_objects(
     spec: DnsPublicationSpec,
     settings: DnsEndpointPart,
     inputs: PublicationInputs,
-    published_objects: Mapping[str, Body] | None = None,
+    published_objects: Mapping[str, KubernetesObjectJson] | None = None,
 ) -> tuple[dict[str, EndpointObject], tuple[str, ...]]:
     """Return the objects of publication `publication_name` by object name, and findings.
 
@@ -202,7 +202,7 @@ def _endpoints(
     for rdtype, shares, steered in steered_shares(table, node, spec.clusters):
         service, rtype = steered.service, type_name(rdtype)
         limit = steered.max_answers if spec.max_answers is None else spec.max_answers
-        limit = 1 if rdtype == Type.CNAME else limit
+        limit = 1 if rdtype == RRType.CNAME else limit
         if not shares:
             continue
         if settings.weights == "aws":
@@ -218,7 +218,7 @@ def _weighted_endpoints(
     ttl: int,
     shares: Sequence[PublishedShare],
     max_answers_per_cluster: int,
-    known_targets_by_cluster: Mapping[str, Targets],
+    known_targets_by_cluster: Mapping[str, RecordTargets],
     previous_endpoints: Sequence[ExternalDnsEndpoint],
 ) -> list[ExternalDnsEndpoint]:
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
@@ -243,7 +243,7 @@ def _weighted_endpoints(
 
 def _known_addresses(
     spec: DnsPublicationSpec, plan: RoutingPlan, service: str, rtype: str
-) -> dict[str, Targets]:
+) -> dict[str, RecordTargets]:
     """Return the public addresses of the service's clusters and its fallback addresses, healthy or not."""
     service_plan = plan.services[service]
     fallback = (service_plan.fallback_cname or "",) if rtype == "CNAME" else service_plan.fallback_addresses
@@ -263,7 +263,7 @@ def _known_addresses(
     return {name: targets for name, targets in targets_by_cluster.items() if targets}
 
 
-def _of_type(addresses_or_cnames: Iterable[str], rtype: str) -> Targets:
+def _of_type(addresses_or_cnames: Iterable[str], rtype: str) -> RecordTargets:
     """Return the valid targets for a record type. Raises KeyError for a type that gtm does not publish."""
     if rtype == "CNAME":
         return tuple(filter(None, addresses_or_cnames))
@@ -331,7 +331,7 @@ def ownership_header(owner_id: str, publication_name: str) -> str:
     return f"# heritage=gtm,owner={owner_id},publication={publication_name}"
 
 
-def parse_object(manifest_yaml: str) -> Body:
+def parse_object(manifest_yaml: str) -> KubernetesObjectJson:
     """Return the object in a file, or {} if the file is damaged."""
     try:
         body = yaml.load(manifest_yaml, Loader=_LOADER)  # noqa: S506 - a safe loader
@@ -345,18 +345,18 @@ def record_lines_of(manifest_yaml: str) -> tuple[str, ...]:
     return tuple(map(str, endpoints_of(parse_object(manifest_yaml))))
 
 
-def metadata_of(body: Body) -> Body:
-    metadata: Body = body.get("metadata") or {}
+def metadata_of(body: KubernetesObjectJson) -> KubernetesObjectJson:
+    metadata: KubernetesObjectJson = body.get("metadata") or {}
     return metadata
 
 
-def endpoints_of(body: Body) -> list[ExternalDnsEndpoint]:
+def endpoints_of(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
     """Return an object's valid A, AAAA and CNAME endpoints."""
     spec = body.get("spec")
     return _parse_external_dns_endpoints(spec.get("endpoints") if isinstance(spec, dict) else None)
 
 
-def _withdrawn_endpoints(body: Body) -> list[ExternalDnsEndpoint]:
+def _withdrawn_endpoints(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
     try:
         return _parse_external_dns_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
     except (KeyError, TypeError, ValueError):

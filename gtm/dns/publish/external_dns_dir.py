@@ -57,7 +57,7 @@ class DirectoryPublication:
             proposal = propose_changes(
                 desired,
                 owned,
-                unchanged_names={
+                unchanged_object_names={
                     name
                     for name, endpoint_object in desired.items()
                     if endpoint_object.manifest_text == texts.get(name)
@@ -68,7 +68,7 @@ class DirectoryPublication:
                 },
                 findings=findings,
                 allow_mass_deletion=allow_mass_deletion,
-                was_written=not dry_run,
+                will_be_written=not dry_run,
             )
             if not dry_run:
                 for line in proposal.changes:

@@ -22,7 +22,7 @@ from gtm.dns.publish.lease import (
 )
 from gtm.dns.publish.provider import ChangeRejected, Provider
 from gtm.dns.publish.report import Proposal, PublishFault, proposal_of
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.document import DnsPublicationSpec
 
 _BATCH_FILL = 0.95
@@ -42,7 +42,7 @@ class HostedPublication:
         self._lease_s = math.ceil(spec.hosted_provider.takeover_after)
         self._lease_due_s = 0.8 * spec.hosted_provider.renewal_interval_s
         self._active_peer: str | None = None
-        self._contents: Contents | None = None
+        self._contents: ZoneContents | None = None
         self._lease_due_at = self._recheck_at = self._read_at = -math.inf
         self._read_has_failed = False
 
@@ -144,7 +144,7 @@ class HostedPublication:
         return observation
 
     def _compare(
-        self, desired: DesiredRecords, contents: Contents, *, allow_mass_deletion: bool
+        self, desired: DesiredRecords, contents: ZoneContents, *, allow_mass_deletion: bool
     ) -> PublicationDiff:
         spec, names = self._spec, self._provider.adapt(desired.names)
         return compare(

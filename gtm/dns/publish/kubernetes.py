@@ -13,7 +13,14 @@ from pathlib import Path
 import msgspec
 
 from gtm.dns.publish.desired import PublicationInputs
-from gtm.dns.publish.external_dns import API_VERSION, OWNER, WITHDRAWN, Body, endpoint_objects, metadata_of
+from gtm.dns.publish.external_dns import (
+    API_VERSION,
+    OWNER,
+    WITHDRAWN,
+    KubernetesObjectJson,
+    endpoint_objects,
+    metadata_of,
+)
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Line, Proposal, PublishFault
 from gtm.kubernetes.client import (
@@ -108,7 +115,7 @@ class KubernetesPublication:
         name = min(rejected)
         raise self._publish_error(rejected[name], f"{len(rejected)} of the objects not written; {name}: ")
 
-    async def _list(self) -> dict[str, Body]:
+    async def _list(self) -> dict[str, KubernetesObjectJson]:
         try:
             items, _ = await self._api.list(self._collection, dict)
         except KubernetesApiError as error:
@@ -121,10 +128,10 @@ class KubernetesPublication:
     def _compare(
         self,
         inputs: PublicationInputs,
-        existing_objects: Mapping[str, Body],
+        existing_objects: Mapping[str, KubernetesObjectJson],
         dry_run: bool,
         allow_mass_deletion: bool,
-    ) -> tuple[Proposal, dict[str, Body]]:
+    ) -> tuple[Proposal, dict[str, KubernetesObjectJson]]:
         """Return the changes, and for each the object to create, the merge patch or the object to delete."""
         desired, findings = endpoint_objects(self._name, self._spec, self._settings, inputs, existing_objects)
         owned = {name: body for name, body in existing_objects.items() if self._owns(body, name in desired)}
@@ -142,21 +149,21 @@ class KubernetesPublication:
         proposal = propose_changes(
             desired,
             owned,
-            unchanged_names=unchanged,
+            unchanged_object_names=unchanged,
             reason_by_foreign_name=foreign,
             findings=findings,
             allow_mass_deletion=allow_mass_deletion,
-            was_written=not dry_run,
+            will_be_written=not dry_run,
         )
         return proposal, bodies
 
-    def _owns(self, body: Body, is_desired: bool) -> bool:
+    def _owns(self, body: KubernetesObjectJson, is_desired: bool) -> bool:
         """An object from the directory output names no publication, so it is adopted by its name."""
         annotations = metadata_of(body).get("annotations") or {}
         publication = annotations.get(PUBLICATION, self._name if is_desired else None)
         return annotations.get(OWNER) == self._spec.owner and publication == self._name
 
-    def _with_ownership(self, body: Body) -> Body:
+    def _with_ownership(self, body: KubernetesObjectJson) -> KubernetesObjectJson:
         metadata = metadata_of(body)
         annotations = {PUBLICATION: self._name, LABEL_KEYS: ",".join(sorted(metadata["labels"]))}
         return {**body, "metadata": {**metadata, "annotations": metadata["annotations"] | annotations}}
@@ -164,7 +171,7 @@ class KubernetesPublication:
     async def _write(
         self,
         pending_changes: Iterator[Line],
-        object_or_patch_by_name: Mapping[str, Body],
+        object_or_patch_by_name: Mapping[str, KubernetesObjectJson],
         error_by_object_name: dict[str, KubernetesApiError],
         may_write: Callable[[], bool],
     ) -> None:
@@ -196,7 +203,9 @@ class KubernetesPublication:
         return publish_error
 
 
-def _merge_patch(existing_object: Body, desired_object: Body) -> Body:
+def _merge_patch(
+    existing_object: KubernetesObjectJson, desired_object: KubernetesObjectJson
+) -> KubernetesObjectJson:
     """Return a conditional JSON merge patch, or {} if the object is up to date."""
     present_metadata, desired_metadata = metadata_of(existing_object), metadata_of(desired_object)
     removable = {

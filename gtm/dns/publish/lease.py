@@ -20,20 +20,20 @@ ProviderZoneAndOwner = tuple[str, str, str]
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class NodeIdentity:
+class PublisherIdentity:
     """A writer. `name` survives a restart and `process_nonce` does not."""
 
     name: str
     process_nonce: str
 
 
-FLEET = NodeIdentity("fleet", "elected")
+FLEET = PublisherIdentity("fleet", "elected")
 """The managers of a fleet share one identity, because they elect their publisher in etcd."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class PublisherLease:
-    holder: NodeIdentity
+    holder: PublisherIdentity
     duration_s: int
     renewal_count: int
 
@@ -52,7 +52,7 @@ class LeaseObservation:
 class LeaseState:
     """One process's observations by provider, zone and owner. They outlive a reload of the publication."""
 
-    local_node: NodeIdentity = FLEET
+    local_node: PublisherIdentity = FLEET
     observation_by_lease: dict[ProviderZoneAndOwner, LeaseObservation] = field(default_factory=dict)
 
 
@@ -76,7 +76,7 @@ def observe_lease(
     """
     matches = (_FORMAT.fullmatch(b"".join(character_strings(rdata)).decode("latin-1")) for rdata in rdatas)
     leases = [
-        PublisherLease(NodeIdentity(match[1], match[2]), int(match[3]), int(match[4]))
+        PublisherLease(PublisherIdentity(match[1], match[2]), int(match[3]), int(match[4]))
         for match in matches
         if match
     ]
@@ -86,7 +86,7 @@ def observe_lease(
     return LeaseObservation(lease, now, is_initial=previous is None)
 
 
-def active_peer(observation: LeaseObservation, local_node: NodeIdentity, now: float) -> str | None:
+def active_peer(observation: LeaseObservation, local_node: PublisherIdentity, now: float) -> str | None:
     """Return the name of the other node that publishes, or None if `local_node` may publish.
 
     A restarted node resumes its lease at once. That applies only to the first lease that it reads, so two
@@ -101,6 +101,6 @@ def active_peer(observation: LeaseObservation, local_node: NodeIdentity, now: fl
 
 
 def next_lease(
-    current_lease: PublisherLease | None, local_node: NodeIdentity, duration_s: int
+    current_lease: PublisherLease | None, local_node: PublisherIdentity, duration_s: int
 ) -> PublisherLease:
     return PublisherLease(local_node, duration_s, current_lease.renewal_count + 1 if current_lease else 1)

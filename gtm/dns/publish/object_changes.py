@@ -4,7 +4,7 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from gtm.dns.publish.diff import is_mass_deletion
-from gtm.dns.publish.external_dns import Body, EndpointObject, endpoints_of
+from gtm.dns.publish.external_dns import EndpointObject, KubernetesObjectJson, endpoints_of
 from gtm.dns.publish.report import Line, Proposal
 
 LOST_LEADERSHIP = "another manager has taken over publishing"
@@ -12,13 +12,13 @@ LOST_LEADERSHIP = "another manager has taken over publishing"
 
 def propose_changes(
     desired_objects: Mapping[str, EndpointObject],
-    owned_objects: Mapping[str, Body],
+    owned_objects: Mapping[str, KubernetesObjectJson],
     *,
-    unchanged_names: Collection[str],
+    unchanged_object_names: Collection[str],
     reason_by_foreign_name: Mapping[str, str],
     findings: Sequence[str],
     allow_mass_deletion: bool,
-    was_written: bool,
+    will_be_written: bool,
 ) -> Proposal:
     """Return the changes by object name. `reason_by_foreign_name` explains each name that another owner uses.
 
@@ -32,7 +32,7 @@ def propose_changes(
             after=desired_objects[name].record_lines if name in desired_objects else (),
         )
         for name in sorted(desired_objects.keys() | owned_objects.keys())
-        if name not in reason_by_foreign_name and name not in unchanged_names
+        if name not in reason_by_foreign_name and name not in unchanged_object_names
     ]
     pending_deletions = {line.name: line for line in changes if line.before and not line.after}
     if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
@@ -51,7 +51,7 @@ def propose_changes(
                 ]
             ),
         ),
-        written=was_written,
+        written=will_be_written,
         owned=len(owned_objects),
     )
 

@@ -15,7 +15,7 @@ import msgspec
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.report import PublishFault
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.errors import ConfigError
 from gtm.retry import parse_retry_after
 
@@ -47,7 +47,7 @@ class Provider(ABC):
         self._next_request_at = 0.0
 
     @abstractmethod
-    async def read_zone(self) -> Contents:
+    async def read_zone(self) -> ZoneContents:
         """Return all records. Later writes are based on them."""
 
     @abstractmethod

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 import msgspec
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.publish.desired import WeightedRecords
 from gtm.dns.publish.diff import NameChange, PublicationDiff
@@ -19,7 +19,7 @@ from gtm.model.ids import DnsName
 
 _SRV = struct.Struct("!HHH")
 
-RecordLine = str
+RecordSummaryText = str
 """A record as `TYPE TTL DATA`. Weighted data starts with `CLUSTER:WEIGHT`."""
 
 
@@ -37,9 +37,9 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
     """The DNS name or object name."""
     action: str
     """`claim`, `change` or `withdraw`."""
-    before: tuple[RecordLine, ...] = ()
+    before: tuple[RecordSummaryText, ...] = ()
     """The records before the change, as `TYPE TTL DATA`. Weighted data starts with `CLUSTER:WEIGHT`."""
-    after: tuple[RecordLine, ...] = ()
+    after: tuple[RecordSummaryText, ...] = ()
     """The records after the change."""
 
 
@@ -108,16 +108,16 @@ def _values(rtype: int, records: Records) -> list[str]:
 def _rdata_to_text(rtype: int, rdata: bytes) -> str:
     """Format RDATA as text, using the generic format for uncommon types (RFC 3597 section 5)."""
     match rtype:
-        case Type.A | Type.AAAA:
+        case RRType.A | RRType.AAAA:
             return str(ip_address(rdata))
-        case Type.SRV:
+        case RRType.SRV:
             numbers = " ".join(map(str, _SRV.unpack_from(rdata)))
             return f"{numbers} {name_to_text(rdata[6:])}"
-        case Type.CNAME | Type.NS | Type.PTR | Type.DNAME:
+        case RRType.CNAME | RRType.NS | RRType.PTR | RRType.DNAME:
             return name_to_text(rdata)
-        case Type.MX:
+        case RRType.MX:
             return f"{int.from_bytes(rdata[:2], 'big')} {name_to_text(rdata[2:])}"
-        case Type.TXT:
+        case RRType.TXT:
             return " ".join(f'"{string.decode("latin-1")}"' for string in character_strings(rdata))
         case _:
             return f"\\# {len(rdata)} {rdata.hex()}"

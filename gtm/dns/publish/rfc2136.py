@@ -13,7 +13,7 @@ from gtm.dns.publish.desired import PublicationInputs, desired_records
 from gtm.dns.publish.diff import apply, compare
 from gtm.dns.publish.report import Proposal, PublishFault, proposal_of
 from gtm.dns.publish.rfc2136_client import ZoneServer
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.document import DnsPublicationSpec, Rfc2136Part
 
 _ATTEMPTS = 3
@@ -23,7 +23,7 @@ class ServerPublication:
     def __init__(self, spec: DnsPublicationSpec, settings: Rfc2136Part) -> None:
         self._spec = spec
         self._server = ZoneServer(name_from_text(spec.zone + ".").lower(), settings)
-        self._cached_contents: Contents | None = None
+        self._cached_contents: ZoneContents | None = None
         self._serial: int | None = None
 
     def clear_cache(self) -> None:
@@ -61,7 +61,7 @@ class ServerPublication:
         names = f"{len(conflicting)} of {len(diff.changes)}"
         raise PublishFault(f"{names} changes conflicted with another writer {_ATTEMPTS} times in a row")
 
-    async def _contents(self, *, check_serial: bool) -> Contents:
+    async def _contents(self, *, check_serial: bool) -> ZoneContents:
         if self._cached_contents is not None and check_serial and await self._server.serial() != self._serial:
             self._cached_contents = None
         if self._cached_contents is None:

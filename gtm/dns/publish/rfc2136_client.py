@@ -28,7 +28,7 @@ from gtm.dns.answer_table.table import Records
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.report import PublishFault
 from gtm.dns.publish.rfc2136_messages import batches, render_update
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.federation.key_files import require_private
 from gtm.model.document import Rfc2136Part, TsigPart
 from gtm.model.errors import ConfigError
@@ -66,7 +66,7 @@ class ZoneServer:
             f"{self._server_label}: has no SOA record of {self._origin}; is it the zone's server?"
         )
 
-    async def read(self) -> tuple[int, Contents]:
+    async def read(self) -> tuple[int, ZoneContents]:
         """Transfer the zone, and return its serial and contents."""
         zone = dns.zone.Zone(self._origin, relativize=False)
         with self._as_publish_error():
@@ -127,13 +127,15 @@ class ZoneServer:
             self._require_rcode(response, None)
         return response
 
-    def _require_rcode(self, response: dns.message.Message, expected_rcode: dns.rcode.Rcode | None) -> None:
-        """Raise unless the response has the rcode `expected_rcode`.
+    def _require_rcode(
+        self, response: dns.message.Message, only_allowed_rcode: dns.rcode.Rcode | None
+    ) -> None:
+        """Raise unless the response has the rcode `only_allowed_rcode`.
 
         Pass None to reject an unsigned response.
         """
         code = response.rcode()
-        if code == expected_rcode:
+        if code == only_allowed_rcode:
             return
         if code == dns.rcode.NOERROR:
             raise PublishFault(f"{self._server_label}: the response isn't signed; add the key to the server")
@@ -217,7 +219,7 @@ def read_key(settings: TsigPart) -> dns.tsig.Key:
     return key
 
 
-def _contents(zone: dns.zone.Zone) -> Contents:
+def _contents(zone: dns.zone.Zone) -> ZoneContents:
     contents: dict[bytes, dict[int, Records]] = {}
     for name, rdataset in zone.iterate_rdatasets():
         if rdataset.rdclass != dns.rdataclass.IN or rdataset.covers:

@@ -13,7 +13,7 @@ import dns.rdataclass
 import dns.rdatatype
 import dns.update
 
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.txt_registry import REGISTRY_TTL_S, render_claim
 
@@ -39,7 +39,7 @@ def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int)
 def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) -> None:
     registry = _name(change.registry_name)
     if change.expected_registry_rdatas:
-        message.present(registry, *(_rdata(Type.TXT, rdata) for rdata in change.expected_registry_rdatas))
+        message.present(registry, *(_rdata(RRType.TXT, rdata) for rdata in change.expected_registry_rdatas))
     else:
         message.absent(registry, dns.rdatatype.TXT)
     for rtype in change.required_absent_types:
@@ -59,7 +59,7 @@ def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
                 message.add(name, records.ttl, _rdata(rtype, rdata))
     message.delete(registry, dns.rdatatype.TXT)
     if change.new_claim is not None:
-        message.add(registry, REGISTRY_TTL_S, _rdata(Type.TXT, render_claim(change.new_claim)))
+        message.add(registry, REGISTRY_TTL_S, _rdata(RRType.TXT, render_claim(change.new_claim)))
 
 
 def _name(wire: bytes) -> dns.name.Name:

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import InvalidNameError
 from gtm.dns.publish import route53_records
 from gtm.dns.publish.credentials import parse_aws_keys, read_credentials
@@ -18,12 +18,18 @@ from gtm.dns.publish.lease import lease_name
 from gtm.dns.publish.provider import MAX_PAGES, ChangeRejected, Provider, redact
 from gtm.dns.publish.rdata_text import type_number
 from gtm.dns.publish.report import PublishFault
-from gtm.dns.publish.route53_records import RecordSet, fields_of, parse_name, parse_records, render_name
-from gtm.dns.publish.txt_registry import Contents
+from gtm.dns.publish.route53_records import (
+    Route53RecordSet,
+    fields_of,
+    parse_name,
+    parse_records,
+    render_name,
+)
+from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.files.changes import file_change_stamp
 from gtm.model.document import DnsPublicationSpec, Route53Part
 
-_RecordSets = dict[tuple[bytes, int], list[RecordSet]]
+_RecordSets = dict[tuple[bytes, int], list[Route53RecordSet]]
 
 _REJECTED = ("InvalidChangeBatch", "InvalidInput")
 _BAD_CREDENTIALS = "the credentials are invalid or have expired; replace them"
@@ -49,7 +55,7 @@ class _ZonePage(msgspec.Struct, rename="pascal"):
 
 
 class _RecordPage(msgspec.Struct, rename="pascal"):
-    resource_record_sets: list[RecordSet]
+    resource_record_sets: list[Route53RecordSet]
     is_truncated: bool
     next_record_name: str = ""
     next_record_type: str = ""
@@ -71,14 +77,14 @@ class Route53(Provider):
         self._zone, self._settings = spec.zone, settings
         self._zone_id = settings.hosted_zone_id
         self._lease_name = lease_name(spec.zone, spec.owner)
-        self._lease: list[RecordSet] = []
+        self._lease: list[Route53RecordSet] = []
         self._record_sets: _RecordSets = {}
         self._client: object = None
         self._credentials_version: object = None
         self._get_secrets: Callable[[], Sequence[str | None]] = tuple
 
-    async def read_zone(self) -> Contents:
-        listed: list[RecordSet] = []
+    async def read_zone(self) -> ZoneContents:
+        listed: list[Route53RecordSet] = []
         start: dict[str, str] = {}
         for _ in range(MAX_PAGES):
             page = await self._list(start)
@@ -96,8 +102,8 @@ class Route53(Provider):
     async def read_lease(self) -> tuple[bytes, ...]:
         start = {"StartRecordName": render_name(self._lease_name), "StartRecordType": "TXT", "MaxItems": "1"}
         page = await self._list(start)
-        self._lease = self._group(page.resource_record_sets).get((self._lease_name, Type.TXT), [])
-        return parse_records(Type.TXT, self._lease).rdatas if self._lease else ()
+        self._lease = self._group(page.resource_record_sets).get((self._lease_name, RRType.TXT), [])
+        return parse_records(RRType.TXT, self._lease).rdatas if self._lease else ()
 
     def batch_share(self, change: NameChange) -> float:
         return route53_records.batch_share(route53_records.render_change(change, self._record_sets))
@@ -112,16 +118,16 @@ class Route53(Provider):
         await self._request(partial(self._send, "change_resource_record_sets", parameters), _ChangeResult)
         self._lease = [renewal[-1][1]]
 
-    def _contents(self, listed_record_sets: Sequence[RecordSet]) -> Contents:
+    def _contents(self, listed_record_sets: Sequence[Route53RecordSet]) -> ZoneContents:
         self._record_sets = self._group(listed_record_sets)
-        if (parse_name(self._zone), Type.SOA) not in self._record_sets:
+        if (parse_name(self._zone), RRType.SOA) not in self._record_sets:
             raise self._error(f"hosted zone {self._zone_id} is not {self._zone}; check zone and hostedZoneId")
         contents: dict[bytes, dict[int, Records]] = {}
         for (name, rtype), record_sets in self._record_sets.items():
             contents.setdefault(name, {})[rtype] = parse_records(rtype, record_sets)
         return contents
 
-    def _group(self, listed_record_sets: Sequence[RecordSet]) -> _RecordSets:
+    def _group(self, listed_record_sets: Sequence[Route53RecordSet]) -> _RecordSets:
         groups: _RecordSets = {}
         for record_set in listed_record_sets:
             try:

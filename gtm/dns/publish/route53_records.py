@@ -8,24 +8,24 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import labels_of, name_from_text
-from gtm.dns.publish.desired import WeightedRecords, WeightedSet
+from gtm.dns.publish.desired import WeightedClusterRecords, WeightedRecords
 from gtm.dns.publish.diff import NameChange, NameChangeKind
 from gtm.dns.publish.rdata_text import parse_rdatas, rdata_to_text
 from gtm.dns.publish.txt_registry import REGISTRY_TTL_S, render_claim
 from gtm.dns.rdata.parser import type_name
 
-RecordSet = dict[str, object]
+Route53RecordSet = dict[str, object]
 """A `ResourceRecordSet` with all its fields, because a deletion must repeat them exactly."""
-Change = tuple[str, RecordSet]
+Route53Change = tuple[str, Route53RecordSet]
 """An action and its record set."""
 
 _MAX_VALUES, _MAX_CHARACTERS = 1000, 32_000
 _PLAIN_BYTES = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789-_*")
 
 
-class RecordValue(msgspec.Struct, rename="pascal"):
+class Route53RecordValue(msgspec.Struct, rename="pascal"):
     value: str
 
 
@@ -35,12 +35,12 @@ class RecordSetFields(msgspec.Struct, rename="pascal"):
     name: str
     type: str
     ttl: int = msgspec.field(default=0, name="TTL")
-    resource_records: tuple[RecordValue, ...] = ()
+    resource_records: tuple[Route53RecordValue, ...] = ()
     set_identifier: str = ""
     weight: int | None = None
 
 
-def fields_of(record_set: RecordSet) -> RecordSetFields:
+def fields_of(record_set: Route53RecordSet) -> RecordSetFields:
     return msgspec.convert(record_set, RecordSetFields)
 
 
@@ -57,7 +57,7 @@ def render_name(name: bytes) -> str:
     )
 
 
-def parse_records(rtype: int, record_sets: Sequence[RecordSet]) -> Records:
+def parse_records(rtype: int, record_sets: Sequence[Route53RecordSet]) -> Records:
     """Merge the record sets of one name and type."""
     sets = [fields_of(record_set) for record_set in record_sets]
     values = [parse_rdatas(rtype, (record.value for record in fields.resource_records)) for fields in sets]
@@ -66,14 +66,14 @@ def parse_records(rtype: int, record_sets: Sequence[RecordSet]) -> Records:
     return WeightedRecords.of(
         sets[0].ttl,
         (
-            WeightedSet(fields.set_identifier.partition("/")[0], fields.weight or 0, rdatas)
+            WeightedClusterRecords(fields.set_identifier.partition("/")[0], fields.weight or 0, rdatas)
             for fields, rdatas in zip(sets, values, strict=True)
         ),
     )
 
 
-def render_record_sets(name: bytes, rtype: int, records: Records) -> list[RecordSet]:
-    def record_set(rdatas: Sequence[bytes]) -> RecordSet:
+def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Route53RecordSet]:
+    def record_set(rdatas: Sequence[bytes]) -> Route53RecordSet:
         values = [{"Value": rdata_to_text(rtype, rdata)} for rdata in rdatas]
         common_fields = {"Name": render_name(name), "Type": type_name(rtype), "TTL": records.ttl}
         return {**common_fields, "ResourceRecords": values}
@@ -89,21 +89,23 @@ def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Record
     ]
 
 
-def replace_txt(name: bytes, existing_sets: Sequence[RecordSet], new_rdata: bytes | None) -> list[Change]:
+def replace_txt(
+    name: bytes, existing_sets: Sequence[Route53RecordSet], new_rdata: bytes | None
+) -> list[Route53Change]:
     """Return a compare-and-swap: DELETE fails unless the values match, and CREATE fails if a set exists."""
-    created = render_record_sets(name, Type.TXT, Records(REGISTRY_TTL_S, (new_rdata,))) if new_rdata else []
+    created = render_record_sets(name, RRType.TXT, Records(REGISTRY_TTL_S, (new_rdata,))) if new_rdata else []
     return [("DELETE", old) for old in existing_sets] + [("CREATE", new) for new in created]
 
 
 def render_change(
-    change: NameChange, zone_record_sets: Mapping[tuple[bytes, int], Sequence[RecordSet]]
-) -> list[Change]:
+    change: NameChange, zone_record_sets: Mapping[tuple[bytes, int], Sequence[Route53RecordSet]]
+) -> list[Route53Change]:
     """Return the changes for one name.
 
     Deletions come first, because neither simple and weighted sets nor a CNAME and addresses can coexist.
     """
-    deletions: list[Change] = []
-    writes: list[Change] = []
+    deletions: list[Route53Change] = []
+    writes: list[Route53Change] = []
     for rtype in sorted(change.old_rrsets.keys() | change.new_rrsets.keys()):
         records = change.new_rrsets.get(rtype)
         if records == change.old_rrsets.get(rtype):
@@ -120,11 +122,13 @@ def render_change(
     return (
         deletions
         + writes
-        + replace_txt(change.registry_name, zone_record_sets.get((change.registry_name, Type.TXT), ()), claim)
+        + replace_txt(
+            change.registry_name, zone_record_sets.get((change.registry_name, RRType.TXT), ()), claim
+        )
     )
 
 
-def batch_share(changes: Sequence[Change]) -> float:
+def batch_share(changes: Sequence[Route53Change]) -> float:
     """Return the fraction of a batch that the changes take. Route 53 counts an UPSERT twice."""
     lengths = [
         len(record.value)

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import MAX_NAME
 from gtm.dns.rdata.parser import TYPE_NUMBERS, type_name
 from gtm.model.ids import RecordTypeCode, ServiceName
 
-Contents = Mapping[bytes, Mapping[int, Records]]
+ZoneContents = Mapping[bytes, Mapping[int, Records]]
 """A zone's records by lower-case owner and type."""
 
 REGISTRY_TTL_S = 300
@@ -89,13 +89,13 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
     )
 
 
-def registrations(contents: Contents, registry_label: str) -> dict[bytes, TxtRegistration]:
+def registrations(contents: ZoneContents, registry_label: str) -> dict[bytes, TxtRegistration]:
     """Return the registry records of every registered name in the zone."""
     prefix = bytes((len(registry_label),)) + registry_label.encode()
     by_name = {}
     for owner, sets in contents.items():
-        if owner.startswith(prefix) and Type.TXT in sets:
-            rdatas = sets[Type.TXT].rdatas
+        if owner.startswith(prefix) and RRType.TXT in sets:
+            rdatas = sets[RRType.TXT].rdatas
             claim = parse_claim(rdatas[0]) if len(rdatas) == 1 else None  # several records are ambiguous
             by_name[owner[len(prefix) :]] = TxtRegistration(rdatas=rdatas, claim=claim)
     return by_name

@@ -12,7 +12,7 @@ from gtm.dns.answer_table.steering import FALLBACK
 MAX_WEIGHTED_RECORDS = 100
 """Route 53's limit for one name and type."""
 
-Targets = tuple[str, ...]
+RecordTargets = tuple[str, ...]
 
 
 def set_identifier(cluster: str) -> str:
@@ -36,9 +36,9 @@ def percentages(weight_by_cluster: Mapping[str, int]) -> dict[str, int]:
 
 
 def with_departed_clusters(
-    current_targets_by_cluster: Mapping[str, Targets],
-    published_cluster_targets: Iterable[tuple[str, Targets]],
-) -> list[tuple[str, Targets]]:
+    current_targets_by_cluster: Mapping[str, RecordTargets],
+    published_cluster_targets: Iterable[tuple[str, RecordTargets]],
+) -> list[tuple[str, RecordTargets]]:
     """Return the current clusters by name, then the published ones that have no current address.
 
     The order puts the latest departures first, so the limit drops clusters that have long been at weight 0.

@@ -7,7 +7,7 @@ Every type also accepts the generic format of RFC 3597. This module is not used 
 from collections.abc import Mapping, Sequence
 from ipaddress import AddressValueError
 
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import InvalidNameError
 from gtm.dns.protocol.rdatatype import TYPE_NAMES, TYPE_NUMBERS, RdataError, type_name, type_number
 from gtm.dns.rdata.fields import (
@@ -67,7 +67,7 @@ _MAX_RDATA_BYTES = 64000
 def encode_rdata(rtype: int, fields: Sequence[Token], origin: bytes) -> bytes:
     """Convert one record's RDATA to wire format. Names are relative to `origin`. Raises RdataError."""
     is_generic = bool(fields) and fields[0].text == "\\#" and not fields[0].quoted
-    if not fields and rtype != Type.APL:
+    if not fields and rtype != RRType.APL:
         raise RdataError(f"{type_name(rtype)} has no data")
     try:
         rdata = _generic_from_text(fields) if is_generic else _typed_from_text(rtype, fields, origin)
@@ -95,15 +95,15 @@ def _generic_from_text(fields: Sequence[Token]) -> bytes:
 def _check_generic(rtype: int, rdata: bytes) -> None:
     """Validate generic RDATA for the types that the server itself parses."""
     try:
-        if rtype in (Type.A, Type.AAAA):
-            is_valid = len(rdata) == (4 if rtype == Type.A else 16)
-        elif rtype in (Type.NS, Type.CNAME, Type.PTR, Type.DNAME, Type.ALIAS):
+        if rtype in (RRType.A, RRType.AAAA):
+            is_valid = len(rdata) == (4 if rtype == RRType.A else 16)
+        elif rtype in (RRType.NS, RRType.CNAME, RRType.PTR, RRType.DNAME, RRType.ALIAS):
             is_valid = _skip_name(rdata, 0) == len(rdata)
-        elif rtype in (Type.MX, Type.SRV):
-            is_valid = _skip_name(rdata, 2 if rtype == Type.MX else 6) == len(rdata)
-        elif rtype == Type.SOA:
+        elif rtype in (RRType.MX, RRType.SRV):
+            is_valid = _skip_name(rdata, 2 if rtype == RRType.MX else 6) == len(rdata)
+        elif rtype == RRType.SOA:
             is_valid = _skip_name(rdata, _skip_name(rdata, 0)) + 20 == len(rdata)
-        elif rtype in (Type.SVCB, Type.HTTPS):
+        elif rtype in (RRType.SVCB, RRType.HTTPS):
             is_valid = _skip_name(rdata, 2) <= len(rdata) and split_svcb(rdata) is not None
         else:
             is_valid = True

@@ -17,8 +17,8 @@ from gtm.dns.answer_table.steering import (
 )
 from gtm.dns.answer_table.table import AnswerTable, Node, Records, ZoneTable
 from gtm.dns.geo.ranges import IPAddress
-from gtm.dns.protocol.edns import Caveat
-from gtm.dns.protocol.message import TARGET_OFFSET, Rcode, Rrset, Type, name_end
+from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.message import TARGET_OFFSET, Rcode, Rrset, RRType, name_end
 from gtm.dns.protocol.name import MAX_NAME, ROOT, WILDCARD, ancestors, is_within, parent_of
 from gtm.dns.rdata.svcb import with_hints
 from gtm.dns.responder.lookup_result import LookupResult, LookupStep, LookupStepKind, SteeredSelection
@@ -30,7 +30,7 @@ _HINFO_RFC8482 = b"\x07RFC8482\x00"
 _HINFO_TTL = 3600
 
 
-class _LookupRequest(NamedTuple):
+class _TableLookupContext(NamedTuple):
     table: AnswerTable
     qtype: int
     locality_index: int
@@ -54,7 +54,7 @@ def lookup(
     With `dnssec_ok`, referrals include the DS RRset (RFC 4035 section 3.1.4, RFC 3225). If a service has
     affinity and `client` is given, the client address selects the cluster. Otherwise `draw` does.
     """
-    request = _LookupRequest(table, qtype, locality_index, draw, dnssec_ok, client)
+    request = _TableLookupContext(table, qtype, locality_index, draw, dnssec_ok, client)
     result = LookupResult()
     name: bytes | None = qname
     seen: set[bytes] = set()
@@ -65,7 +65,7 @@ def lookup(
             break
         seen.add(lower_name)
         zone = zone_for(table, lower_name, qtype)
-        if table.is_missing(parent_of(lower_name) if qtype == Type.DS else lower_name, zone):
+        if table.is_missing(parent_of(lower_name) if qtype == RRType.DS else lower_name, zone):
             result.steps.append(LookupStep(LookupStepKind.MISSING, name))
             if not result.answer:
                 result.rcode, result.authoritative = Rcode.SERVFAIL, False
@@ -83,7 +83,7 @@ def lookup(
 
 def zone_for(table: AnswerTable, lower_name: bytes, qtype: int) -> ZoneTable | None:
     """Find the zone by longest match. DS at an apex goes to a served parent (RFC 4035 section 3.1.4.1)."""
-    if qtype == Type.DS and lower_name in table.zones and lower_name[0]:
+    if qtype == RRType.DS and lower_name in table.zones and lower_name[0]:
         ancestor = table.find_zone(parent_of(lower_name))
         if ancestor is not None:
             return ancestor
@@ -91,7 +91,7 @@ def zone_for(table: AnswerTable, lower_name: bytes, qtype: int) -> ZoneTable | N
 
 
 def _look_up_in_zone(
-    request: _LookupRequest, zone: ZoneTable, name: bytes, lower_name: bytes, result: LookupResult
+    request: _TableLookupContext, zone: ZoneTable, name: bytes, lower_name: bytes, result: LookupResult
 ) -> bytes | None:
     """Look up one name in its zone. Return the next name to follow, if any."""
     encloser = b""
@@ -100,10 +100,10 @@ def _look_up_in_zone(
         if node is None:
             break
         encloser = ancestor
-        if node.cut and not (ancestor == lower_name and request.qtype == Type.DS):
+        if node.cut and not (ancestor == lower_name and request.qtype == RRType.DS):
             _add_referral(request, zone, ancestor, node, result)
             return None
-        if Type.DNAME in node.sets and ancestor != lower_name:
+        if RRType.DNAME in node.sets and ancestor != lower_name:
             return _apply_dname(request, name, ancestor, node, result)
     if encloser == lower_name:
         result.any_name_matched_exactly = True
@@ -121,7 +121,7 @@ def _look_up_in_zone(
 
 
 def _add_referral(
-    request: _LookupRequest, zone: ZoneTable, zone_cut: bytes, node: Node, result: LookupResult
+    request: _TableLookupContext, zone: ZoneTable, zone_cut: bytes, node: Node, result: LookupResult
 ) -> None:
     """Add a referral. Glue for name servers at or below the zone cut must fit (RFC 9471).
 
@@ -130,20 +130,22 @@ def _add_referral(
     """
     result.steps.append(LookupStep(LookupStepKind.REFERRAL, zone_cut))
     result.authoritative = bool(result.answer)
-    servers = node.sets[Type.NS]
-    result.authority.append(Rrset(zone_cut, Type.NS, servers.ttl, servers.rdatas))
-    if request.dnssec_ok and Type.DS in node.sets:
-        result.authority.append(Rrset(zone_cut, Type.DS, node.sets[Type.DS].ttl, node.sets[Type.DS].rdatas))
+    servers = node.sets[RRType.NS]
+    result.authority.append(Rrset(zone_cut, RRType.NS, servers.ttl, servers.rdatas))
+    if request.dnssec_ok and RRType.DS in node.sets:
+        result.authority.append(
+            Rrset(zone_cut, RRType.DS, node.sets[RRType.DS].ttl, node.sets[RRType.DS].rdatas)
+        )
     for rdata in servers.rdatas:
         section = result.glue if is_within(rdata.lower(), zone_cut) else result.additional
         section.extend(_address_rrsets(zone, rdata))
 
 
 def _apply_dname(
-    request: _LookupRequest, name: bytes, dname_owner: bytes, node: Node, result: LookupResult
+    request: _TableLookupContext, name: bytes, dname_owner: bytes, node: Node, result: LookupResult
 ) -> bytes | None:
     """Add a DNAME and its synthesized CNAME (RFC 6672 section 3.1). A CNAME query ends there."""
-    dname = node.sets[Type.DNAME]
+    dname = node.sets[RRType.DNAME]
     prefix = name[: len(name) - len(dname_owner)]
     earlier_prefix = result.prefix_by_dname_owner.get(dname_owner)
     if earlier_prefix is not None and prefix.lower().startswith(earlier_prefix):
@@ -154,36 +156,36 @@ def _apply_dname(
     result.steps.append(LookupStep(LookupStepKind.DNAME, dname_owner, dname.rdatas[0]))
     result.used_wildcard_or_dname = True
     if earlier_prefix is None:
-        result.answer.append(Rrset(name[len(prefix) :], Type.DNAME, dname.ttl, dname.rdatas))
+        result.answer.append(Rrset(name[len(prefix) :], RRType.DNAME, dname.ttl, dname.rdatas))
     if len(target) > MAX_NAME:
         result.steps.append(LookupStep(LookupStepKind.OVERFLOW, name))
         result.rcode = Rcode.YXDOMAIN
         return None
-    result.answer.append(Rrset(name, Type.CNAME, dname.ttl, (target,)))
-    return None if request.qtype == Type.CNAME else target
+    result.answer.append(Rrset(name, RRType.CNAME, dname.ttl, (target,)))
+    return None if request.qtype == RRType.CNAME else target
 
 
 def _answer_node(
-    request: _LookupRequest, node: Node, name: bytes, node_name: bytes, result: LookupResult
+    request: _TableLookupContext, node: Node, name: bytes, node_name: bytes, result: LookupResult
 ) -> bytes | None:
     if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
         result.rotation_key = (node_name, request.qtype, request.locality_index)
         _answer_nodata(request, name, result, node.steered_ttl)
         return None
-    cname = node.sets.get(Type.CNAME)
+    cname = node.sets.get(RRType.CNAME)
     if cname is not None:
-        result.answer.append(Rrset(name, Type.CNAME, cname.ttl, cname.rdatas))
+        result.answer.append(Rrset(name, RRType.CNAME, cname.ttl, cname.rdatas))
         result.steps.append(LookupStep(LookupStepKind.CNAME, name, cname.rdatas[0]))
-        return None if request.qtype in (Type.CNAME, Type.ANY) else cname.rdatas[0]
-    steered = request.table.steered(node, request.qtype) if request.qtype != Type.CNAME else None
+        return None if request.qtype in (RRType.CNAME, RRType.ANY) else cname.rdatas[0]
+    steered = request.table.steered(node, request.qtype) if request.qtype != RRType.CNAME else None
     cnames = _cnames_in_use(request, node)
     if cnames is not None:
         # Types that are not steered share one cycle.
-        result.rotation_key = (node_name, request.qtype if steered else Type.CNAME, request.locality_index)
+        result.rotation_key = (node_name, request.qtype if steered else RRType.CNAME, request.locality_index)
         _answer_with_cnames(request, cnames, steered, name, result)
         return None
-    if request.qtype == Type.ANY and (node.sets or node.steered):
+    if request.qtype == RRType.ANY and (node.sets or node.steered):
         _answer_any(name, _HINFO_TTL, result)
         return None
     result.rotation_key = (node_name, request.qtype, request.locality_index)
@@ -198,17 +200,17 @@ def _answer_node(
 
 def _answer_any(name: bytes, ttl: int, result: LookupResult) -> None:
     result.steps.append(LookupStep(LookupStepKind.ANY, name))
-    result.answer.append(Rrset(name, Type.HINFO, ttl, (_HINFO_RFC8482,)))
+    result.answer.append(Rrset(name, RRType.HINFO, ttl, (_HINFO_RFC8482,)))
 
 
-def _cnames_in_use(request: _LookupRequest, node: Node) -> SteeredSet | None:
+def _cnames_in_use(request: _TableLookupContext, node: Node) -> SteeredSet | None:
     """Return the node's CNAME set if a CNAME target has a share in the client's locality."""
-    cnames = request.table.steered(node, Type.CNAME)
+    cnames = request.table.steered(node, RRType.CNAME)
     return cnames if cnames is not None and cnames.shares_of(request.locality_index) else None
 
 
 def _answer_with_cnames(
-    request: _LookupRequest,
+    request: _TableLookupContext,
     cname_set: SteeredSet,
     address_set: SteeredSet | None,
     name: bytes,
@@ -226,22 +228,22 @@ def _answer_with_cnames(
         cname_cluster_indices=frozenset(index for index, _ in shares if cname_set.addresses[index]),
     )
     if steered.clusters.index(result.selection.cluster) in result.selection.cname_cluster_indices:
-        result.answer.append(Rrset(name, Type.CNAME, steered.ttl, rdatas[:1]))
+        result.answer.append(Rrset(name, RRType.CNAME, steered.ttl, rdatas[:1]))
     elif rdatas:
         result.answer.append(Rrset(name, request.qtype, steered.ttl, rdatas))
-    elif request.qtype == Type.ANY:
+    elif request.qtype == RRType.ANY:
         _answer_any(name, steered.ttl, result)
     else:
         _answer_nodata(request, name, result, steered.ttl)
 
 
 def _answer_steered(
-    request: _LookupRequest, steered_set: SteeredSet, name: bytes, result: LookupResult
+    request: _TableLookupContext, steered_set: SteeredSet, name: bytes, result: LookupResult
 ) -> None:
     shares = steered_set.shares_of(request.locality_index)
     if shares is None:
         result.caveat = _caveat(request, steered_set)
-        if result.caveat is Caveat.UNRESOLVED and not result.answer:
+        if result.caveat is DnsAnswerCaveat.UNRESOLVED and not result.answer:
             result.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
             result.rcode, result.authoritative = Rcode.SERVFAIL, False
             return
@@ -251,14 +253,16 @@ def _answer_steered(
     result.answer.append(Rrset(name, request.qtype, steered_set.ttl, rdatas))
 
 
-def _caveat(request: _LookupRequest, steered_set: SteeredSet) -> Caveat:
+def _caveat(request: _TableLookupContext, steered_set: SteeredSet) -> DnsAnswerCaveat:
     """Return the caveat for the client's locality. A stale table applies to every client."""
     caveat = steered_set.caveat_of(request.locality_index)
-    return Caveat.STALE if request.table.stale and caveat is not Caveat.UNRESOLVED else caveat
+    return (
+        DnsAnswerCaveat.STALE if request.table.stale and caveat is not DnsAnswerCaveat.UNRESOLVED else caveat
+    )
 
 
 def _select_addresses(
-    request: _LookupRequest, steered_set: SteeredSet, shares: Shares, name: bytes, result: LookupResult
+    request: _TableLookupContext, steered_set: SteeredSet, shares: Shares, name: bytes, result: LookupResult
 ) -> tuple[bytes, ...]:
     """Select the addresses for this query, or for this client if the service has affinity."""
     affinity_prefixlen = None
@@ -281,16 +285,16 @@ def _select_addresses(
 
 
 def _answer_static(
-    request: _LookupRequest, node: Node, name: bytes, node_name: bytes, result: LookupResult
+    request: _TableLookupContext, node: Node, name: bytes, node_name: bytes, result: LookupResult
 ) -> None:
     records = node.sets[request.qtype]
     zone = result.zone
     assert zone is not None
     result.steps.append(LookupStep(LookupStepKind.STATIC, name))
-    if request.qtype == Type.SOA:
+    if request.qtype == RRType.SOA:
         result.answer.append(request.table.soas[zone.origin.lower()])
         return
-    if request.qtype in (Type.SVCB, Type.HTTPS) and _answer_hinted(
+    if request.qtype in (RRType.SVCB, RRType.HTTPS) and _answer_hinted(
         request, zone, records, name, node_name, result
     ):
         return
@@ -301,7 +305,7 @@ def _answer_static(
 
 
 def _answer_hinted(
-    request: _LookupRequest,
+    request: _TableLookupContext,
     zone: ZoneTable,
     records: Records,
     name: bytes,
@@ -331,14 +335,14 @@ def _answer_hinted(
 
 
 def _select_address_hints(
-    request: _LookupRequest, node: Node, name: bytes, result: LookupResult
+    request: _TableLookupContext, node: Node, name: bytes, result: LookupResult
 ) -> tuple[int, tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the TTL and the IPv4 and IPv6 addresses of one draw, all from the same cluster."""
     if _cnames_in_use(request, node) is not None:  # hints would bypass the CNAME's share
         return node.steered_ttl or 0, (), ()
     addresses: dict[int, tuple[bytes, ...]] = {}
     cluster = ""
-    for rtype in (Type.A, Type.AAAA):
+    for rtype in (RRType.A, RRType.AAAA):
         steered = request.table.steered(node, rtype)
         shares = steered.shares_of(request.locality_index) if steered else None
         if steered is None or shares is None:
@@ -348,7 +352,7 @@ def _select_address_hints(
             cluster = result.selection.cluster if result.selection else ""
         elif cluster in steered.clusters:
             addresses[rtype] = steered.answer_of(steered.clusters.index(cluster), request.draw)
-    return node.steered_ttl or 0, addresses.get(Type.A, ()), addresses.get(Type.AAAA, ())
+    return node.steered_ttl or 0, addresses.get(RRType.A, ()), addresses.get(RRType.AAAA, ())
 
 
 def _additional_for_targets(
@@ -358,7 +362,7 @@ def _additional_for_targets(
     add the targets' records of that type; `.` means the owner (RFC 9460 sections 2.5.2 and 4.1).
     """
     offset = TARGET_OFFSET[rtype]
-    is_svcb = rtype in (Type.SVCB, Type.HTTPS)
+    is_svcb = rtype in (RRType.SVCB, RRType.HTTPS)
     targets: dict[bytes, bytes] = {}
     for rdata in rdatas:
         target = rdata[offset : name_end(rdata, offset)]
@@ -390,12 +394,14 @@ def _address_rrsets(zone: ZoneTable, target_name: bytes) -> list[Rrset]:
             return []
     return [
         Rrset(target_name, rtype, node.sets[rtype].ttl, node.sets[rtype].rdatas)
-        for rtype in (Type.A, Type.AAAA)
+        for rtype in (RRType.A, RRType.AAAA)
         if rtype in node.sets
     ]
 
 
-def _answer_nodata(request: _LookupRequest, name: bytes, result: LookupResult, ttl_limit: int | None) -> None:
+def _answer_nodata(
+    request: _TableLookupContext, name: bytes, result: LookupResult, ttl_limit: int | None
+) -> None:
     result.steps.append(LookupStep(LookupStepKind.NODATA, name))
     assert result.zone is not None
     result.authority.append(negative_soa(request.table, result.zone, ttl_limit))
@@ -407,4 +413,4 @@ def negative_soa(table: AnswerTable, zone: ZoneTable, ttl_limit: int | None = No
     """
     soa = table.soas[zone.origin.lower()]
     ttl = min(soa.ttl, int.from_bytes(soa.rdatas[0][-4:], "big"))
-    return Rrset(soa.owner, Type.SOA, ttl if ttl_limit is None else min(ttl, ttl_limit), soa.rdatas)
+    return Rrset(soa.owner, RRType.SOA, ttl if ttl_limit is None else min(ttl, ttl_limit), soa.rdatas)

@@ -81,7 +81,7 @@ class _RateLimitAccount:
         self.limited_count = 0
 
 
-_Key = tuple[bytes, ResponseKind, bytes]
+_RateLimitAccountKey = tuple[bytes, ResponseKind, bytes]
 
 
 class RateLimiter:
@@ -91,8 +91,8 @@ class RateLimiter:
         self.limits = limits
         self.counts: dict[tuple[ResponseKind, RateLimitAction], int] = {}
         self._rates = limits.rates()
-        self._recent_accounts: dict[_Key, _RateLimitAccount] = {}
-        self._older_accounts: dict[_Key, _RateLimitAccount] = {}
+        self._recent_accounts: dict[_RateLimitAccountKey, _RateLimitAccount] = {}
+        self._older_accounts: dict[_RateLimitAccountKey, _RateLimitAccount] = {}
 
     def __len__(self) -> int:
         return len(self._recent_accounts) + len(self._older_accounts)
@@ -113,7 +113,7 @@ class RateLimiter:
             self.counts[kind, action] = self.counts.get((kind, action), 0) + 1
         return action
 
-    def _spend(self, key: _Key, rate_per_s: int, now: float) -> RateLimitAction:
+    def _spend(self, key: _RateLimitAccountKey, rate_per_s: int, now: float) -> RateLimitAction:
         if not rate_per_s:
             return RateLimitAction.SEND
         account = self._account(key, rate_per_s, int(now))
@@ -125,7 +125,7 @@ class RateLimiter:
         slip = self.limits.slip
         return RateLimitAction.SLIP if slip and account.limited_count % slip == 0 else RateLimitAction.DROP
 
-    def _account(self, key: _Key, rate_per_s: int, now_s: int) -> _RateLimitAccount:
+    def _account(self, key: _RateLimitAccountKey, rate_per_s: int, now_s: int) -> _RateLimitAccount:
         """Return the account, credited for the time since its last use."""
         account = self._recent_accounts.get(key)
         if account is None:

@@ -11,7 +11,7 @@ from itertools import pairwise
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
 from gtm.dns.dnssec.records import NSEC, NXNAME, RRSIG, nsec_rdata
 from gtm.dns.dnssec.signer import Signer
-from gtm.dns.protocol.message import Rrset, Type
+from gtm.dns.protocol.message import Rrset, RRType
 from gtm.dns.protocol.name import ancestors
 from gtm.dns.responder.lookup import negative_soa, zone_for
 from gtm.dns.responder.lookup_result import LookupResult, LookupStepKind
@@ -31,7 +31,7 @@ def sign_lookup_result(
         assert rrset is not None
         answer.append(rrset)
         # A synthesized CNAME is unsigned (RFC 6672 section 5.3.1).
-        if previous is None or previous.rtype != Type.DNAME or rrset.rtype != Type.CNAME:
+        if previous is None or previous.rtype != RRType.DNAME or rrset.rtype != RRType.CNAME:
             answer += response_signer.sign_answer(rrset)
     result.answer = answer
     zone = result.zone
@@ -75,7 +75,7 @@ def _sign_authority(
     negative_ttl = negative_soa(table, zone).ttl
     if last_step.kind is LookupStepKind.REFERRAL:
         cut = zone.nodes[last_step.name]
-        if Type.DS in cut.sets:
+        if RRType.DS in cut.sets:
             result.authority += response_signer.signatures(zone, result.authority[-1])
             return
         nsec = Rrset(
@@ -118,9 +118,9 @@ def _denial_nsec_rdata(
 def _nsec_types(table: AnswerTable, node: Node, qtype: int) -> frozenset[int]:
     """Return the NSEC types at a name, without the queried type. At a zone cut, list only the parent's."""
     if node.cut:
-        return frozenset((RRSIG, NSEC, *(rtype for rtype in node.sets if rtype in (Type.NS, Type.DS))))
+        return frozenset((RRSIG, NSEC, *(rtype for rtype in node.sets if rtype in (RRType.NS, RRType.DS))))
     # A validator rejects a denial that lists CNAME (RFC 6840 section 4.3), which other queries may get.
-    other_types = node.steered.keys() - {qtype, Type.CNAME}
+    other_types = node.steered.keys() - {qtype, RRType.CNAME}
     steered = {rtype for rtype in other_types if _has_data(table, node, rtype)}
     return frozenset((*node.sets, *steered, RRSIG, NSEC))
 

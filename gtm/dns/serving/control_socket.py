@@ -38,11 +38,11 @@ class ControlSocket:
         self._listener = bind_control(options.state_dir, options.worker_index)
         poller.register(self._listener.fileno(), select.EPOLLIN)
 
-    def handle(self, any_ready_fd: int) -> None:
-        """Handle an event, if `any_ready_fd` is the listener or a supervisor's connection."""
-        if any_ready_fd in self._supervisors:
-            self._receive(any_ready_fd)
-        elif any_ready_fd == self._listener.fileno():
+    def handle(self, ready_fd: int) -> None:
+        """Handle an event, if `ready_fd` is the listener or a supervisor's connection."""
+        if ready_fd in self._supervisors:
+            self._receive(ready_fd)
+        elif ready_fd == self._listener.fileno():
             with contextlib.suppress(OSError):
                 sock, _ = self._listener.accept()
                 sock.setblocking(False)

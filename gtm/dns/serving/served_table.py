@@ -10,10 +10,10 @@ from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError, empty_table
 from gtm.dns.cache.response_cache import ResponseCache
-from gtm.dns.config import DnssecOptions, WorkerOptions
+from gtm.dns.config import OnlineSigningOptions, WorkerOptions
 from gtm.dns.dnssec.signer import SignerProvider
 from gtm.dns.ipc.state_dir import (
     load_cookie_secrets,
@@ -22,7 +22,7 @@ from gtm.dns.ipc.state_dir import (
     read_table,
 )
 from gtm.dns.native.loop import CompiledLoop
-from gtm.dns.transfer.journal import Journal
+from gtm.dns.transfer.journal import ZoneJournals
 from gtm.dns.transfer.xfr import transfer
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
@@ -35,10 +35,10 @@ class ServedTable:
         self._options = options
         self.table_error = ""
         self.secrets_error = ""
-        self.on_install: Callable[[AnswerTable, Secrets], None] = lambda _table, _secrets: None
+        self.on_install: Callable[[AnswerTable, ResponderSettings], None] = lambda _table, _secrets: None
         server = options.server
         table = self._load_saved_table()
-        secrets = Secrets(
+        secrets = ResponderSettings(
             nsid=server.nsid.encode(),
             require_cookie=server.cookies.strict,
             nocookie_size=server.cookies.nocookie_size,
@@ -47,7 +47,7 @@ class ServedTable:
         self.cache = ResponseCache(table, secrets, random.SystemRandom().randrange, compiled_loop)
         self.cache.now = time.time()
         self.signer_loader = _create_signer_loader(server.dnssec)
-        self._journal = Journal()
+        self._journal = ZoneJournals()
         self.install(table)
         self._secret_files = WatchedFiles(*options.secret_paths(), *options.key_paths())
         self.reload_secrets()
@@ -118,7 +118,7 @@ class ServedTable:
         return response_cache.answer(query, client_ip, "tcp")
 
 
-def _create_signer_loader(options: DnssecOptions) -> SignerProvider | None:
+def _create_signer_loader(options: OnlineSigningOptions) -> SignerProvider | None:
     """Create the signer loader. The slow import of cryptography is skipped if there are no keys."""
     if not options.keys:
         return None

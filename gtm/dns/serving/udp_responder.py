@@ -10,7 +10,7 @@ from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.native.loop import MAX_QUERIES_PER_CALL, CompiledLoop
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import TrustedProxies, read_proxy_header
-from gtm.dns.transport.udp import DatagramSocket, Peer
+from gtm.dns.transport.udp import DatagramSocket, UdpPeerAddress
 
 BATCH_SIZE = 128
 _MAX_QUERY_BYTES = 4096
@@ -97,7 +97,9 @@ class UdpResponder:
                     except OSError:
                         self._cache.dropped += 1
 
-    def answer_misses(self, sock: DatagramSocket, unanswered_queries: list[tuple[bytes, Peer]]) -> None:
+    def answer_misses(
+        self, sock: DatagramSocket, unanswered_queries: list[tuple[bytes, UdpPeerAddress]]
+    ) -> None:
         """Answer the queries that the compiled loop could not answer."""
         response_cache, rate_limited, now = self._cache, self._rate_limited_responder, time.monotonic()
         for query, peer in unanswered_queries:

@@ -37,7 +37,7 @@ from gtm.dns.supervisor.removed_names import RemovedNames
 from gtm.dns.supervisor.table_writer import TableSaver
 from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
 from gtm.dns.transfer.notify import Notifier
-from gtm.dns.transport.tls import Certificate
+from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.model.errors import ConfigError
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
@@ -253,7 +253,7 @@ class WorkerPool:
         if (tls.quic or tls.https) and not (find_spec("aioquic") and find_spec("h2")):
             raise ConfigError(["dns.tls: aioquic or h2 is missing; install gtm with its dependencies"])
         if tls.listen or tls.quic or tls.https:
-            certificate_error = Certificate(tls.certificate, tls.key).error
+            certificate_error = ReloadingCertificate(tls.certificate, tls.key).error
             if certificate_error:
                 raise ConfigError([certificate_error])
         if cookies.enabled and cookies.secret_files:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.model.ids import MonotonicTime, UnixTime
 
@@ -20,7 +20,7 @@ QUIET_S = 600.0
 """A name without a query for this long is no longer in use. Resolvers cache the negative answer meanwhile."""
 MIN_QUERIES = 3
 """Fewer queries are probably an operator who checks the change."""
-_ADDRESS_TYPES = frozenset({Type.A, Type.AAAA, Type.CNAME})
+_ADDRESS_TYPES = frozenset({RRType.A, RRType.AAAA, RRType.CNAME})
 
 
 def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:

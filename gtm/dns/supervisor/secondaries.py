@@ -20,7 +20,7 @@ from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.secondary_poll import poll_secondary
 from gtm.dns.tools.client import QueryFailed
 from gtm.dns.transfer.secondary_state import SecondaryPollResult, SecondaryState
-from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, later_serial, signature_hour_start
+from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneVersion, later_serial, signature_hour_start
 from gtm.dns.zone import Zone
 from gtm.model.ids import MonotonicTime
 
@@ -32,7 +32,7 @@ _MAX_ALERTS = 20
 
 _log = structlog.get_logger()
 
-Server = tuple[str, int]
+SecondaryHostAndPort = tuple[str, int]
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class _SecondaryZoneWatch:
     state: SecondaryState = field(default_factory=SecondaryState)
 
 
-class Secondaries:
+class SecondaryMonitor:
     """The secondaries of one node. `on_alerts` gets an alert for each server whenever the alerts change."""
 
     def __init__(
@@ -59,11 +59,11 @@ class Secondaries:
         self._pool = pool
         self._get_state_age_s = get_state_age_s
         self._on_alerts = on_alerts
-        self._serials: ZoneSerials | None = None
+        self._serials: ZoneSerialAssigner | None = None
         self._min_serials: dict[bytes, int] = {}
         self._table: AnswerTable | None = None
         self._versions: Mapping[bytes, ZoneVersion] = {}
-        self._watches: dict[Server, dict[bytes, _SecondaryZoneWatch]] = {}
+        self._watches: dict[SecondaryHostAndPort, dict[bytes, _SecondaryZoneWatch]] = {}
         self._has_new_table = asyncio.Event()
         self.alerts: Mapping[str, str] = {}
         self._failing_gauge = Gauge(
@@ -78,7 +78,7 @@ class Secondaries:
         if not self._versions and all(zone.transfer is None for zone in table.zones.values()):
             return table
         if self._serials is None:
-            self._serials = ZoneSerials(self._pool.table)
+            self._serials = ZoneSerialAssigner(self._pool.table)
         min_serials, self._min_serials = self._min_serials, {}
         assign = partial(
             self._serials.assign, table, time.time(), min_serials, is_local_state_outdated=self._is_outdated()
@@ -89,7 +89,7 @@ class Secondaries:
         """Watch the secondaries of `zones`, and soon poll those whose serial has changed."""
         versions = self._serials.versions if self._serials else {}
         first_poll_at = time.monotonic() + _AFTER_CHANGE_S
-        watches = defaultdict[Server, dict[bytes, _SecondaryZoneWatch]](dict)
+        watches = defaultdict[SecondaryHostAndPort, dict[bytes, _SecondaryZoneWatch]](dict)
         for zone in zones:
             if zone.transfer is None:
                 continue
@@ -108,7 +108,7 @@ class Secondaries:
 
     async def run(self, publish_again: Callable[[], None]) -> None:
         """Poll until cancelled. Calls `publish_again` when a serial must rise."""
-        polls: dict[Server, asyncio.Task[None]] = {}
+        polls: dict[SecondaryHostAndPort, asyncio.Task[None]] = {}
         hour = signature_hour_start(time.time())
         async with asyncio.TaskGroup() as group:
             while True:
@@ -127,7 +127,7 @@ class Secondaries:
     def _is_outdated(self) -> bool:
         return self._get_state_age_s() > _OUTDATED_AFTER_S
 
-    async def _poll_due_zones(self, server: Server) -> None:
+    async def _poll_due_zones(self, server: SecondaryHostAndPort) -> None:
         """Poll one zone at a time. After a timeout, the remaining zones fail without a query."""
         failure: SecondaryPollResult | None = None
         for key, watch in self._watches.get(server, {}).items():
@@ -152,7 +152,7 @@ class Secondaries:
 
     def _evaluate(
         self,
-        server: Server,
+        server: SecondaryHostAndPort,
         zone_origin: bytes,
         watch: _SecondaryZoneWatch,
         poll: SecondaryPollResult,
@@ -196,12 +196,12 @@ def _polled_problem(watch: _SecondaryZoneWatch) -> str:
     return watch.state.alert_text if watch.is_polling_enabled else ""
 
 
-def _address(server: Server) -> str:
+def _address(server: SecondaryHostAndPort) -> str:
     host, port = server
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _alert(server: Server, problem_by_zone: Mapping[bytes, str]) -> str:
+def _alert(server: SecondaryHostAndPort, problem_by_zone: Mapping[bytes, str]) -> str:
     first_zone = min(problem_by_zone)
     other_zones = f" (and {len(problem_by_zone) - 1} more zones)" if len(problem_by_zone) > 1 else ""
     zone_name = name_to_text(first_zone).rstrip(".")

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client import query
 from gtm.dns.transfer.flatten import records_of
@@ -33,7 +33,7 @@ async def poll_secondary(
     Each `name_sample_index` compares other names. Raises QueryFailed if there is no response.
     """
     try:
-        soas = await _query_values(server, source_address, zone_origin, Type.SOA)
+        soas = await _query_values(server, source_address, zone_origin, RRType.SOA)
         if not soas:
             raise _BadResponse("no SOA record")
         serial = int(soas.pop().split()[-5])
@@ -56,21 +56,23 @@ def _sample_names(table: AnswerTable, zone_origin: bytes, name_sample_index: int
     return names[name_sample_index % sample_count :: sample_count]
 
 
-def _expected_rrsets(table: AnswerTable, zone_origin: bytes, name: bytes) -> Iterator[tuple[Type, set[str]]]:
+def _expected_rrsets(
+    table: AnswerTable, zone_origin: bytes, name: bytes
+) -> Iterator[tuple[RRType, set[str]]]:
     """Yield each type to query at a steered name, with the values that a transfer contains."""
     zone = table.zones[zone_origin]
     assert zone.transfer is not None
     rrsets = records_of(table, name, zone.nodes[name], zone.transfer.locality)
     rdatas = {rrset.rtype: rrset.rdatas for rrset in rrsets}
-    if Type.CNAME in rdatas:
-        yield Type.CNAME, {name_to_text(target).lower() for target in rdatas[Type.CNAME]}
+    if RRType.CNAME in rdatas:
+        yield RRType.CNAME, {name_to_text(target).lower() for target in rdatas[RRType.CNAME]}
     else:
-        for rtype in (Type.A, Type.AAAA):
+        for rtype in (RRType.A, RRType.AAAA):
             yield rtype, {str(ip_address(rdata)) for rdata in rdatas.get(rtype, ())}
 
 
 async def _query_values(
-    server: tuple[str, int], source_address: str | None, name: bytes, rtype: Type
+    server: tuple[str, int], source_address: str | None, name: bytes, rtype: RRType
 ) -> set[str]:
     """Return the values of one RRset in canonical form. Raises QueryFailed, _BadResponse and ValueError."""
     owner = name_to_text(name)
@@ -82,4 +84,4 @@ async def _query_values(
     values = [
         record.data for record in reply.answer if (record.name.lower(), record.type) == (owner, rtype.name)
     ]
-    return {str(ip_address(value)) if rtype in (Type.A, Type.AAAA) else value.lower() for value in values}
+    return {str(ip_address(value)) if rtype in (RRType.A, RRType.AAAA) else value.lower() for value in values}

@@ -36,13 +36,13 @@ class TableSaver:
         self.error = ""
         """The reason why the latest table is not saved, or ""."""
 
-    def save(self, table: AnswerTable, up_to_date_at: float) -> None:
+    def save(self, table: AnswerTable, up_to_date_monotonic_s: float) -> None:
         self._unsaved_table = table
-        self.confirm(up_to_date_at)
+        self.confirm(up_to_date_monotonic_s)
 
-    def confirm(self, up_to_date_at: float) -> None:
+    def confirm(self, up_to_date_monotonic_s: float) -> None:
         """Queue an update of the file's timestamp."""
-        self._up_to_date_at = up_to_date_at
+        self._up_to_date_at = up_to_date_monotonic_s
         self._written.clear()
         self._due.set()
 
@@ -84,8 +84,8 @@ class TableSaver:
         self._is_hung = False
         self._set_error(error)
 
-    def _write(self, table: AnswerTable | None, up_to_date_at: float) -> str:
-        age_s = time.monotonic() - up_to_date_at
+    def _write(self, table: AnswerTable | None, up_to_date_monotonic_s: float) -> str:
+        age_s = time.monotonic() - up_to_date_monotonic_s
         if table is None:
             confirm_table(self._state_dir, age_s)
             return ""

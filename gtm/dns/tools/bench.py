@@ -27,14 +27,14 @@ _BUCKETS_PER_DECADE = 200
 _MIN_LATENCY_S = 1e-6
 _READ_SIZE = 65536
 
-NameAndType = tuple[str, str]
+QueryNameAndType = tuple[str, str]
 """The name and record type of a question."""
 RcodeName = str
 """The name of a DNS response code, such as `NOERROR`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BenchOptions:
+class DnsBenchOptions:
     """Benchmark settings.
 
     Queries cycle through `questions` (name, type) and `subnet_count` /24 client subnets. `max_rate_per_s`
@@ -42,7 +42,7 @@ class BenchOptions:
     """
 
     server: tuple[HostOrIp, PortNumber]
-    questions: Sequence[NameAndType]
+    questions: Sequence[QueryNameAndType]
     transport: str = "udp"
     duration_s: float = 5.0
     client_count: int = 8
@@ -88,7 +88,7 @@ class BenchResult:
     max_s: float | None
 
 
-def run_bench(options: BenchOptions) -> BenchResult:
+def run_bench(options: DnsBenchOptions) -> BenchResult:
     """Run a benchmark. Raises ConfigError for bad settings, QueryFailed for an unreachable server."""
     errors = options.errors()
     if errors:
@@ -105,7 +105,7 @@ def run_bench(options: BenchOptions) -> BenchResult:
 
 
 @dataclass(slots=True)
-class _Client:
+class _BenchSocket:
     """One socket. `sent_at_by_id` maps outstanding query IDs to send times, oldest first."""
 
     sock: socket.socket
@@ -117,10 +117,10 @@ class _Client:
 class _Run:
     """The sockets and counters of one run."""
 
-    def __init__(self, options: BenchOptions) -> None:
+    def __init__(self, options: DnsBenchOptions) -> None:
         self._options = options
         self._poller = select.epoll()
-        self._clients: dict[int, _Client] = {}
+        self._clients: dict[int, _BenchSocket] = {}
         self._queries = _query_cycle(options)
         self._window_per_client = options.max_outstanding // options.client_count
         self._histogram: Counter[int] = Counter()
@@ -134,7 +134,7 @@ class _Run:
         kind = socket.SOCK_DGRAM if self._options.transport == "udp" else socket.SOCK_STREAM
         for _ in range(self._options.client_count):
             sock = socket.socket(family, kind)
-            self._clients[sock.fileno()] = _Client(sock)
+            self._clients[sock.fileno()] = _BenchSocket(sock)
             sock.settimeout(self._options.timeout_s)
             sock.connect((host, port))
             sock.setblocking(False)
@@ -176,7 +176,7 @@ class _Run:
             return self._options.max_outstanding
         return max(0, int(elapsed_s * self._options.max_rate_per_s) + 1 - self._sent)
 
-    def _send_queries(self, client: _Client, query_count: int) -> int:
+    def _send_queries(self, client: _BenchSocket, query_count: int) -> int:
         sent = 0
         over_tcp = self._options.transport == "tcp"
         for _ in range(max(0, query_count)):
@@ -198,7 +198,7 @@ class _Run:
         self._sent += sent
         return sent
 
-    def _drain(self, client: _Client) -> None:
+    def _drain(self, client: _BenchSocket) -> None:
         try:
             while True:
                 data = client.sock.recv(_READ_SIZE)
@@ -213,7 +213,7 @@ class _Run:
         except (BlockingIOError, ConnectionRefusedError):
             return
 
-    def _read_frames(self, client: _Client, now: float) -> None:
+    def _read_frames(self, client: _BenchSocket, now: float) -> None:
         received, offset = client.receive_buffer, 0
         while len(received) - offset >= 2:
             (length,) = struct.unpack_from("!H", received, offset)
@@ -223,7 +223,7 @@ class _Run:
             offset += 2 + length
         del received[:offset]
 
-    def _record_response(self, client: _Client, wire: bytes, now: float) -> None:
+    def _record_response(self, client: _BenchSocket, wire: bytes, now: float) -> None:
         if len(wire) < 12:
             return
         sent_at = client.sent_at_by_id.pop((wire[0] << 8) | wire[1], None)
@@ -279,7 +279,7 @@ def _bucket(latency_s: float) -> int:
     return round(math.log10(max(latency_s, _MIN_LATENCY_S) / _MIN_LATENCY_S) * _BUCKETS_PER_DECADE)
 
 
-def _query_cycle(options: BenchOptions) -> Iterator[bytes]:
+def _query_cycle(options: DnsBenchOptions) -> Iterator[bytes]:
     """Return an endless cycle of queries without their ID field."""
     if not options.subnet_count:
         return cycle([build_query(name, rtype, message_id=0)[2:] for name, rtype in options.questions])

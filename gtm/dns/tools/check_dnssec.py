@@ -16,8 +16,8 @@ import dns.rdata
 import dns.rdatatype
 import dns.rrset
 
-from gtm.dns.tools.check_zone import Level
-from gtm.dns.tools.parent_ds import ParentDsRecords, Server, answer_rrset, query_with_dnssec
+from gtm.dns.tools.check_zone import ZoneFindingLevel
+from gtm.dns.tools.parent_ds import DnsServerAddress, ParentDsRecords, answer_rrset, query_with_dnssec
 from gtm.model.ids import UnixTimeWholeSeconds
 
 with warnings.catch_warnings():
@@ -30,17 +30,17 @@ EXPIRY_WARNING_S = 2 * 86400
 
 _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
 _DENIALS = (dns.rdatatype.NSEC, dns.rdatatype.NSEC3)
-ReportFinding = Callable[[Level, str], None]
+ZoneFindingCallback = Callable[[ZoneFindingLevel, str], None]
 
 
 @dataclass(slots=True)
 class _DnssecValidator:
     """One server's zone, its DNSKEY RRset and the earliest signature expiry."""
 
-    server: Server
+    server: DnsServerAddress
     origin: dns.name.Name
     dnskeys: dns.rrset.RRset
-    report_finding: ReportFinding
+    report_finding: ZoneFindingCallback
     earliest_expiration: UnixTimeWholeSeconds
 
     def validate_message(self, message: dns.message.Message, finding_prefix: str) -> None:
@@ -54,7 +54,9 @@ class _DnssecValidator:
                 )
                 rrset_label = f"{finding_prefix}: {rrset.name} {dns.rdatatype.to_text(rrset.rdtype)}"
                 if signatures is None:
-                    self.report_finding(Level.FAULT, f"{rrset_label} has no signature; validators reject it")
+                    self.report_finding(
+                        ZoneFindingLevel.FAULT, f"{rrset_label} has no signature; validators reject it"
+                    )
                 else:
                     self.validate(rrset, signatures, self.dnskeys, rrset_label)
 
@@ -64,7 +66,7 @@ class _DnssecValidator:
         try:
             dns.dnssec.validate(rrset, signatures, {self.origin: dnskeys})
         except dns.exception.DNSException as error:
-            self.report_finding(Level.FAULT, f"{rrset_label}: validators reject it: {error}")
+            self.report_finding(ZoneFindingLevel.FAULT, f"{rrset_label}: validators reject it: {error}")
         self.earliest_expiration = min(
             self.earliest_expiration, *(int(signature.expiration) for signature in signatures)
         )
@@ -76,11 +78,12 @@ class _DnssecValidator:
         proofs = [rrset for rrset in reply.authority if rrset.rdtype in _DENIALS]
         if not proofs:
             self.report_finding(
-                Level.FAULT, f"{finding_prefix} has no NSEC or NSEC3 record; validators reject it"
+                ZoneFindingLevel.FAULT, f"{finding_prefix} has no NSEC or NSEC3 record; validators reject it"
             )
         if any(rrset.name == name and _bitmap_has_type(rrset, rtype) for rrset in proofs):
             self.report_finding(
-                Level.FAULT, f"{finding_prefix}: its NSEC record lists the type; validators reject it"
+                ZoneFindingLevel.FAULT,
+                f"{finding_prefix}: its NSEC record lists the type; validators reject it",
             )
         self.validate_message(reply, finding_prefix)
 
@@ -91,7 +94,10 @@ def _bitmap_has_type(rrset: dns.rrset.RRset, rtype: dns.rdatatype.RdataType) -> 
 
 
 async def check_signed(
-    server: Server, zone: str, parent_ds: ParentDsRecords | None, report_finding: ReportFinding
+    server: DnsServerAddress,
+    zone: str,
+    parent_ds: ParentDsRecords | None,
+    report_finding: ZoneFindingCallback,
 ) -> None:
     """Validate one server's zone. If `parent_ds` is None, trust the zone's own keys.
 
@@ -106,26 +112,30 @@ async def check_signed(
     if keys is None:
         if ds_records:
             report_finding(
-                Level.FAULT, "the parent has a DS, but the zone has no keys; validators reject the zone"
+                ZoneFindingLevel.FAULT,
+                "the parent has a DS, but the zone has no keys; validators reject the zone",
             )
         return
     signatures = reply.get_rrset(
         reply.answer, origin, keys.rdclass, dns.rdatatype.RRSIG, dns.rdatatype.DNSKEY
     )
     if signatures is None:
-        report_finding(Level.FAULT, "the DNSKEY RRset has no signature; validators reject the zone")
+        report_finding(
+            ZoneFindingLevel.FAULT, "the DNSKEY RRset has no signature; validators reject the zone"
+        )
         return
     validator = _DnssecValidator(server, origin, keys, report_finding, 1 << 62)
     trusted_keys = _keys_matching_ds(origin, keys, ds_records)
     if parent_ds is not None and not ds_records:
         report_finding(
-            Level.NOTE,
+            ZoneFindingLevel.NOTE,
             "is signed, but its parent has no DS, so resolvers do not validate it: "
             f"gtm dns ds {zone} --keys DIR",
         )
     elif ds_records and not trusted_keys:
         report_finding(
-            Level.FAULT, "no DS of the parent matches a key of the zone; validators reject the zone"
+            ZoneFindingLevel.FAULT,
+            "no DS of the parent matches a key of the zone; validators reject the zone",
         )
         return
     validator.validate(keys, signatures, trusted_keys or keys, "DNSKEY")
@@ -138,7 +148,7 @@ async def check_signed(
     remaining_s = validator.earliest_expiration - time.time()
     if 0 < remaining_s < EXPIRY_WARNING_S:
         report_finding(
-            Level.WARNING,
+            ZoneFindingLevel.WARNING,
             f"a signature expires within {remaining_s / 3600:.0f} h; check that it is being renewed",
         )
 

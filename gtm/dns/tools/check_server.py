@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 
 from gtm.dns.tools.check_dnssec import check_signed
-from gtm.dns.tools.check_zone import Level, ZoneFinding
+from gtm.dns.tools.check_zone import ZoneFinding, ZoneFindingLevel
 from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.dns.tools.parent_ds import ParentDsRecords
 from gtm.model.ids import HostOrIp, PortNumber
@@ -42,7 +42,7 @@ class _ServerCheck:
     def address(self) -> str:
         return f"{self.server[0]}:{self.server[1]}"
 
-    def report(self, level: Level, message: str) -> None:
+    def report(self, level: ZoneFindingLevel, message: str) -> None:
         self.findings.append(
             ZoneFinding(level=level, where=self.address, message=f"{self.origin}: {message}")
         )
@@ -57,7 +57,7 @@ class _ServerCheck:
                 self.server, name, rtype, client_subnet=client, transport=transport, timeout_s=self.timeout_s
             )
         except QueryFailed as error:
-            self.report(Level.FAULT, f"{name} {rtype} over {transport}: {error}")
+            self.report(ZoneFindingLevel.FAULT, f"{name} {rtype} over {transport}: {error}")
             return None
 
     async def check_apex(self) -> tuple[str, ...]:
@@ -65,16 +65,18 @@ class _ServerCheck:
         over_udp = await self.send_query("SOA")
         soa = _answer_values(over_udp, "SOA")
         if over_udp is not None and not soa:
-            self.report(Level.FAULT, f"isn't served: {over_udp.rcode}")
+            self.report(ZoneFindingLevel.FAULT, f"isn't served: {over_udp.rcode}")
         if over_udp is None or not soa:
             return ()
         if "aa" not in over_udp.flags:
-            self.report(Level.WARNING, "the answer for the SOA isn't authoritative (no AA)")
+            self.report(ZoneFindingLevel.WARNING, "the answer for the SOA isn't authoritative (no AA)")
         if "ra" in over_udp.flags:
-            self.report(Level.WARNING, "offers recursion (RA); an authoritative server shouldn't")
+            self.report(ZoneFindingLevel.WARNING, "offers recursion (RA); an authoritative server shouldn't")
         over_tcp = await self.send_query("SOA", transport="tcp")
         if over_tcp is not None and _answer_values(over_tcp, "SOA") != soa:
-            self.report(Level.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)")
+            self.report(
+                ZoneFindingLevel.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)"
+            )
         return soa
 
     async def check_denials(self) -> None:
@@ -82,17 +84,20 @@ class _ServerCheck:
         missing = await self.send_query("A", subdomain=_NONEXISTENT_LABEL)
         if missing is not None and missing.rcode == "NXDOMAIN" and not missing.authority:
             self.report(
-                Level.WARNING, "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)"
+                ZoneFindingLevel.WARNING,
+                "a negative answer has no SOA, so it isn't cached (RFC 2308 section 3)",
             )
         unknown_type = await self.send_query("TYPE1000")
         if unknown_type is not None and (unknown_type.rcode != "NOERROR" or unknown_type.answer):
             self.report(
-                Level.WARNING,
+                ZoneFindingLevel.WARNING,
                 f"an unknown type gives {unknown_type.rcode}, not NODATA (RFC 8906 section 8.1.2)",
             )
         with_ecs = await self.send_query("SOA", with_ecs=True)
         if with_ecs is not None and with_ecs.scope:
-            self.report(Level.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)")
+            self.report(
+                ZoneFindingLevel.WARNING, f"the SOA's scope is {with_ecs.scope}, not 0 (RFC 7871 section 7.4)"
+            )
 
 
 def _answer_values(reply: DnsReply | None, rtype: str) -> tuple[str, ...]:
@@ -111,12 +116,12 @@ async def check_server(
     if soa:
         name_servers = _answer_values(await check.send_query("NS"), "NS")
         if not name_servers:
-            check.report(Level.WARNING, "has no NS records")
+            check.report(ZoneFindingLevel.WARNING, "has no NS records")
         await check.check_denials()
         try:
             await check_signed(server, origin, parent_ds, check.report)
         except QueryFailed as error:
-            check.report(Level.FAULT, str(error))
+            check.report(ZoneFindingLevel.FAULT, str(error))
     return ServerCheckResult(
         server=check.address,
         soa=soa[0] if soa else "",
@@ -139,11 +144,11 @@ def check_servers_agree(origin: str, server_results: Sequence[ServerCheckResult]
         if len(set(values.values())) > 1:
             details = "; ".join(f"{server} has {value}" for server, value in values.items())
             message = f"{origin}: servers differ in {rtype}: {details}"
-            findings.append(ZoneFinding(level=Level.WARNING, where="all servers", message=message))
+            findings.append(ZoneFinding(level=ZoneFindingLevel.WARNING, where="all servers", message=message))
     if not findings and len({view.soa for view in server_results}) > 1:
         serials = "; ".join(f"{view.server} has {view.soa.split()[2]}" for view in server_results)
         message = f"{origin}: serials differ, which is normal for independent nodes: {serials}"
-        findings.append(ZoneFinding(level=Level.NOTE, where="all servers", message=message))
+        findings.append(ZoneFinding(level=ZoneFindingLevel.NOTE, where="all servers", message=message))
     return tuple(findings)
 
 

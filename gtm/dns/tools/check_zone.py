@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.protocol.message import TARGET_OFFSET, Type, name_end
+from gtm.dns.protocol.message import TARGET_OFFSET, RRType, name_end
 from gtm.dns.protocol.name import WILDCARD, ancestors, is_within, name_to_text
 from gtm.dns.rdata.parser import type_name
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
@@ -19,7 +19,7 @@ from gtm.policy.finding import Finding, Severity
 _WEEK_S, _DAY_S = 7 * 86400, 86400
 
 
-class Level(StrEnum):
+class ZoneFindingLevel(StrEnum):
     """Severity: a fault prevents serving, a warning is a likely mistake, and a note is advice."""
 
     FAULT = "fault"
@@ -31,28 +31,32 @@ class Level(StrEnum):
 class ZoneFinding:
     """One finding; `where` is a zone, a file or a server."""
 
-    level: Level
+    level: ZoneFindingLevel
     where: str
     message: str
 
 
 def check_zone(zone: Zone) -> tuple[ZoneFinding, ...]:
     """Return the zone's warnings, followed by advice."""
-    warnings = (ZoneFinding(level=Level.WARNING, where=str(zone), message=text) for text in zone.warnings)
-    notes = (ZoneFinding(level=Level.NOTE, where=str(zone), message=text) for text in _advice(zone))
+    warnings = (
+        ZoneFinding(level=ZoneFindingLevel.WARNING, where=str(zone), message=text) for text in zone.warnings
+    )
+    notes = (
+        ZoneFinding(level=ZoneFindingLevel.NOTE, where=str(zone), message=text) for text in _advice(zone)
+    )
     return (*warnings, *notes)
 
 
 def check_table(table: AnswerTable) -> tuple[ZoneFinding, ...]:
     """Return warnings for names that cannot be served as their resources specify."""
     return tuple(
-        ZoneFinding(level=Level.WARNING, where="table", message=finding)
+        ZoneFinding(level=ZoneFindingLevel.WARNING, where="table", message=finding)
         for finding in (*table.findings, *table.warnings)
     )
 
 
 def errors_as_findings(location: str, errors: Iterable[str]) -> tuple[ZoneFinding, ...]:
-    return tuple(ZoneFinding(level=Level.FAULT, where=location, message=error) for error in errors)
+    return tuple(ZoneFinding(level=ZoneFindingLevel.FAULT, where=location, message=error) for error in errors)
 
 
 def _advice(zone: Zone) -> Iterator[str]:
@@ -64,7 +68,7 @@ def _advice(zone: Zone) -> Iterator[str]:
 
 def _soa_advice(zone: Zone) -> Iterator[str]:
     """Check the SOA timers (RFC 1912 section 2.2, RFC 2308 section 5)."""
-    rdata = zone.records[zone.key][Type.SOA].rdatas[0]
+    rdata = zone.records[zone.key][RRType.SOA].rdatas[0]
     serial, refresh, retry, expire, minimum = (
         int.from_bytes(rdata[offset : offset + 4], "big") for offset in range(len(rdata) - 20, len(rdata), 4)
     )
@@ -79,7 +83,7 @@ def _soa_advice(zone: Zone) -> Iterator[str]:
 
 
 def _server_advice(zone: Zone) -> Iterator[str]:
-    servers = zone.records[zone.key][Type.NS].rdatas
+    servers = zone.records[zone.key][RRType.NS].rdatas
     if len(servers) < 2:
         yield "NS: there is one name server; use two on separate networks (RFC 2182 section 5)"
 
@@ -97,7 +101,7 @@ def _ttl_advice(zone: Zone) -> Iterator[str]:
 def _target_advice(zone: Zone) -> Iterator[str]:
     """Report in-zone MX and SRV targets that have no address."""
     for owner, types in sorted(zone.records.items()):
-        for rtype in (Type.MX, Type.SRV):
+        for rtype in (RRType.MX, RRType.SRV):
             if rtype not in types:
                 continue
             for rdata in types[rtype].rdatas:
@@ -114,12 +118,12 @@ def _may_have_address(zone: Zone, target: bytes) -> bool:
     """Return whether a name has an address or is covered by an alias, wildcard or delegation."""
     if target in zone.records:
         types = zone.records[target]
-        return not types.keys().isdisjoint((Type.A, Type.AAAA, Type.CNAME, Type.ALIAS))
+        return not types.keys().isdisjoint((RRType.A, RRType.AAAA, RRType.CNAME, RRType.ALIAS))
     names = ancestors(target, zone.key)
     return any(
         WILDCARD + name in zone.records
-        or Type.DNAME in zone.records.get(name, {})
-        or (name != zone.key and Type.NS in zone.records.get(name, {}))
+        or RRType.DNAME in zone.records.get(name, {})
+        or (name != zone.key and RRType.NS in zone.records.get(name, {}))
         for name in names
     )
 

@@ -16,7 +16,7 @@ import dnslib
 from gtm.dns.exchange import exchange
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.edns import ECS, EDE, NSID, UDP_SIZE, subnet_from_wire
-from gtm.dns.protocol.message import CLASS_IN, HEADER, RD, Rcode, Type
+from gtm.dns.protocol.message import CLASS_IN, HEADER, RD, Rcode, RRType
 from gtm.dns.protocol.name import InvalidNameError, name_from_text
 from gtm.dns.rdata.parser import TYPE_NUMBERS, type_name
 from gtm.model.errors import ConfigError, GtmError
@@ -85,7 +85,7 @@ def build_query(
     except InvalidNameError as error:
         raise ConfigError([f"name: {error}"]) from None
     options = _subnet_option(client_subnet) if client_subnet is not None else b""
-    opt = struct.pack("!BHHIH", 0, Type.OPT, UDP_SIZE, 0x8000 if dnssec_ok else 0, len(options)) + options
+    opt = struct.pack("!BHHIH", 0, RRType.OPT, UDP_SIZE, 0x8000 if dnssec_ok else 0, len(options)) + options
     header = HEADER.pack(message_id, RD if recursion_desired else 0, 1, 0, 0, 1 if use_edns else 0)
     return header + wire + struct.pack("!HH", qtype, CLASS_IN) + (opt if use_edns else b"")
 
@@ -113,7 +113,7 @@ def parse_reply(wire: bytes, *, elapsed_s: float = 0.0, transport: str = "udp") 
     nsid: str | None = None
     errors: list[int] = []
     for record in message.ar:
-        if record.rtype != Type.OPT:
+        if record.rtype != RRType.OPT:
             continue
         rcode |= (record.ttl >> 24) << 4
         for option in record.rdata:
@@ -145,7 +145,7 @@ def _records(section: list[dnslib.RR]) -> tuple[ReplyRecord, ...]:
             name=str(record.rname), type=type_name(record.rtype), ttl_s=record.ttl, data=str(record.rdata)
         )
         for record in section
-        if record.rtype != Type.OPT
+        if record.rtype != RRType.OPT
     )
 
 

@@ -17,7 +17,7 @@ AddressOrCname = str
 """An IP address or a CNAME target that DNS may return."""
 
 
-class Agreement(StrEnum):
+class LiveDnsAgreement(StrEnum):
     """How live answers compare with the plan. A steering server may return only some addresses."""
 
     SAME = "same"
@@ -35,7 +35,7 @@ class HostComparison(msgspec.Struct, frozen=True, kw_only=True):
 
     service: ServiceName
     host: str
-    agreement: Agreement
+    agreement: LiveDnsAgreement
     live: tuple[str, ...]
     """The addresses that live DNS returns."""
     planned: dict[AddressOrCname, ClusterName]
@@ -77,14 +77,14 @@ def compare_host(
     live_cnames: Collection[str] = (),
 ) -> HostComparison:
     if any(_normalise(cname) in planned_cluster_by_address for cname in live_cnames):
-        agreement = Agreement.SAME
+        agreement = LiveDnsAgreement.SAME
     elif not live_addresses:
-        agreement = Agreement.ABSENT if planned_cluster_by_address else Agreement.EMPTY
+        agreement = LiveDnsAgreement.ABSENT if planned_cluster_by_address else LiveDnsAgreement.EMPTY
     else:
         agreement = (
-            Agreement.SAME
+            LiveDnsAgreement.SAME
             if set(live_addresses) <= planned_cluster_by_address.keys()
-            else Agreement.DIFFERENT
+            else LiveDnsAgreement.DIFFERENT
         )
     return HostComparison(
         service=service,

@@ -17,7 +17,7 @@ import dns.rdatatype
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.dnssec.sign_zone import sign_whole_zone
 from gtm.dns.dnssec.signer import Signer
-from gtm.dns.protocol.message import Rrset, Type
+from gtm.dns.protocol.message import Rrset, RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.protocol.rdatatype import RdataError
 from gtm.dns.rdata.parser import TYPE_NAMES, encode_rdata, type_name
@@ -77,9 +77,9 @@ def snapshot_zone(table: AnswerTable, zone: ZoneTable, locality_index: int = 0) 
     apex = zone.origin.lower()
     for key in sorted(zone.nodes, key=lambda key: (key != apex, key[::-1])):
         node = zone.nodes[key]
-        for rtype in sorted(node.sets, key=lambda rtype: (rtype != Type.SOA, rtype)):
+        for rtype in sorted(node.sets, key=lambda rtype: (rtype != RRType.SOA, rtype)):
             records = node.sets[rtype]
-            rdatas = table.soas[apex].rdatas if rtype == Type.SOA else records.rdatas
+            rdatas = table.soas[apex].rdatas if rtype == RRType.SOA else records.rdatas
             yield ExportedRrset(Rrset(key, rtype, records.ttl, rdatas))
         for rtype, steered, shares in steered_families(table, node, locality_index):
             weights = ", ".join(f"{steered.clusters[cluster]} {weight}" for cluster, weight in shares)
@@ -124,7 +124,7 @@ def _records(exported_rrset: ExportedRrset) -> Iterator[TextRecord]:
 def rdata_text(rtype: int, rdata: bytes) -> str:
     """Format RDATA as text. Use the generic format (RFC 3597) if the text would not round-trip."""
     generic = f"\\# {len(rdata)} {rdata.hex()}".rstrip()
-    if rtype == Type.ALIAS:
+    if rtype == RRType.ALIAS:
         return name_to_text(rdata)
     if rtype not in TYPE_NAMES:
         return generic

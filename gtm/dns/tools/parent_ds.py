@@ -16,12 +16,12 @@ import dns.rrset
 from gtm.dns.exchange import exchange
 from gtm.dns.tools.client import QueryFailed
 
-Server = tuple[str, int]
+DnsServerAddress = tuple[str, int]
 _IN = dns.rdataclass.IN
 
 
 async def query_with_dnssec(
-    server: Server,
+    server: DnsServerAddress,
     name: dns.name.Name,
     rtype: dns.rdatatype.RdataType,
     *,
@@ -62,7 +62,7 @@ class ParentDsRecords:
 
 
 async def fetch_parent_ds(
-    zone: str, parent_servers: Sequence[Server], resolver: Server | None
+    zone: str, parent_servers: Sequence[DnsServerAddress], resolver: DnsServerAddress | None
 ) -> ParentDsRecords:
     """Fetch the DS records from each parent server. Without `parent_servers`, find them through `resolver`.
 
@@ -84,7 +84,7 @@ async def fetch_parent_ds(
     return ParentDsRecords(records, ttl)
 
 
-async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]:
+async def _parent_servers(name: dns.name.Name, resolver: DnsServerAddress) -> list[DnsServerAddress]:
     """Return the IPv4 addresses of the parent zone's name servers."""
     while name != dns.name.root:
         name = name.parent()
@@ -95,7 +95,7 @@ async def _parent_servers(name: dns.name.Name, resolver: Server) -> list[Server]
         )
         if ns_rrset is None:
             continue
-        servers: list[Server] = []
+        servers: list[DnsServerAddress] = []
         for rdata in ns_rrset:
             host = dns.name.from_text(rdata.to_text())
             reply = await query_with_dnssec(resolver, host, dns.rdatatype.A, recurse_without_validation=True)

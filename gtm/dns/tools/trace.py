@@ -14,8 +14,8 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.client_map import describe_client_rule
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import Place
-from gtm.dns.protocol.edns import CAVEATS, Caveat
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.edns import CAVEATS, DnsAnswerCaveat
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.rdata.parser import type_name, type_number
 from gtm.dns.responder.lookup import lookup
@@ -96,7 +96,7 @@ def trace(
     """Explain the answer to a query from `client`. Raises InvalidNameError or RdataError if it is invalid."""
     trace_inputs = inputs or TraceInputs()
     name = name_from_text(qname if qname.endswith(".") else qname + ".")
-    rtype = int(Type.ANY) if qtype.upper() == "ANY" else type_number(qtype)
+    rtype = int(RRType.ANY) if qtype.upper() == "ANY" else type_number(qtype)
     locality = table.localities.locate(client)
     result = lookup(table, name, rtype, locality, 0, client=unmapped(client))
     rule = (
@@ -125,7 +125,7 @@ def trace(
         ttl_reason=_ttl_reason(result, service_plan, trace_inputs),
         service=service,
         variants=len(result.cycle(table).variant_by_draw),
-        caveat="" if result.caveat is Caveat.NONE else CAVEATS[result.caveat][1],
+        caveat="" if result.caveat is DnsAnswerCaveat.NONE else CAVEATS[result.caveat][1],
         steps=(*intro, *_describe_steps(table, result, rtype)),
         shares=_shares(result, _route(service_plan, table.locate(client))),
     )
@@ -168,7 +168,7 @@ def _describe_steps(table: AnswerTable, result: LookupResult, qtype: int) -> lis
     if unresolved:
         steps = [step for step in steps if step.kind is not LookupStepKind.UNRESOLVED]
     sentences = [_describe_step(step, qtype) for step in steps]
-    if table.inputs and table.inputs.layout and qtype in (Type.A, Type.AAAA):
+    if table.inputs and table.inputs.layout and qtype in (RRType.A, RRType.AAAA):
         for service, names in table.inputs.layout.names_by_service.items():
             if service and result.rotation_key[0] in names:
                 sentences += table.inputs.steered_sets[service].warnings

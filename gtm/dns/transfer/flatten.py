@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 from gtm.dns.answer_table.lazy_dict import LazyDict
 from gtm.dns.answer_table.steering import Shares, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
-from gtm.dns.protocol.message import Rrset, Type
+from gtm.dns.protocol.message import Rrset, RRType
 
 
 def steered_families(
@@ -20,12 +20,12 @@ def steered_families(
     """Yield the type, steered set and shares of each address family available in a locality. If CNAME
     targets hold most of the weight, yield only the CNAME set.
     """
-    cnames = table.steered(node, Type.CNAME)
+    cnames = table.steered(node, RRType.CNAME)
     shares = cnames.shares_of(locality_index) if cnames is not None else None
     if cnames is not None and shares and _cname_of(cnames, shares):
-        yield int(Type.CNAME), cnames, shares
+        yield int(RRType.CNAME), cnames, shares
         return
-    for rtype in (int(Type.A), int(Type.AAAA)):
+    for rtype in (int(RRType.A), int(RRType.AAAA)):
         steered = table.steered(node, rtype)
         shares = steered.shares_of(locality_index) if steered is not None else None
         if steered is not None and shares:
@@ -41,7 +41,7 @@ def addresses_of(steered_set: SteeredSet, shares: Shares) -> tuple[bytes, ...]:
 
 def steered_rrset(name: bytes, rtype: int, steered_set: SteeredSet, shares: Shares) -> Rrset:
     """Return the RRset for one result of `steered_families`."""
-    cname = _cname_of(steered_set, shares) if rtype == Type.CNAME else None
+    cname = _cname_of(steered_set, shares) if rtype == RRType.CNAME else None
     return Rrset(name, rtype, steered_set.ttl, (cname,) if cname else addresses_of(steered_set, shares))
 
 
@@ -52,7 +52,7 @@ def _cname_of(cname_set: SteeredSet, shares: Shares) -> bytes | None:
 def records_of(table: AnswerTable, name: bytes, node: Node, locality_index: int) -> Iterator[Rrset]:
     """Yield the flattened RRsets of one name, except the SOA."""
     for rtype, records in node.sets.items():
-        if rtype not in (Type.SOA, Type.ALIAS):
+        if rtype not in (RRType.SOA, RRType.ALIAS):
             yield Rrset(name, rtype, records.ttl, records.rdatas)
     for rtype, steered, shares in steered_families(table, node, locality_index):
         yield steered_rrset(name, rtype, steered, shares)

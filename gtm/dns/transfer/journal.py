@@ -58,7 +58,7 @@ class _JournalVersion:
         self.soa_by_serial[serial_of(soa)] = soa
 
 
-class Journal:
+class ZoneJournals:
     """The recent versions of every zone that allows transfers."""
 
     def __init__(self) -> None:

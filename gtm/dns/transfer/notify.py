@@ -15,10 +15,10 @@ from prometheus_client import CollectorRegistry, Counter
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.exchange import exchange
-from gtm.dns.protocol.message import AA, CLASS_IN, HEADER, MessageWriter, Question, Rcode, Rrset, Type
+from gtm.dns.protocol.message import AA, CLASS_IN, HEADER, MessageWriter, Question, Rcode, Rrset, RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.protocol.tsig import TsigKeys, TsigSigner
-from gtm.dns.transfer.journal import Journal
+from gtm.dns.transfer.journal import ZoneJournals
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
@@ -32,7 +32,7 @@ _COALESCE_S = 1.0
 
 _log = structlog.get_logger()
 
-Target = tuple[str, int, bytes]
+NotifyAddressAndKey = tuple[str, int, bytes]
 
 
 class Notifier:
@@ -43,13 +43,13 @@ class Notifier:
 
     def __init__(self, registry: CollectorRegistry, source_addresses: Sequence[str] = ()) -> None:
         self._sources = [ip_address(source) for source in source_addresses if is_address(source)]
-        self._rejections: dict[tuple[bytes, Target], str] = {}
-        self._targets: dict[bytes, tuple[Target, ...]] = {}
-        self._journal = Journal()
+        self._rejections: dict[tuple[bytes, NotifyAddressAndKey], str] = {}
+        self._targets: dict[bytes, tuple[NotifyAddressAndKey, ...]] = {}
+        self._journal = ZoneJournals()
         self._thread = ThreadPoolExecutor(1, "notify")
         self._keys: TsigKeys = {}
-        self._tasks: dict[tuple[bytes, Target], asyncio.Task[None]] = {}
-        self._pending: set[tuple[bytes, Target]] = set()
+        self._tasks: dict[tuple[bytes, NotifyAddressAndKey], asyncio.Task[None]] = {}
+        self._pending: set[tuple[bytes, NotifyAddressAndKey]] = set()
         self._soas: dict[bytes, Rrset] = {}
         self._notify_counter = Counter(
             "gtm_dns_notifies",
@@ -108,7 +108,7 @@ class Notifier:
                 return str(routed)
         return str(usable[0])
 
-    def _start(self, zone_origin: bytes, target: Target) -> None:
+    def _start(self, zone_origin: bytes, target: NotifyAddressAndKey) -> None:
         if (zone_origin, target) in self._pending:
             return  # the pending NOTIFY covers this change; restarting it could starve it
         task = self._tasks.get((zone_origin, target))
@@ -128,7 +128,7 @@ class Notifier:
         await cancel_and_wait(*self._tasks.values())
         self._tasks = {}
 
-    async def _notify(self, zone_origin: bytes, target: Target) -> None:
+    async def _notify(self, zone_origin: bytes, target: NotifyAddressAndKey) -> None:
         host, port, tsig_key_name = target
         await asyncio.sleep(_COALESCE_S)
         self._pending.discard((zone_origin, target))
@@ -174,7 +174,7 @@ class Notifier:
 
     def _message(self, zone_origin: bytes, soa: Rrset, tsig_key_name: bytes) -> bytes:
         """Build a NOTIFY with the SOA as a hint (section 3.7). Raises KeyError for an unknown TSIG key."""
-        writer = MessageWriter(Question(zone_origin, Type.SOA, CLASS_IN, zone_origin + b"\0\6\0\1", 0))
+        writer = MessageWriter(Question(zone_origin, RRType.SOA, CLASS_IN, zone_origin + b"\0\6\0\1", 0))
         writer.rrset(soa)
         HEADER.pack_into(writer.buffer, 0, secrets.randbelow(1 << 16), _NOTIFY | AA, 1, 1, 0, 0)
         message = bytes(writer.buffer)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gtm.dns.answer_table.table import AnswerTable, Records, ZoneTable
 from gtm.dns.dnssec.signer import STEP_S
-from gtm.dns.protocol.message import Rrset, Type
+from gtm.dns.protocol.message import Rrset, RRType
 from gtm.dns.transfer.journal import serial_of, zone_delta
 
 _MODULUS = 1 << 32
@@ -49,7 +49,7 @@ class ZoneVersion:
     change_count: int
 
 
-class ZoneSerials:
+class ZoneSerialAssigner:
     """The serials of one node.
 
     They continue from those in `saved_table`, the last table that the node served.
@@ -147,8 +147,8 @@ def _with_serial(zone: ZoneTable, serial: int) -> ZoneTable:
     assert zone.transfer is not None
     key = zone.origin.lower()
     apex = zone.nodes[key]
-    soa = apex.sets[Type.SOA]
+    soa = apex.sets[RRType.SOA]
     rdata = soa.rdatas[0][:-20] + serial.to_bytes(4, "big") + soa.rdatas[0][-16:]
-    apex = replace(apex, sets={**apex.sets, Type.SOA: Records(soa.ttl, (rdata,))})
+    apex = replace(apex, sets={**apex.sets, RRType.SOA: Records(soa.ttl, (rdata,))})
     rules = replace(zone.transfer, node_serials=True)
     return replace(zone, serial_derived=False, nodes={**zone.nodes, key: apex}, transfer=rules)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.dnssec.sign_zone import sign_whole_zone
 from gtm.dns.dnssec.signer import Signer
@@ -25,13 +25,13 @@ from gtm.dns.protocol.message import (
     MessageWriter,
     Question,
     Rrset,
-    Type,
+    RRType,
     question_from_wire,
     records_from_wire,
 )
 from gtm.dns.protocol.tsig import TsigError, TsigSigner, tsig_from_wire, verify_tsig
 from gtm.dns.transfer.flatten import zone_records
-from gtm.dns.transfer.journal import Journal, serial_of
+from gtm.dns.transfer.journal import ZoneJournals, serial_of
 
 _MESSAGE_BYTES = 16000
 """The size at which a message ends. Compression pointers cannot reach beyond 16 KiB."""
@@ -49,7 +49,13 @@ class _TransferRequest:
 
 
 def transfer(
-    query: bytes, client: IPAddress, table: AnswerTable, journal: Journal, *, now: float, secrets: Secrets
+    query: bytes,
+    client: IPAddress,
+    table: AnswerTable,
+    journal: ZoneJournals,
+    *,
+    now: float,
+    secrets: ResponderSettings,
 ) -> Iterator[bytes] | None:
     """Return the response messages, or None if the query is not a permitted transfer request."""
     qname_end = query.find(b"\0", 12) + 1
@@ -108,13 +114,13 @@ def _request_from_wire(message: bytes) -> _TransferRequest:
     records, end = records_from_wire(message, question.end_offset, sum(counts[3:]))
     edns = read_edns(records, "tcp")
     serials = [
-        record.rdata[-20:-16] for record in records if record.rtype == Type.SOA and len(record.rdata) > 21
+        record.rdata[-20:-16] for record in records if record.rtype == RRType.SOA and len(record.rdata) > 21
     ]
     if counts[2] != 1 or question.qclass != CLASS_IN or end != len(message):
         raise MalformedMessageError("not a query with exactly one question")
     if edns is not None and (edns.error or edns.version):
         raise MalformedMessageError("invalid EDNS options")
-    if question.qtype == Type.AXFR:
+    if question.qtype == RRType.AXFR:
         return _TransferRequest(question, edns, None)
     if len(serials) != 1:
         raise MalformedMessageError(
@@ -141,7 +147,7 @@ def _axfr_records(
 
 
 def _ixfr_records(
-    table: AnswerTable, journal: Journal, zone_origin: bytes, client_serial: int, client: IPAddress
+    table: AnswerTable, journal: ZoneJournals, zone_origin: bytes, client_serial: int, client: IPAddress
 ) -> Sequence[Rrset] | None:
     """Return the IXFR records, or only the SOA if the client is current (RFC 1995 section 2, RFC 1982).
 

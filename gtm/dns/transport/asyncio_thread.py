@@ -20,7 +20,7 @@ from pathlib import Path
 
 from aioquic.quic.configuration import QuicConfiguration
 
-from gtm.dns.answer import Secrets, respond
+from gtm.dns.answer import ResponderSettings, respond
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.entry import QueryLabels, decision_of, query_labels
 from gtm.dns.config import TcpLimits
@@ -54,7 +54,7 @@ class AsyncioTransportThread:
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.set_alpn_protocols(["h2"])
         self._load()
-        self._table_and_secrets: tuple[AnswerTable, Secrets] | None = None
+        self._table_and_secrets: tuple[AnswerTable, ResponderSettings] | None = None
         self._draws = itertools.count(random.SystemRandom().randrange(1 << 20))
         self._query_counts: Counter[QueryLabels] = Counter()
         self._loop = asyncio.new_event_loop()
@@ -65,7 +65,7 @@ class AsyncioTransportThread:
         self._thread.start()
         asyncio.run_coroutine_threadsafe(self._open(), self._loop).result()
 
-    def set_table(self, table: AnswerTable, secrets: Secrets) -> None:
+    def set_table(self, table: AnswerTable, secrets: ResponderSettings) -> None:
         """Switch to this table, and reload a changed certificate for new connections."""
         self._table_and_secrets = (table, secrets)
         if self._files.needs_reload():

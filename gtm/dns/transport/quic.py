@@ -39,15 +39,15 @@ async def quic_server(
     the handshake (RFC 9000 section 8.1.2).
     """
 
-    def connection(quic: QuicConnection, stream_handler: QuicStreamHandler | None = None) -> _Connection:
-        return _Connection(answer_query, limiter, quic, stream_handler)
+    def connection(quic: QuicConnection, stream_handler: QuicStreamHandler | None = None) -> _DoqConnection:
+        return _DoqConnection(answer_query, limiter, quic, stream_handler)
 
     await asyncio.get_running_loop().create_datagram_endpoint(
         lambda: QuicServer(configuration=configuration, create_protocol=connection, retry=True), sock=sock
     )
 
 
-class _Connection(QuicConnectionProtocol):
+class _DoqConnection(QuicConnectionProtocol):
     """Reads one query per stream, and responds after the client's FIN (RFC 9250 section 4.2)."""
 
     def __init__(

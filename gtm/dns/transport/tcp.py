@@ -17,7 +17,7 @@ from typing import Protocol
 from gtm.dns.config import TcpLimits
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import TrustedProxies, read_proxy_header
-from gtm.dns.transport.tls import Certificate, SecureSocket, pad_response
+from gtm.dns.transport.tls import ReloadingCertificate, SecureSocket, pad_response
 
 _MAX_OUTPUT = 64 * 1024
 _READ_SIZE = 65536
@@ -168,7 +168,7 @@ class TcpConnections:
         self,
         listener: socket.socket,
         now: float,
-        certificate: Certificate | None = None,
+        certificate: ReloadingCertificate | None = None,
         trusted_proxies: TrustedProxies | None = None,
     ) -> None:
         """Accept pending connections within the limits. `certificate` enables TLS. With `trusted_proxies`,
@@ -194,7 +194,7 @@ class TcpConnections:
             self._register(sock, certificate, _Connection(sock, peer[0], client, now))
 
     def _register(
-        self, sock: socket.socket, certificate: Certificate | None, connection: _Connection
+        self, sock: socket.socket, certificate: ReloadingCertificate | None, connection: _Connection
     ) -> None:
         connection.awaits_proxy_header = not connection.client
         sock.setblocking(False)

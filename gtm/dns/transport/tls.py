@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from gtm.dns.protocol.edns import PADDING, has_option, option_to_wire
-from gtm.dns.protocol.message import HEADER, Type, question_from_wire, records_from_wire
+from gtm.dns.protocol.message import HEADER, RRType, question_from_wire, records_from_wire
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
 
@@ -58,7 +58,7 @@ class SecureSocket:
         self._sock.close()
 
 
-class Certificate:
+class ReloadingCertificate:
     """A reloadable certificate and key. `error` says why the current files are unusable, or is ""."""
 
     def __init__(self, certificate_file: str, key_file: str) -> None:
@@ -111,7 +111,7 @@ def pad_response(query: bytes, response: bytes) -> bytes:
     start = question_from_wire(response).end_offset if counts[2] else 12
     _, start = records_from_wire(response, start, sum(counts[3:]) - 1)
     last, end = records_from_wire(response, start, 1)
-    if last[0].rtype != Type.OPT or end != len(response):
+    if last[0].rtype != RRType.OPT or end != len(response):
         return response  # a TSIG-signed response must not change
     padding_size = -(len(response) + 4) % _PADDING_BLOCK_BYTES
     rdata = last[0].rdata + option_to_wire(PADDING, bytes(padding_size))

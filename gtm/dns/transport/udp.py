@@ -15,7 +15,7 @@ _IP_PKTINFO = 8
 _IN_PKTINFO, _IN6_PKTINFO = struct.Struct("@i4s4s"), struct.Struct("@16sI")
 _ANCILLARY_SIZE = socket.CMSG_SPACE(_IN6_PKTINFO.size)
 
-Peer = tuple[str, int, *tuple[int | bytes, ...]]
+UdpPeerAddress = tuple[str, int, *tuple[int | bytes, ...]]
 """A socket address. On a wildcard socket, the query's destination address is appended."""
 
 
@@ -25,10 +25,10 @@ class DatagramSocket(Protocol):
     def fileno(self) -> int:
         """Return the file descriptor."""
 
-    def recvfrom(self, size: int, /) -> tuple[bytes, Peer]:
+    def recvfrom(self, size: int, /) -> tuple[bytes, UdpPeerAddress]:
         """Return the next datagram and its peer. Raises OSError."""
 
-    def sendto(self, data: bytes, peer: Peer, /) -> int:
+    def sendto(self, data: bytes, peer: UdpPeerAddress, /) -> int:
         """Send a datagram to a peer. Raises OSError."""
 
     def close(self) -> None:
@@ -51,13 +51,13 @@ class WildcardSocket:
     def close(self) -> None:
         self._sock.close()
 
-    def recvfrom(self, size: int, /) -> tuple[bytes, Peer]:
+    def recvfrom(self, size: int, /) -> tuple[bytes, UdpPeerAddress]:
         """Return the next datagram and its peer, with the destination address appended."""
         data, ancillary, _, peer = self._sock.recvmsg(size, _ANCILLARY_SIZE)
         pktinfo = ancillary[0][2]
         return data, (*peer, pktinfo[4:8] if len(pktinfo) == _IN_PKTINFO.size else pktinfo[:16])
 
-    def sendto(self, data: bytes, peer: Peer, /) -> int:
+    def sendto(self, data: bytes, peer: UdpPeerAddress, /) -> int:
         """Send a datagram from the address that the peer queried."""
         address = list(peer)
         local_address = address.pop()

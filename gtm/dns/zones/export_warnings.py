@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from gtm.dns.protocol.message import TARGET_OFFSET, Type, name_end
+from gtm.dns.protocol.message import TARGET_OFFSET, RRType, name_end
 from gtm.dns.protocol.name import is_within, name_to_text
 from gtm.dns.zones.validation import RrsetsByOwner, record_message
 from gtm.dns.zones.zonefile import ZoneRecord
@@ -13,11 +13,11 @@ from gtm.dns.zones.zonefile import ZoneRecord
 _MAX_WARNINGS_PER_KIND = 20
 _ROUTE_53_POLICY = re.compile(r'\bAWS routing="?([A-Za-z_]{1,40})')
 _CLOUDFLARE_PROXIED = "cf-proxied:true"
-_NAME_OFFSET = {**TARGET_OFFSET, Type.CNAME: 0, Type.ALIAS: 0, Type.DNAME: 0}
+_NAME_OFFSET = {**TARGET_OFFSET, RRType.CNAME: 0, RRType.ALIAS: 0, RRType.DNAME: 0}
 
 
 def export_warnings(
-    records: Sequence[ZoneRecord],
+    imported_records: Sequence[ZoneRecord],
     out_of_zone_records: Sequence[ZoneRecord],
     rrsets: RrsetsByOwner,
     apex: bytes,
@@ -26,10 +26,10 @@ def export_warnings(
     out_of_zone_text = f"is outside the zone {name_to_text(apex)} and is ignored"
     for warnings in (
         (record_message(record, out_of_zone_text) for record in out_of_zone_records),
-        _inherited_ttl_warnings(records, rrsets, apex),
-        _repeated_origin_warnings(records, apex),
-        _lost_routing_policies(records),
-        _lost_proxying_warnings(records),
+        _inherited_ttl_warnings(imported_records, rrsets, apex),
+        _repeated_origin_warnings(imported_records, apex),
+        _lost_routing_policies(imported_records),
+        _lost_proxying_warnings(imported_records),
     ):
         yield from islice(warnings, _MAX_WARNINGS_PER_KIND)
         if remaining := sum(1 for _ in warnings):
@@ -41,7 +41,7 @@ def _inherited_ttl_warnings(
 ) -> Iterator[str]:
     """Report the first record that takes an unusual TTL from another RRset. BIND and Windows DNS would give
     it the SOA minimum if the SOA states no TTL."""
-    soa_ttl = rrsets[apex][Type.SOA].ttl
+    soa_ttl = rrsets[apex][RRType.SOA].ttl
     stated = {(record.owner, record.rtype) for record in records if not record.inherits_previous_ttl}
     for record in records:
         if (

@@ -27,7 +27,7 @@ def expand_generate(arguments: Sequence[Token]) -> Iterator[tuple[Token, ...]]:
     """
     if len(arguments) < 4:
         raise GenerateError("$GENERATE takes a range, an owner, a type and data")
-    for counter in _parse_range(arguments[0].text):
+    for counter in _parse_generate_range(arguments[0].text):
         yield tuple(Token(_fill_template(token.text, counter), token.quoted) for token in arguments[1:])
 
 
@@ -38,12 +38,12 @@ def expanded_size(arguments: Sequence[Token]) -> tuple[int, int]:
     """
     if len(arguments) < 4:
         return 0, 0
-    numbers = _parse_range(arguments[0].text)
+    numbers = _parse_generate_range(arguments[0].text)
     longest = sum(len(_fill_template(token.text, numbers[-1])) + 1 for token in arguments[1:])
     return len(numbers), len(numbers) * longest
 
 
-def _parse_range(range_text: str) -> range:
+def _parse_generate_range(range_text: str) -> range:
     match = _RANGE.match(range_text)
     if match is None:
         raise GenerateError(f"{range_text}: is not a range; use START-STOP or START-STOP/STEP")

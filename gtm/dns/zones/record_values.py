@@ -4,7 +4,7 @@
 import re
 from collections.abc import Container, Iterator
 
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import is_within, labels_of, name_from_text, name_to_text
 from gtm.dns.rdata.parser import Token, encode_rdata, type_name
 from gtm.dns.zones.zonefile import split_fields
@@ -14,9 +14,9 @@ _TEXT_TYPES = frozenset({"TXT", "SPF"})
 _ZONE_FILE_TEXT = re.compile(r'\s*(\(\s*)?"|\s*\\#\s')
 """The start of a TXT value in zone file format: a quoted string, possibly in parentheses, or generic data."""
 _TARGET_FIELDS: dict[int, int] = {
-    **dict.fromkeys((Type.CNAME, Type.ALIAS, Type.DNAME, Type.NS, Type.PTR), 0),
-    **dict.fromkeys((Type.MX, Type.SVCB, Type.HTTPS), 1),
-    Type.SRV: 3,
+    **dict.fromkeys((RRType.CNAME, RRType.ALIAS, RRType.DNAME, RRType.NS, RRType.PTR), 0),
+    **dict.fromkeys((RRType.MX, RRType.SVCB, RRType.HTTPS), 1),
+    RRType.SRV: 3,
 }
 
 

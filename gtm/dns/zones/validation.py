@@ -9,12 +9,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.dns.protocol.canonical import canonical_rdata
-from gtm.dns.protocol.message import TARGET_OFFSET, Type, name_end
+from gtm.dns.protocol.message import TARGET_OFFSET, RRType, name_end
 from gtm.dns.protocol.name import ancestors, is_within, name_to_text
 from gtm.dns.rdata.parser import MAX_TTL, type_name
 from gtm.dns.zones.zonefile import ZoneRecord
 
-_BESIDE_CNAME = frozenset((Type.CNAME, 46, 47))  # RRSIG and NSEC, RFC 4034 section 3 and 4
+_BESIDE_CNAME = frozenset((RRType.CNAME, 46, 47))  # RRSIG and NSEC, RFC 4034 section 3 and 4
 _MAX_CHAIN_LENGTH = 64
 
 
@@ -29,10 +29,10 @@ class RecordSet:
 RrsetsByOwner = Mapping[bytes, Mapping[int, RecordSet]]
 
 
-def record_message(record: ZoneRecord, reason: str) -> str:
+def record_message(record: ZoneRecord, problem: str) -> str:
     """Format a message about one record, prefixed with its line number if known."""
     location = f"{record.source_location}: " if record.source_location else ""
-    return f"{location}{name_to_text(record.owner)} {type_name(record.rtype)}: {reason}"
+    return f"{location}{name_to_text(record.owner)} {type_name(record.rtype)}: {problem}"
 
 
 def served_ttl(ttl: int) -> int:
@@ -63,21 +63,21 @@ def zone_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: by
 
 def _apex_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     apex_rrsets = rrsets.get(apex, {})
-    if Type.SOA not in apex_rrsets:
+    if RRType.SOA not in apex_rrsets:
         yield "has no SOA record at its apex"
-    elif len(apex_rrsets[Type.SOA].rdatas) > 1:
+    elif len(apex_rrsets[RRType.SOA].rdatas) > 1:
         yield "has several SOA records at its apex"
-    if Type.NS not in apex_rrsets:
+    if RRType.NS not in apex_rrsets:
         yield "has no NS record at its apex"
     for record in records:
-        if record.rtype == Type.SOA and record.owner != apex:
+        if record.rtype == RRType.SOA and record.owner != apex:
             yield record_message(record, "is only allowed at the zone apex")
 
 
 def _cname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     reported: set[bytes] = set()
     for record in records:
-        if record.rtype != Type.CNAME or record.owner in reported:
+        if record.rtype != RRType.CNAME or record.owner in reported:
             continue
         reported.add(record.owner)
         other_types = sorted(type_name(rtype) for rtype in rrsets[record.owner] if rtype not in _BESIDE_CNAME)
@@ -85,7 +85,7 @@ def _cname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: by
             rule = "a CNAME allows no other data (RFC 2181 section 10.1)"
             hint = ". At the zone apex, write ALIAS instead of CNAME" if record.owner == apex else ""
             yield record_message(record, f"conflicts with {', '.join(other_types)}; {rule}{hint}")
-        if len(rrsets[record.owner][Type.CNAME].rdatas) > 1:
+        if len(rrsets[record.owner][RRType.CNAME].rdatas) > 1:
             yield record_message(
                 record,
                 "there are several; a name can have only one CNAME. To split traffic or fail over between "
@@ -95,16 +95,16 @@ def _cname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: by
 
 def _alias_errors(rrsets: RrsetsByOwner) -> Iterator[str]:
     for owner, types in rrsets.items():
-        if Type.ALIAS not in types:
+        if RRType.ALIAS not in types:
             continue
-        if Type.A in types or Type.AAAA in types:
+        if RRType.A in types or RRType.AAAA in types:
             yield f"{name_to_text(owner)} ALIAS: conflicts with A or AAAA, which come from its target"
-        if len(types[Type.ALIAS].rdatas) > 1:
+        if len(types[RRType.ALIAS].rdatas) > 1:
             yield f"{name_to_text(owner)} ALIAS: there are several; a name can have only one"
 
 
 def _dname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
-    dnames = {owner for owner, types in rrsets.items() if Type.DNAME in types}
+    dnames = {owner for owner, types in rrsets.items() if RRType.DNAME in types}
     if not dnames:
         return
     for record in records:
@@ -114,9 +114,9 @@ def _dname_errors(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: by
                     record, f"is below the DNAME at {name_to_text(ancestor)} (RFC 6672 section 2.4)"
                 )
     for owner in sorted(dnames):
-        if len(rrsets[owner][Type.DNAME].rdatas) > 1:
+        if len(rrsets[owner][RRType.DNAME].rdatas) > 1:
             yield f"{name_to_text(owner)} DNAME: there are several; a name can have only one"
-        if Type.NS in rrsets[owner] and owner != apex:
+        if RRType.NS in rrsets[owner] and owner != apex:
             yield f"{name_to_text(owner)} DNAME: conflicts with NS below the apex (RFC 6672 section 2.3)"
 
 
@@ -145,20 +145,22 @@ def _repair_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner) -> It
 def _server_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     """Warn about NS targets that are CNAMEs, or that are in-domain and have no glue (RFC 9471)."""
     for record in records:
-        if record.rtype != Type.NS:
+        if record.rtype != RRType.NS:
             continue
         target = record.rdata[: name_end(record.rdata, 0)].lower()
         types = rrsets.get(target, {})
-        if Type.CNAME in types:
+        if RRType.CNAME in types:
             yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
-        elif Type.A in types or Type.AAAA in types or not is_within(target, record.owner):
+        elif RRType.A in types or RRType.AAAA in types or not is_within(target, record.owner):
             continue
         elif record.owner != apex or not _is_delegated(rrsets, target, apex):
             yield record_message(record, f"{name_to_text(target)} has no address record in the zone")
 
 
 def _is_delegated(rrsets: RrsetsByOwner, name: bytes, apex: bytes) -> bool:
-    return any(ancestor != apex and Type.NS in rrsets.get(ancestor, {}) for ancestor in ancestors(name, apex))
+    return any(
+        ancestor != apex and RRType.NS in rrsets.get(ancestor, {}) for ancestor in ancestors(name, apex)
+    )
 
 
 def _target_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner) -> Iterator[str]:
@@ -166,21 +168,23 @@ def _target_warnings(records: Sequence[ZoneRecord], rrsets: RrsetsByOwner) -> It
     parameters.
     """
     for record in records:
-        is_svcb = record.rtype in (Type.SVCB, Type.HTTPS)
+        is_svcb = record.rtype in (RRType.SVCB, RRType.HTTPS)
         if is_svcb and record.rdata[:2] == b"\0\0" and name_end(record.rdata, 2) < len(record.rdata):
             yield record_message(
                 record, "AliasMode record has parameters, which clients ignore (RFC 9460 section 2.4.2)"
             )
-        if record.rtype in (Type.MX, Type.SRV):
+        if record.rtype in (RRType.MX, RRType.SRV):
             target = record.rdata[TARGET_OFFSET[record.rtype] :].lower()
-            if Type.CNAME in rrsets.get(target, {}):
+            if RRType.CNAME in rrsets.get(target, {}):
                 yield record_message(record, f"{name_to_text(target)} is a CNAME (RFC 2181 section 10.3)")
 
 
 def _loop_warnings(rrsets: RrsetsByOwner) -> Iterator[str]:
     reported: set[bytes] = set()
     aliases = {
-        owner: types[Type.CNAME].rdatas[0].lower() for owner, types in rrsets.items() if Type.CNAME in types
+        owner: types[RRType.CNAME].rdatas[0].lower()
+        for owner, types in rrsets.items()
+        if RRType.CNAME in types
     }
     for start in sorted(aliases):
         path: dict[bytes, None] = {}
@@ -192,7 +196,9 @@ def _loop_warnings(rrsets: RrsetsByOwner) -> Iterator[str]:
             yield f"{name_to_text(name)} CNAME: forms a loop, so the name never resolves"
         reported.update(path)
     dnames = {
-        owner: types[Type.DNAME].rdatas[0].lower() for owner, types in rrsets.items() if Type.DNAME in types
+        owner: types[RRType.DNAME].rdatas[0].lower()
+        for owner, types in rrsets.items()
+        if RRType.DNAME in types
     }
     for start in sorted(dnames):
         if _dname_loops(start, dnames):
@@ -216,7 +222,7 @@ def _dname_loops(start_owner: bytes, dname_target_by_owner: Mapping[bytes, bytes
 
 def _delegation_warnings(rrsets: RrsetsByOwner, apex: bytes) -> Iterator[str]:
     for owner, types in rrsets.items():
-        if Type.DS in types and (owner == apex or Type.NS not in types):
+        if RRType.DS in types and (owner == apex or RRType.NS not in types):
             yield f"{name_to_text(owner)} DS: there is no delegation (RFC 4035 section 2.4)"
-        if Type.NS in types and owner[:2] == b"\1*" and owner != apex:
+        if RRType.NS in types and owner[:2] == b"\1*" and owner != apex:
             yield f"{name_to_text(owner)} NS: a wildcard cannot be a delegation (RFC 4592 section 4.2)"

@@ -266,9 +266,11 @@ def samples_of_services(
     ]
 
 
-def _fraction_served_by(samples: Sequence[RequestSample], clusters: Collection[str]) -> float:
-    return sum(_is_served_by(sample, clusters) for sample in samples) / len(samples) if samples else 0.0
+def _fraction_served_by(samples: Sequence[RequestSample], affected_clusters: Collection[str]) -> float:
+    return (
+        sum(_is_served_by(sample, affected_clusters) for sample in samples) / len(samples) if samples else 0.0
+    )
 
 
-def _is_served_by(sample: RequestSample, clusters: Collection[str]) -> bool:
-    return any(name in clusters for name in sample.clusters)
+def _is_served_by(sample: RequestSample, affected_clusters: Collection[str]) -> bool:
+    return any(name in affected_clusters for name in sample.clusters)

@@ -89,7 +89,7 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
         "tags": list(spec.tags),
         "steady-state-hypothesis": {
             "title": hypothesis.title or "Steady state",
-            "probes": [STATUS_PROBE, *(_export_probe(probe) for probe in http_probes)],
+            "probes": [STATUS_PROBE, *(_export_drill_probe(probe) for probe in http_probes)],
         },
         "method": [drill],
         "rollbacks": [],
@@ -97,7 +97,7 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
     }
 
 
-def _export_probe(probe: ProbePart) -> dict[str, object]:
+def _export_drill_probe(probe: ProbePart) -> dict[str, object]:
     """Export an HTTP probe. Chaos Toolkit expects durations in seconds."""
     assert isinstance(probe.provider, HttpProvider)
     provider = probe.provider.model_dump(mode="json") | {"timeout": probe.provider.timeout}

@@ -15,7 +15,7 @@ from gtm.model.errors import ConfigError
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
 from gtm.settings.validation_errors import FieldError, explain_validation_error
-from gtm.settings.yaml_parser import TextDocument, read_text
+from gtm.settings.yaml_parser import TextDocument, parse_yaml_or_json
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,7 +28,7 @@ class ParsedScenario:
 
 def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     """Parse the single scenario in `text`. Raise ConfigError with every error and its source."""
-    documents, syntax_errors = read_text(text)
+    documents, syntax_errors = parse_yaml_or_json(text)
     if syntax_errors:
         raise ConfigError(
             [
@@ -53,7 +53,7 @@ def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     return ParsedScenario(spec=_validate(documents[0], source_name))
 
 
-def check_dates(spec: DrillPlanSpec, today: dt.date) -> list[str]:
+def check_schedule_dates(spec: DrillPlanSpec, today: dt.date) -> list[str]:
     """Return an error if all of the schedule's dates are in the past."""
     schedule = spec.schedule
     if schedule is None or schedule.days or any(day >= today for day in schedule.dates):

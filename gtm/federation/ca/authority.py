@@ -25,7 +25,7 @@ from gtm.federation.ca.certificates import (
     new_root,
 )
 from gtm.federation.ca.key_store import CaKeyStore
-from gtm.federation.ca.root_rotation import AuthorityState, RootRotation
+from gtm.federation.ca.root_rotation import AuthorityMetadata, RootRotation
 from gtm.federation.key_files import replace_files_atomically
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, WireError
@@ -69,7 +69,7 @@ class Authority:
         root = new_root(domain_id, now, now + timedelta(seconds=root_lifetime_s))
         lifetime_s = min(intermediate_lifetime_s, root_lifetime_s)
         intermediate = new_intermediate(domain_id, root, now, now + timedelta(seconds=lifetime_s))
-        state = AuthorityState(
+        state = AuthorityMetadata(
             trust_domain=trust_domain, refresh_hint_s=refresh_hint_s, longest_ttl_s=DEFAULT_TTL_S
         )
         return cls(CaKeyStore.create(directory, state, root, intermediate))
@@ -115,7 +115,7 @@ class Authority:
             with self._key_store.locked():
                 self._key_store.save(msgspec.structs.replace(self._key_store.state, longest_ttl_s=ttl_s))
         self._advance_rotation()
-        self._renew_intermediate(ttl_s)
+        self._renew_intermediate_if_due(ttl_s)
         now = _now()
         not_before = now - timedelta(seconds=min(BACKDATE_S, ttl_s / 4))
         not_after = min(
@@ -198,7 +198,7 @@ class Authority:
         if errors:
             raise ConfigError(errors)
 
-    def _renew_intermediate(self, svid_ttl_s: float) -> None:
+    def _renew_intermediate_if_due(self, svid_ttl_s: float) -> None:
         """Renew the intermediate in the last sixth of its lifetime, or if it would shorten an SVID's."""
         if self._key_store.root.certificate.not_valid_after_utc <= _now():
             raise ConfigError(

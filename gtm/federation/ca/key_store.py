@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 
 from gtm.federation.bundle import Bundle, bundle_from_pem
 from gtm.federation.ca.certificates import CertificateKeyPair
-from gtm.federation.ca.root_rotation import AuthorityState
+from gtm.federation.ca.root_rotation import AuthorityMetadata
 from gtm.federation.key_files import lock_directory, require_private
 from gtm.federation.svid import load_pem_chain
 from gtm.files.atomic import replace_file, replace_files
@@ -32,7 +32,7 @@ class CaKeyStore:
     def __init__(
         self,
         directory: Path,
-        state: AuthorityState,
+        state: AuthorityMetadata,
         root: CertificateKeyPair,
         intermediate: CertificateKeyPair,
     ) -> None:
@@ -47,7 +47,7 @@ class CaKeyStore:
     def create(
         cls,
         directory: Path,
-        state: AuthorityState,
+        state: AuthorityMetadata,
         root: CertificateKeyPair,
         intermediate: CertificateKeyPair,
     ) -> Self:
@@ -84,7 +84,7 @@ class CaKeyStore:
         require_private(directory, 0o700)
         path = directory / _STATE
         try:
-            state = msgspec.json.decode(path.read_bytes(), type=AuthorityState)
+            state = msgspec.json.decode(path.read_bytes(), type=AuthorityMetadata)
         except FileNotFoundError as error:
             raise ConfigError([f"{path}: missing; create the trust domain with `gtm ca init`"]) from error
         except (OSError, msgspec.DecodeError) as error:
@@ -111,7 +111,7 @@ class CaKeyStore:
             with self.locked():
                 pass
 
-    def save(self, state: AuthorityState) -> None:
+    def save(self, state: AuthorityMetadata) -> None:
         """Write a new state and rebuild the bundle."""
         replace_file(self.directory / _STATE, msgspec.json.encode(state), 0o600)
         self.state = state

@@ -25,7 +25,7 @@ class RootRotation(msgspec.Struct, frozen=True, kw_only=True):
     """When the old root is removed from the bundle. None until the next root starts signing."""
 
 
-class AuthorityState(msgspec.Struct, frozen=True, kw_only=True):
+class AuthorityMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """The state that a CA stores alongside its keys and certificates."""
 
     trust_domain: str
@@ -38,13 +38,15 @@ class AuthorityState(msgspec.Struct, frozen=True, kw_only=True):
     """The root rotation in progress, if any."""
 
 
-def begin_rotation(state: AuthorityState, now_s: float, signing_delay_s: float | None = None) -> RootRotation:
+def begin_rotation(
+    state: AuthorityMetadata, now_s: float, signing_delay_s: float | None = None
+) -> RootRotation:
     """Schedule the next root to sign after `signing_delay_s`, or by default once it has reached all peers."""
     propagation_s = max(state.longest_ttl_s, FETCHES_BEFORE_USE * state.refresh_hint_s)
     return RootRotation(signs_at=now_s + (propagation_s if signing_delay_s is None else signing_delay_s))
 
 
-def advance_rotation(state: AuthorityState, now_s: float) -> AuthorityState:
+def advance_rotation(state: AuthorityMetadata, now_s: float) -> AuthorityMetadata:
     """Return the state after the next step: activating the new root or removing the old one."""
     if state.turn is None or state.turn.retires_at is not None:
         return msgspec.structs.replace(state, sequence=state.sequence + 1, turn=None)
@@ -52,7 +54,7 @@ def advance_rotation(state: AuthorityState, now_s: float) -> AuthorityState:
     return msgspec.structs.replace(state, turn=rotation)
 
 
-def is_rotation_step_due(state: AuthorityState, now_s: float) -> bool:
+def is_rotation_step_due(state: AuthorityMetadata, now_s: float) -> bool:
     rotation = state.turn
     if rotation is None:
         return False

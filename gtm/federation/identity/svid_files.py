@@ -31,7 +31,7 @@ from gtm.model.errors import ConfigError, WireError
 READ_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
 
-Stamp = tuple[tuple[int, int, int], ...]
+SvidFileStamps = tuple[tuple[int, int, int], ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,7 +64,7 @@ class IdentityFiles:
     def __init__(self, directory: Path | str) -> None:
         self.directory = Path(directory)
         self._lock = threading.Lock()
-        self._last_stamp: Stamp | None = None
+        self._last_stamp: SvidFileStamps | None = None
         self._current: Identity | None = None
         self._retry_at = 0.0
         self.failures = 0
@@ -119,18 +119,18 @@ class IdentityFiles:
             if self._current is None:
                 self._current = self.load()
             elif stamp != self._last_stamp or (self.last_error and monotonic() >= self._retry_at):
-                self._reload(self._current, is_retry=stamp == self._last_stamp)
+                self._reload(self._current, files_unchanged=stamp == self._last_stamp)
             self._last_stamp = stamp
             return self._current
 
-    def _reload(self, previous: Identity, *, is_retry: bool) -> None:
+    def _reload(self, previous: Identity, *, files_unchanged: bool) -> None:
         try:
             loaded = self.load()
             self._current = previous if loaded == previous else loaded
             self.last_error = ""
         except ConfigError as error:
             self._retry_at = monotonic() + RETRY_INTERVAL_S
-            if is_retry and error.faults[0] == self.last_error:
+            if files_unchanged and error.faults[0] == self.last_error:
                 return
             self.failures += 1
             self.last_error = error.faults[0]
@@ -143,7 +143,7 @@ class IdentityFiles:
                 expires=str(previous.not_after),
             )
 
-    def _stamp(self) -> Stamp:
+    def _stamp(self) -> SvidFileStamps:
         return tuple(file_change_stamp(path) for path in (self.svid_path, self.key_path, self.bundle_path))
 
     def _read(self) -> Identity:

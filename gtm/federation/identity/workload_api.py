@@ -48,11 +48,11 @@ class _Svid(Protocol):
     bundle: bytes
 
 
-class _Response(Protocol):
+class _X509SvidResponse(Protocol):
     svids: Sequence[_Svid]
 
 
-def _response_type() -> Callable[[bytes], _Response]:
+def _response_type() -> Callable[[bytes], _X509SvidResponse]:
     """Build a parser for the fields of `X509SVIDResponse` (workload.proto) that this module reads."""
     file = descriptor_pb2.FileDescriptorProto(name="gtm/workload.proto", syntax="proto3")
     svid = file.message_type.add(name="X509SVID")
@@ -64,7 +64,7 @@ def _response_type() -> Callable[[bytes], _Response]:
     pool = descriptor_pool.DescriptorPool()
     pool.Add(file)
     message_class = message_factory.GetMessageClass(pool.FindMessageTypeByName("X509SVIDResponse"))
-    return cast("Callable[[bytes], _Response]", message_class.FromString)
+    return cast("Callable[[bytes], _X509SvidResponse]", message_class.FromString)
 
 
 _PARSE = _response_type()
@@ -148,7 +148,7 @@ class WorkloadSource:
             self._complete.set()
 
 
-def match_kinds(*kinds: str, required_identity_name: str = "") -> SvidMatcher:
+def svid_matcher_for_kinds(*kinds: str, required_identity_name: str = "") -> SvidMatcher:
     """Return a matcher for gtm SPIFFE IDs of these kinds, optionally limited to one name."""
 
     def matches(spiffe_id: SpiffeId) -> bool:

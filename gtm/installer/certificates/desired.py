@@ -13,7 +13,7 @@ from typing import NamedTuple, Self
 from cryptography import x509
 
 from gtm.federation.svid import chains_to_anchor
-from gtm.installer.certificates.inventory import IdentitySpec, SecretRef, TrustDomain
+from gtm.installer.certificates.inventory import IdentitySpec, ManagedTrustDomain, SecretRef
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.renewal.ca_secret import CaSecret
@@ -24,7 +24,7 @@ FleetSecrets = Mapping[SecretRef, SecretData]
 _ROTATION = "rotation"
 
 
-class Stage(IntEnum):
+class RootRotationStage(IntEnum):
     """The stages of a root rotation. A stage is stored when it begins."""
 
     TRUST_NEW_ROOT = 1
@@ -38,10 +38,10 @@ class CaVersion(NamedTuple):
 
     last_fleet_rotation_number: int
     """The number of the fleet's rotation that last changed the CA, or 0."""
-    stage: Stage
+    stage: RootRotationStage
 
 
-_NEVER_ROTATED = CaVersion(0, Stage.COMPLETE)
+_NEVER_ROTATED = CaVersion(0, RootRotationStage.COMPLETE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,13 +59,13 @@ class VersionedCa:
         numbers = re.fullmatch(rb"(\d{1,9})\.([1-4])", data[_ROTATION])
         if numbers is None:
             raise WireError(f"`{_ROTATION}` must be a rotation's number and stage, such as 1.4")
-        return cls(CaSecret.from_data(data), CaVersion(int(numbers[1]), Stage(int(numbers[2]))))
+        return cls(CaSecret.from_data(data), CaVersion(int(numbers[1]), RootRotationStage(int(numbers[2]))))
 
     def to_data(self) -> SecretData:
         return self.ca.to_data() | {_ROTATION: b"%d.%d" % self.version}
 
 
-def stored_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa | None:
+def stored_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> VersionedCa | None:
     """Return the newest copy of the CA. Raises ConfigError if a copy is invalid or from another fleet."""
     copies = {}
     for secret in domain.ca_secrets:
@@ -86,7 +86,7 @@ def stored_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa 
     return newest
 
 
-def check_ca(domain: TrustDomain, ca: CaSecret) -> None:
+def check_ca(domain: ManagedTrustDomain, ca: CaSecret) -> None:
     """Raise WireError unless the CA has its key and belongs to the trust domain."""
     if ca.trust_domain != domain.name:
         raise WireError(
@@ -98,7 +98,7 @@ def check_ca(domain: TrustDomain, ca: CaSecret) -> None:
 
 
 def desired_secrets(
-    domain: TrustDomain, versioned_ca: VersionedCa, stored_secrets: FleetSecrets, now: datetime
+    domain: ManagedTrustDomain, versioned_ca: VersionedCa, stored_secrets: FleetSecrets, now: datetime
 ) -> dict[SecretRef, SecretData]:
     """Return all Secrets of the trust domain. An identity that needs no change keeps its key.
 
@@ -107,7 +107,7 @@ def desired_secrets(
     ca = versioned_ca.ca
     desired = dict.fromkeys(domain.ca_secrets, versioned_ca.to_data())
     desired |= dict.fromkeys(domain.bundle_secrets, ca.without_keys().to_data())
-    for secret in (*domain.identities, *domain.operator_issued_identities):
+    for secret in (*domain.identities, *domain.renew_only_identities):
         with _invalid_secret(secret):
             identity = _renew(domain, ca, stored_secrets[secret], now) if secret in stored_secrets else None
             spec = domain.identities.get(secret)
@@ -126,7 +126,9 @@ def desired_secrets(
     return desired
 
 
-def _renew(domain: TrustDomain, ca: CaSecret, identity_data: SecretData, now: datetime) -> IdentitySecret:
+def _renew(
+    domain: ManagedTrustDomain, ca: CaSecret, identity_data: SecretData, now: datetime
+) -> IdentitySecret:
     identity = IdentitySecret.from_data(identity_data)
     if not chains_to_anchor(identity.chain, ca.roots):
         raise WireError(

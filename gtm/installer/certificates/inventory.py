@@ -38,7 +38,7 @@ class IdentitySpec:
 
 
 @dataclass(slots=True, kw_only=True)
-class TrustDomain:
+class ManagedTrustDomain:
     """The Secrets of a trust domain whose CA the installer manages."""
 
     name: str
@@ -50,15 +50,15 @@ class TrustDomain:
     bundle_secrets: list[SecretRef] = field(default_factory=list)
     """The copies of the CA without its key."""
     identities: dict[SecretRef, IdentitySpec] = field(default_factory=dict)
-    operator_issued_identities: list[SecretRef] = field(default_factory=list)
+    renew_only_identities: list[SecretRef] = field(default_factory=list)
     """Identities that an operator issued. The installer renews them, but never creates them."""
 
     @property
     def secrets(self) -> list[SecretRef]:
-        return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.operator_issued_identities]
+        return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.renew_only_identities]
 
 
-def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[TrustDomain]:
+def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[ManagedTrustDomain]:
     """Return the trust domains that neither cert-manager nor SPIRE serves. Raises ConfigError."""
     managers, agents = _chart_values(fleet, addresses)
     domains = []
@@ -147,9 +147,9 @@ def _control_domain(
     fleet: FleetFile,
     manager_values_by_cluster: dict[str, HelmValues],
     agent_values_by_cluster: dict[str, HelmValues],
-) -> TrustDomain:
+) -> ManagedTrustDomain:
     lifetime = min(_lifetime(values) for values in manager_values_by_cluster.values())
-    domain = TrustDomain(
+    domain = ManagedTrustDomain(
         name=fleet.control_trust_domain, cluster_or_control=CONTROL, identity_lifetime=lifetime, ca_secrets=[]
     )
     for cluster, values in manager_values_by_cluster.items():
@@ -157,7 +157,7 @@ def _control_domain(
         identities = _site_identities(fleet, values)
         domain.ca_secrets.append(SecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
         domain.identities |= {SecretRef(cluster, name): spec for name, spec in identities.items()}
-        domain.operator_issued_identities += [
+        domain.renew_only_identities += [
             SecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
         ]
     for cluster, values in agent_values_by_cluster.items():
@@ -187,8 +187,8 @@ def _site_identities(fleet: FleetFile, manager_helm_values: HelmValues) -> dict[
     return identities
 
 
-def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> TrustDomain:
-    return TrustDomain(
+def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> ManagedTrustDomain:
+    return ManagedTrustDomain(
         name=agent_helm_values["trustDomain"],
         cluster_or_control=cluster,
         identity_lifetime=_lifetime(agent_helm_values),

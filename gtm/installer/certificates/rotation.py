@@ -9,27 +9,27 @@ from typing import Protocol
 from gtm.installer.certificates.desired import (
     CaVersion,
     FleetSecrets,
+    RootRotationStage,
     SecretData,
-    Stage,
     VersionedCa,
     desired_secrets,
     stored_ca,
 )
-from gtm.installer.certificates.inventory import CONTROL, SecretRef, TrustDomain
+from gtm.installer.certificates.inventory import CONTROL, ManagedTrustDomain, SecretRef
 from gtm.installer.cluster import Progress
 from gtm.installer.polling import wait_until_clear
 from gtm.model.errors import ConfigError
 from gtm.renewal.ca_secret import CaSecret, RotationStage
 
 _STAGE_TITLES = {
-    Stage.TRUST_NEW_ROOT: "stage 1 of 3: trust the new roots",
-    Stage.SIGN_WITH_NEW_ROOT: "stage 2 of 3: issue all certificates from the new roots",
-    Stage.REMOVE_OLD_ROOT: "stage 3 of 3: remove the old roots",
+    RootRotationStage.TRUST_NEW_ROOT: "stage 1 of 3: trust the new roots",
+    RootRotationStage.SIGN_WITH_NEW_ROOT: "stage 2 of 3: issue all certificates from the new roots",
+    RootRotationStage.REMOVE_OLD_ROOT: "stage 3 of 3: remove the old roots",
 }
 _FIX = "The rotation can stay at this stage. Fix the cause, and run the command again to continue."
 
 
-class Secrets(Protocol):
+class FleetSecretStore(Protocol):
     """The Secrets of all clusters."""
 
     async def read(self) -> FleetSecrets:
@@ -49,7 +49,7 @@ class CertificateConsumers(Protocol):
         """Restart the etcd members that started with another bundle, one at a time."""
 
 
-def describe_roots(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets) -> list[str]:
+def describe_roots(domains: Sequence[ManagedTrustDomain], stored_secrets: FleetSecrets) -> list[str]:
     """Return one line for each trust domain. Raises ConfigError if a CA cannot be rotated."""
     lines = []
     for domain in domains:
@@ -61,27 +61,27 @@ def describe_roots(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets)
     return lines
 
 
-def next_stage(domains: Sequence[TrustDomain], stored_secrets: FleetSecrets) -> Stage:
+def next_stage(domains: Sequence[ManagedTrustDomain], stored_secrets: FleetSecrets) -> RootRotationStage:
     """Return the first stage that has not begun. Raises ConfigError if a CA cannot be rotated."""
     versions = [_require_ca(domain, stored_secrets).version for domain in domains]
-    if all(version.stage is Stage.COMPLETE for version in versions):
-        return Stage.TRUST_NEW_ROOT
-    return Stage(min(max(versions).stage + 1, Stage.REMOVE_OLD_ROOT))
+    if all(version.stage is RootRotationStage.COMPLETE for version in versions):
+        return RootRotationStage.TRUST_NEW_ROOT
+    return RootRotationStage(min(max(versions).stage + 1, RootRotationStage.REMOVE_OLD_ROOT))
 
 
 async def rotate_roots(
-    domains: Sequence[TrustDomain],
-    secrets: Secrets,
+    domains: Sequence[ManagedTrustDomain],
+    secrets: FleetSecretStore,
     consumers: CertificateConsumers,
     progress: Progress,
     timeout_s: float,
-    last_stage: Stage = Stage.REMOVE_OLD_ROOT,
+    last_stage: RootRotationStage = RootRotationStage.REMOVE_OLD_ROOT,
 ) -> None:
     """Continue the rotation in progress, or start a rotation. Raises ConfigError or InstallError."""
     stored = await secrets.read()
     versions = [_require_ca(domain, stored).version for domain in domains]
     rotation = max(versions).last_fleet_rotation_number
-    if all(version.stage is Stage.COMPLETE for version in versions):
+    if all(version.stage is RootRotationStage.COMPLETE for version in versions):
         rotation += 1
     for stage, title in _STAGE_TITLES.items():
         version = CaVersion(rotation, stage)
@@ -91,14 +91,16 @@ async def rotate_roots(
         if version >= min(versions):
             progress(title.capitalize())
             await _run_stage(domains, version, secrets, consumers, progress, timeout_s)
-    await secrets.update(partial(_secrets_at_version, domains, CaVersion(rotation, Stage.COMPLETE)))
+    await secrets.update(
+        partial(_secrets_at_version, domains, CaVersion(rotation, RootRotationStage.COMPLETE))
+    )
     progress("The rotation is complete.")
 
 
 async def _run_stage(
-    domains: Sequence[TrustDomain],
+    domains: Sequence[ManagedTrustDomain],
     target_version: CaVersion,
-    secrets: Secrets,
+    secrets: FleetSecretStore,
     consumers: CertificateConsumers,
     progress: Progress,
     timeout_s: float,
@@ -110,7 +112,7 @@ async def _run_stage(
     ca_by_secret = {
         secret: cas[domain.cluster_or_control]
         for domain in domains
-        for secret in (*domain.identities, *domain.operator_issued_identities)
+        for secret in (*domain.identities, *domain.renew_only_identities)
     }
 
     async def find_obstacle() -> str:
@@ -125,7 +127,7 @@ async def _run_stage(
 
 
 def _secrets_at_version(
-    domains: Sequence[TrustDomain], target_version: CaVersion, stored_secrets: FleetSecrets
+    domains: Sequence[ManagedTrustDomain], target_version: CaVersion, stored_secrets: FleetSecrets
 ) -> FleetSecrets:
     """Return all Secrets, after advancing the CAs that are one stage before `target_version`."""
     now = datetime.now(UTC)
@@ -134,17 +136,22 @@ def _secrets_at_version(
         versioned_ca = _require_ca(domain, stored_secrets)
         if versioned_ca.version < target_version:
             ca = (
-                versioned_ca.ca if target_version.stage is Stage.COMPLETE else versioned_ca.ca.next_stage(now)
+                versioned_ca.ca
+                if target_version.stage is RootRotationStage.COMPLETE
+                else versioned_ca.ca.next_stage(now)
             )
             versioned_ca = VersionedCa(ca, target_version)
         desired |= desired_secrets(domain, versioned_ca, stored_secrets, now)
     return desired
 
 
-def _require_ca(domain: TrustDomain, stored_secrets: FleetSecrets) -> VersionedCa:
+def _require_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> VersionedCa:
     versioned_ca = stored_ca(domain, stored_secrets)
     if versioned_ca is None:
         raise ConfigError([f"{domain.ca_secrets[0]} is missing; run `gtm fleet apply` first"])
-    if versioned_ca.version.stage is Stage.COMPLETE and versioned_ca.ca.stage is not RotationStage.STABLE:
+    if (
+        versioned_ca.version.stage is RootRotationStage.COMPLETE
+        and versioned_ca.ca.stage is not RotationStage.STABLE
+    ):
         raise ConfigError([f"{domain.ca_secrets[0]} has several roots; finish the manual rotation first"])
     return versioned_ca

@@ -23,7 +23,7 @@ from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology
 from gtm.model.errors import GtmError
 from gtm.model.ids import MonotonicTime
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Put, RevisionBatch
 
@@ -46,7 +46,7 @@ class ObservedEvent:
 
 
 @dataclass(slots=True)
-class Observations:
+class DemoObservations:
     """Everything seen so far, in order of arrival."""
 
     requests: list[LoggedRequest] = field(default_factory=list)
@@ -74,15 +74,15 @@ def first_after(
 
 
 class Observer:
-    """Feeds `Observations` until cancelled."""
+    """Feeds `DemoObservations` until cancelled."""
 
     def __init__(self, paths: LabPaths, topology: Topology) -> None:
-        self.observations = Observations()
+        self.observations = DemoObservations()
         self._paths = paths
         self._topology = topology
         root = paths.operator
         files = TlsFiles(ca=root / "bundle.pem", certificate=root / "svid.pem", key=root / "key.pem")
-        self._options = EtcdOptions(
+        self._options = EtcdClientConfig(
             endpoints=tuple(topology.etcd_endpoints), tls=files, request_timeout_s=2.0
         )
         IdentityFiles(root).load()

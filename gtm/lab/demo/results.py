@@ -12,7 +12,7 @@ from gtm.model.ids import ErrorText, RequestCount
 
 SHARE_TOLERANCE = 3.0
 MIN_GATEWAY_REQUESTS = 1000
-Shares = dict[str, dict[str, float]]
+SharePercentsByRoute = dict[str, dict[str, float]]
 
 
 class StepResult(msgspec.Struct, kw_only=True):
@@ -37,9 +37,9 @@ class StepResult(msgspec.Struct, kw_only=True):
     first_hop_failed: RequestCount = 0
     dns_queries: int = 0
     dns_failed: int = 0
-    predicted: Shares = {}
+    predicted: SharePercentsByRoute = {}
     """The planned percentages, by `service from source` and cluster."""
-    measured: Shares = {}
+    measured: SharePercentsByRoute = {}
     """The measured percentages, by `service from source` and cluster."""
     ok: bool = True
     stuck: bool = False
@@ -117,7 +117,7 @@ def failures_sample(requests: Iterable[LoggedRequest], limit: int = 3) -> list[s
     return [_describe_failure(request) for request in failed[:limit]]
 
 
-def measured_shares(requests: Iterable[LoggedRequest]) -> Shares:
+def measured_shares(requests: Iterable[LoggedRequest]) -> SharePercentsByRoute:
     """By `service from source`: percent of answered gateway requests that each cluster served."""
     counts: dict[str, Counter[str]] = {}
     for request in requests:
@@ -131,7 +131,9 @@ def measured_shares(requests: Iterable[LoggedRequest]) -> Shares:
     }
 
 
-def share_error(requests: Sequence[LoggedRequest], predicted_shares: Shares) -> tuple[int, float]:
+def share_error(
+    requests: Sequence[LoggedRequest], predicted_shares: SharePercentsByRoute
+) -> tuple[int, float]:
     """Return the number of gateway requests and the largest error, in points, of a cluster's total share."""
     counted = [request for request in requests if _is_predicted(request, predicted_shares)]
     if not counted:
@@ -148,7 +150,7 @@ def share_error(requests: Sequence[LoggedRequest], predicted_shares: Shares) -> 
     return len(counted), round(worst, 2)
 
 
-def share_mismatches(requests: Sequence[LoggedRequest], predicted_shares: Shares) -> list[str]:
+def share_mismatches(requests: Sequence[LoggedRequest], predicted_shares: SharePercentsByRoute) -> list[str]:
     """Describe each service and source whose shares differ from the prediction.
 
     Two requests are allowed on top of the tolerance, because samples start and end mid-cycle.
@@ -171,7 +173,7 @@ def share_mismatches(requests: Sequence[LoggedRequest], predicted_shares: Shares
     return mismatches
 
 
-def _is_predicted(request: LoggedRequest, predicted_shares: Shares) -> bool:
+def _is_predicted(request: LoggedRequest, predicted_shares: SharePercentsByRoute) -> bool:
     return (
         request.kind == "egress" and request.ok and _label(request.target, request.source) in predicted_shares
     )
@@ -182,9 +184,9 @@ def _label(host_header: str, source_cluster: str) -> str:
     return f"{namespace}/{name} from {source_cluster}"
 
 
-def plan_shares(fleet_plan: dict[str, object]) -> Shares:
+def plan_shares(fleet_plan: dict[str, object]) -> SharePercentsByRoute:
     """Return the plan's weights by `service from source`, for cluster sources only."""
-    shares: Shares = {}
+    shares: SharePercentsByRoute = {}
     services = fleet_plan["services"]
     assert isinstance(services, dict)
     for service, service_plan in services.items():

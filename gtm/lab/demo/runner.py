@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gtm.api.client import ApiClient
-from gtm.lab.demo.observer import Observations, ObservedEvent, first_after
+from gtm.lab.demo.observer import DemoObservations, ObservedEvent, first_after
 from gtm.lab.demo.results import (
     MIN_GATEWAY_REQUESTS,
     SHARE_TOLERANCE,
@@ -79,7 +79,7 @@ class MeasuredStep:
     killed_addresses: tuple[str, ...] = ()
     plan_digest_before: str = ""
     first_request_index: int = 0
-    """The index of the step's first record in `Observations.requests`."""
+    """The index of the step's first record in `DemoObservations.requests`."""
 
 
 class DemoRunner:
@@ -91,7 +91,7 @@ class DemoRunner:
     def __init__(
         self,
         lab: Lab,
-        observations: Observations,
+        observations: DemoObservations,
         on_progress: Progress,
         *,
         failover_time_limit_factor: float = 1.0,
@@ -353,11 +353,11 @@ class DemoRunner:
             and await self.settled()
         )
 
-    def _all_gateways_served(self, plan_clusters: JsonObject) -> bool:
+    def _all_gateways_served(self, service_plan_clusters: JsonObject) -> bool:
         return all(
             {gateway.name for gateway in cluster.gateways}
-            == set(plan_clusters.get(cluster.name, {}).get("public_gateways", ()))
-            & set(plan_clusters.get(cluster.name, {}).get("ingress_gateways", ()))
+            == set(service_plan_clusters.get(cluster.name, {}).get("public_gateways", ()))
+            & set(service_plan_clusters.get(cluster.name, {}).get("ingress_gateways", ()))
             for cluster in self.lab.topology.clusters
         )
 

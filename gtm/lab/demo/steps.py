@@ -30,7 +30,7 @@ from gtm.lab.demo.runner import DemoRunner, ExpectedFaultEffects, StepFailed
 from gtm.lab.faults.surge import surge
 from gtm.lab.topology import RAMP_STEP, ClusterLayout
 
-StepFunction = Callable[[DemoRunner], Awaitable[StepResult]]
+DemoStepFunction = Callable[[DemoRunner], Awaitable[StepResult]]
 _DNS_CACHE_S = 4.0
 """How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 
@@ -47,7 +47,7 @@ class DemoStep:
     """
 
     name: str
-    run: StepFunction
+    run: DemoStepFunction
     undo: Callable[[DemoRunner], Awaitable[None]] = _no_undo
     is_etcd_healthy: bool = True
     is_repeatable: bool = True

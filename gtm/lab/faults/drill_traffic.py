@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.drill.report.measurements import RequestSample
-from gtm.lab.faults.overload import ExtraLoad
+from gtm.lab.faults.overload import ExtraLoadGenerator
 from gtm.lab.load import LoadConfig, LoadGenerator, LoggedRequest
 from gtm.model.document.drill_plan import LoadFault
 
@@ -33,7 +33,7 @@ class LabTraffic:
         self.samples: list[RequestSample] = []
         self._service_by_host = service_by_host
         self._cluster_by_address = cluster_by_address
-        self._extra_loads: list[ExtraLoad] = []
+        self._extra_loads: list[ExtraLoadGenerator] = []
         lab_load = msgspec.json.decode(load_config_file.read_bytes(), type=LoadConfig)
         # Omit the pinned client: it always fails with its gateway, which says nothing about the drill.
         self._config = replace(
@@ -50,14 +50,14 @@ class LabTraffic:
     async def run(self) -> None:
         """Send until cancelled, then wait for the requests in flight."""
         try:
-            await LoadGenerator(self._config, _RecordWriter(self)).run()
+            await LoadGenerator(self._config, _RequestSampleRecorder(self)).run()
         finally:
             self.stop_extra_load()
             await asyncio.gather(*(load.wait() for load in self._extra_loads))
 
     def start_extra_load(self, fault: LoadFault) -> None:
         """Send the requests of a load fault as well."""
-        self._extra_loads.append(ExtraLoad(fault, self._config, _RecordWriter(self)))
+        self._extra_loads.append(ExtraLoadGenerator(fault, self._config, _RequestSampleRecorder(self)))
 
     def stop_extra_load(self) -> None:
         """End all load faults. Their requests in flight still become samples."""
@@ -84,7 +84,7 @@ class LabTraffic:
         )
 
 
-class _RecordWriter(io.StringIO):
+class _RequestSampleRecorder(io.StringIO):
     """Receives the load generator's output."""
 
     def __init__(self, traffic: LabTraffic) -> None:

@@ -28,7 +28,7 @@ from gtm.lab.faults.clock_skew import (
     remove_faketime_leftovers,
 )
 from gtm.lab.faults.drill_traffic import LabTraffic
-from gtm.lab.faults.network_partition import ClusterLinks
+from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.faults.overload import BackendControl
 from gtm.lab.faults.trust_bundles import replace_trust_bundle, stale_trust_bundle
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
@@ -64,7 +64,7 @@ class FaultableLab(Protocol):
     paths: LabPaths
     topology: Topology
     processes: ProcessTable
-    links: ClusterLinks
+    links: NetworkPartitioner
 
     def names(self, *, site: str = "", role: str = "") -> list[str]:
         """Processes that run now, by site and role."""

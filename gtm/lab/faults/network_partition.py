@@ -41,7 +41,7 @@ def partition_unsupported_reason() -> str:
     return "the lab may not change packet filters: start it as root"
 
 
-class ClusterLinks:
+class NetworkPartitioner:
     """Cuts the links of one lab. `lab_id` is the lab's hexadecimal ID."""
 
     def __init__(self, topology: Topology, lab_id: str) -> None:

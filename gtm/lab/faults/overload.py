@@ -80,7 +80,7 @@ class BackendControl:
             raise LabError(f"backend {backend_name} does not respond: {str(error) or 'timed out'}") from error
 
 
-class ExtraLoad:
+class ExtraLoadGenerator:
     """Sends the requests of a load fault, starting at once, and writes one line to `request_log` for each.
 
     `lab_load` is the configuration of the lab's own load, which names each cluster's gateways.

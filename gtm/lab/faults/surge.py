@@ -9,7 +9,7 @@ import msgspec
 
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner
-from gtm.lab.faults.overload import BackendControl, ExtraLoad
+from gtm.lab.faults.overload import BackendControl, ExtraLoadGenerator
 from gtm.lab.load import LoadConfig, LoggedRequest
 from gtm.model.document.drill_plan import BackendFault, LoadFault
 
@@ -46,7 +46,7 @@ async def surge(runner: DemoRunner) -> StepResult:
         await control.add(name, _CAPACITY)
     runner.mark_fault(step)
     with lab.paths.request_log.open("a") as request_log:
-        loads = [ExtraLoad(fault, lab_load, request_log) for fault in _LOADS]
+        loads = [ExtraLoadGenerator(fault, lab_load, request_log) for fault in _LOADS]
         try:
             await asyncio.gather(*(load.wait() for load in loads))
         finally:

@@ -15,7 +15,7 @@ WEB = "shop/web"
 CHECKOUT = "shop/checkout"
 ENDPOINT_CAPACITY = 40
 """Requests/s. Each cluster's limit is 128, which is above the heaviest load of the example drills."""
-_Raw = dict[str, Any]
+_ManifestFields = dict[str, Any]
 
 
 def render_documents(topology: Topology, *, declare_service_capacity: bool = False) -> str:
@@ -79,12 +79,12 @@ def render_services(cluster: ClusterLayout, *, use_replacement_backends: bool = 
     return yaml.safe_dump({"services": services}, sort_keys=False)
 
 
-def _resource(kind: str, name: str, spec: _Raw, namespace: str | None = None) -> _Raw:
+def _resource(kind: str, name: str, spec: _ManifestFields, namespace: str | None = None) -> _ManifestFields:
     metadata = {"namespace": namespace, "name": name} if namespace else {"name": name}
     return {"apiVersion": API_VERSION, "kind": kind, "metadata": metadata, "spec": spec}
 
 
-def _cluster(cluster: ClusterLayout) -> _Raw:
+def _cluster(cluster: ClusterLayout) -> _ManifestFields:
     coordinates = {"latitude": cluster.coordinates.latitude, "longitude": cluster.coordinates.longitude}
     spec = {
         "locality": {"region": cluster.name},
@@ -95,7 +95,7 @@ def _cluster(cluster: ClusterLayout) -> _Raw:
     return _resource("Cluster", cluster.name, spec)
 
 
-def _zone(topology: Topology) -> _Raw:
+def _zone(topology: Topology) -> _ManifestFields:
     nameservers = [f"ns{number}.{DNS_ORIGIN}" for number in range(1, len(topology.dns_nodes) + 1)]
     glue = [
         {"name": f"ns{number}", "type": "A", "ttl": "1h", "values": [node.dns_address.rpartition(":")[0]]}
@@ -111,7 +111,7 @@ def _zone(topology: Topology) -> _Raw:
     return _resource("DnsZone", "shop", spec)
 
 
-def _client_map(topology: Topology) -> _Raw:
+def _client_map(topology: Topology) -> _ManifestFields:
     localities = [
         {
             "name": cluster.name,
@@ -129,7 +129,9 @@ def _client_map(topology: Topology) -> _Raw:
     return _resource("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})
 
 
-def _service(name: str, host: str, routing: _Raw, capacity_fields: _Raw) -> _Raw:
+def _service(
+    name: str, host: str, routing: _ManifestFields, capacity_fields: _ManifestFields
+) -> _ManifestFields:
     ramp = {"step": f"{RAMP_STEP:.0%}", "every": render_duration(RAMP_EVERY_S)}
     spec = {
         "hosts": [host],

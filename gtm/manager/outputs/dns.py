@@ -18,15 +18,15 @@ from gtm.dns.answer_table.service_inputs import ServiceDns, service_dns
 from gtm.dns.compiler.alias import external_alias_targets
 from gtm.dns.dnssec.key_store import ZoneKeyStore
 from gtm.dns.geo.client_map import Geography
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.supervisor.alias_resolver import AliasResolver
 from gtm.dns.supervisor.removed_names import names_with_addresses
-from gtm.dns.supervisor.secondaries import Secondaries
+from gtm.dns.supervisor.secondaries import SecondaryMonitor
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
-from gtm.manager.outputs.local_answers import NO_FAILURES, LocalAnswers, LocalCheckResults, narrow_plan
+from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, LocalCheckTracker, narrow_plan
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec, DnsZone
@@ -63,10 +63,10 @@ class AnswerOutput:
         *,
         state_age_s: Callable[[], float],
         alias_resolvers: Sequence[tuple[str, int]] = (),
-        geography_file: GeographyFile | None = None,
+        geography_file: GeographyCache | None = None,
         dnssec_key_dir: Path | None = None,
-        local_answers: LocalAnswers | None = None,
-        secondaries: Secondaries | None = None,
+        local_answers: LocalCheckTracker | None = None,
+        secondaries: SecondaryMonitor | None = None,
     ) -> None:
         self._pool = pool
         self._secondaries = secondaries
@@ -88,7 +88,7 @@ class AnswerOutput:
         self._is_idle = True
         self._aliases = AliasResolver(alias_resolvers)
         self._keys = ZoneKeyStore(dnssec_key_dir, registry)
-        self._geography_file = geography_file or GeographyFile()
+        self._geography_file = geography_file or GeographyCache()
         self._geography: Geography | None = None
         self.geography_error = ""
         """The error from reading the client map's GeoIP file, or empty."""

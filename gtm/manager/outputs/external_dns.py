@@ -15,11 +15,11 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.api.handlers.publications import PublicationView, Publish
+from gtm.api.handlers.publications import PublicationView, RunDnsPublication
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns_dir import DirectoryPublication
-from gtm.dns.publish.lease import FLEET, LeaseState, NodeIdentity
+from gtm.dns.publish.lease import FLEET, LeaseState, PublisherIdentity
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.health.target_quorum import awaits_first_check
@@ -129,12 +129,12 @@ class PublicationOutput:
         election: Election,
         registry: CollectorRegistry,
         is_synced_with_store: Callable[[], bool] = lambda: True,
-        publisher_identity: NodeIdentity = FLEET,
+        publisher_identity: PublisherIdentity = FLEET,
     ) -> None:
         self.election = election
         self._zone_leases = LeaseState(publisher_identity)
         self._is_synced = is_synced_with_store
-        self._metrics = _Metrics(registry)
+        self._metrics = _PublicationMetrics(registry)
         self._cycle: Cycle | None = None
         self._runners: dict[str, _PublicationRunner] = {}
         self._conflicts: dict[str, str] = {}
@@ -214,7 +214,7 @@ class PublicationOutput:
             findings += [f"DnsPublication {runner.name}: {line}" for line in lines]
         return findings
 
-    def publish_function(self, publication_name: str) -> Publish | None:
+    def publish_function(self, publication_name: str) -> RunDnsPublication | None:
         """Return a function that runs the named publication once, or None if it does not exist."""
         cycle = self._cycle
         if cycle is None:
@@ -288,7 +288,7 @@ class _OneShotPublication:
         self._is_synced = is_synced_with_store
 
     async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
-        """See gtm.api.handlers.publications.Publish."""
+        """See gtm.api.handlers.publications.RunDnsPublication."""
         if self._older_publication and not dry_run:
             raise ConfigError(
                 [f"older publication {self._older_publication} has the same server, zone and owner"]
@@ -314,7 +314,7 @@ class _PublicationRunner:
         self,
         publication: DnsPublication,
         election: Election,
-        metrics: "_Metrics",
+        metrics: "_PublicationMetrics",
         report_alerts: Callable[[], None],
         is_synced_with_store: Callable[[], bool] = lambda: True,
         zone_leases: LeaseState | None = None,
@@ -460,7 +460,7 @@ class _PublicationRunner:
         )
 
 
-class _Metrics:
+class _PublicationMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         label = ["publication"]
         self.changes = Counter(

@@ -19,10 +19,10 @@ from gtm.health.target_quorum import target_voters
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.ids import ClusterName, GatewayName, MonotonicTime, ServiceKey, ServiceName
 from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
-from gtm.model.syntax.target_address import target_name
+from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes
 from gtm.model.world import World
-from gtm.routing.local_plan import LocalResults, plan_with_local_results
+from gtm.routing.local_plan import ServiceLocalCheckResults, plan_with_local_results
 from gtm.waiting import until_tick_s, wait_for_event
 from gtm.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
 from gtm.witness.loop import WitnessLoop
@@ -67,7 +67,7 @@ def narrow_plan(
     for name, shared_plan in plan.services.items():
         if name not in own_results.votes and failed_gateways.keys().isdisjoint(shared_plan.clusters):
             continue
-        local_results = LocalResults(
+        local_results = ServiceLocalCheckResults(
             target_check_results=own_results.votes.get(name, TargetVotes()),
             failed_gateways_by_cluster=failed_gateways,
             passed_gateways_by_cluster=passed_gateways,
@@ -93,7 +93,7 @@ def _dropped_answers(
         results = []
         for target, address_votes in own_results.votes.get(service_name, TargetVotes()).targets.items():
             for address, health in address_votes.items():
-                if address in dropped or target_name(target) in dropped:
+                if address in dropped or address_in_target_key(target) in dropped:
                     results.append(health)
         results += own_results.gateways.get(cluster, {}).values()
         reason = next((health.reason for health in results if not health.healthy), "health check failed")
@@ -120,7 +120,7 @@ def _dns_answers_by_cluster(plan: RoutingPlan, service: ServicePlan) -> dict[str
 
 
 @dataclass(slots=True)
-class QuorumOutage:
+class WitnessQuorumOutage:
     """Tracks a time without a quorum.
 
     Witnesses need time to write their votes after an outage, and a dead address must not return meanwhile.
@@ -131,9 +131,9 @@ class QuorumOutage:
     started_at: MonotonicTime | None = None
     recovery_grace_until: MonotonicTime = float("-inf")
 
-    def update(self, now: float, *, has_quorum: bool) -> bool:
+    def update(self, now: float, *, witnesses_can_decide: bool) -> bool:
         """Return whether the node's own results apply."""
-        if has_quorum:
+        if witnesses_can_decide:
             self.started_at = None
             return now < self.recovery_grace_until
         if self.started_at is None:
@@ -144,7 +144,7 @@ class QuorumOutage:
         return True
 
 
-class LocalAnswers:
+class LocalCheckTracker:
     """Keeps `results` current, and saves them in `state_dir` so that a restart forgets no failure."""
 
     def __init__(
@@ -162,14 +162,14 @@ class LocalAnswers:
         self._settings = settings
         self._is_etcd_connected = is_etcd_connected
         self._path = state_dir / "local-checks.json"
-        self.results = self._saved_results = _load(self._path)
+        self.results = self._saved_results = _load_check_results(self._path)
         witness.checker.saved_votes = {
             ServiceKey.parse(key): vote for key, vote in self.results.votes.items()
         }
         self._gateway_probes = LocalGatewayProbes(node_name, settings, self.results.gateways)
-        self._store_outage = QuorumOutage(2 * settings.heartbeat_interval_s)
+        self._store_outage = WitnessQuorumOutage(2 * settings.heartbeat_interval_s)
         self._outage_by_cluster = {
-            cluster: QuorumOutage(self._store_outage.max_recovery_grace_s)
+            cluster: WitnessQuorumOutage(self._store_outage.max_recovery_grace_s)
             for cluster in self.results.gateways
         }
         self._world: World | None = None
@@ -225,7 +225,7 @@ class LocalAnswers:
 
     def _refresh(self, world: World) -> bool:
         """Update `results`, and return whether they or the other witnesses' votes have changed."""
-        offline = self._store_outage.update(time.monotonic(), has_quorum=self._reaches_store())
+        offline = self._store_outage.update(time.monotonic(), witnesses_can_decide=self._reaches_store())
         voters = target_voters(world)
         gateways = {
             cluster: dict(gateway_votes)
@@ -264,13 +264,13 @@ class LocalAnswers:
                 without_quorum = clusters_without_quorum(world) if self._reaches_store() else active
                 outages = {
                     name: self._outage_by_cluster.get(name)
-                    or QuorumOutage(self._store_outage.max_recovery_grace_s)
+                    or WitnessQuorumOutage(self._store_outage.max_recovery_grace_s)
                     for name in active
                 }
                 self._outage_by_cluster = {
                     name: outage
                     for name, outage in outages.items()
-                    if outage.update(began_s, has_quorum=name not in without_quorum)
+                    if outage.update(began_s, witnesses_can_decide=name not in without_quorum)
                 }
                 await self._gateway_probes.probe(world, self._outage_by_cluster)
             self._wake.set()
@@ -288,7 +288,7 @@ class LocalAnswers:
             self._has_new_results.clear()
             if self.results != self._saved_results:
                 self._saved_results = self.results
-                await asyncio.to_thread(_save, self._path, self._saved_results)
+                await asyncio.to_thread(_save_check_results, self._path, self._saved_results)
 
 
 def _has_failure(own_service_votes: TargetVotes) -> bool:
@@ -299,7 +299,7 @@ def _has_failure(own_service_votes: TargetVotes) -> bool:
     )
 
 
-def _load(path: Path) -> LocalCheckResults:
+def _load_check_results(path: Path) -> LocalCheckResults:
     try:
         results = msgspec.json.decode(path.read_bytes(), type=LocalCheckResults)
         for service in results.votes:
@@ -312,7 +312,7 @@ def _load(path: Path) -> LocalCheckResults:
     return results
 
 
-def _save(path: Path, results: LocalCheckResults) -> None:
+def _save_check_results(path: Path, results: LocalCheckResults) -> None:
     """Replace the file. Losing it only delays detection after a restart, so errors are just logged."""
     try:
         with replacing(path, f"{path.stem}.new") as temporary:

@@ -14,7 +14,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
 from gtm.dns.geo.client_map import Geography, compile_client_map
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.geo.ranges import AddressIntervals
 from gtm.manager.outputs.build_queue import BuildPriority, BuildQueue
 from gtm.manager.outputs.sharding import Shard
@@ -54,7 +54,7 @@ class ClientMapCache:
     other.
     """
 
-    def __init__(self, file: GeographyFile) -> None:
+    def __init__(self, file: GeographyCache) -> None:
         self._file = file
         self._compiled_from: tuple[ClientMapSpec | None, Geography | None] = (None, None)
         self._client_ranges: ClientAddressRanges | None = None
@@ -97,11 +97,11 @@ def _locality_ranges(intervals: AddressIntervals, locality_names: tuple[str, ...
     ]
 
 
-def assignment_view(cluster: str) -> str:
+def assignment_view_name(cluster: str) -> str:
     return f"assignment/{cluster}"
 
 
-Build = Callable[
+AssignmentBuildFunction = Callable[
     [TranslationInput, str, AssembledAssignment | None], tuple[AssembledAssignment, tuple[str, ...]]
 ]
 _BuildResult = tuple[AssembledAssignment | None, tuple[str, ...]]
@@ -119,13 +119,13 @@ class AssignmentOutput:
         snapshots: SnapshotCache,
         registry: CollectorRegistry,
         *,
-        build: Build | None = None,
-        geography_file: GeographyFile | None = None,
+        build: AssignmentBuildFunction | None = None,
+        geography_file: GeographyCache | None = None,
         clock: Callable[[], float] = time.monotonic,
         shard: Shard | None = None,
     ) -> None:
         self._clock = clock
-        self._client_map_cache = ClientMapCache(geography_file or GeographyFile())
+        self._client_map_cache = ClientMapCache(geography_file or GeographyCache())
         self._build_assignment = build or build_assignment
         self._snapshots = snapshots
         self._cycle: Cycle | None = None
@@ -166,7 +166,7 @@ class AssignmentOutput:
 
         Positions are per cluster, so an agent that moves here does not wait for other clusters' builds.
         """
-        cluster = snapshot_view.removeprefix(assignment_view(""))
+        cluster = snapshot_view.removeprefix(assignment_view_name(""))
         if self._cycle is None or cluster in self._queue or cluster not in self._built_positions:
             return self._built_positions.get(cluster)
         return self._cycle.world.position
@@ -218,7 +218,7 @@ class AssignmentOutput:
         }
 
     def _forget(self, cluster: str) -> None:
-        self._snapshots.withdraw(assignment_view(cluster))
+        self._snapshots.withdraw(assignment_view_name(cluster))
         self._queue.remove([cluster])
         for by_cluster in (
             self.digests,
@@ -231,7 +231,7 @@ class AssignmentOutput:
 
     def _on_watch(self, snapshot_view: str) -> None:
         """Build for an agent that has just connected, unless its assignment is up to date."""
-        cluster = snapshot_view.removeprefix(assignment_view(""))
+        cluster = snapshot_view.removeprefix(assignment_view_name(""))
         if cluster in self._declared_clusters:
             self._connected_at_s[cluster] = self._clock()
             if cluster in self._queue or cluster not in self._maintained_clusters:
@@ -280,7 +280,7 @@ class AssignmentOutput:
                 self._publish_result(cluster, *result)
 
     def _is_watched(self, cluster: str) -> bool:
-        return self._snapshots.is_watched(assignment_view(cluster))
+        return self._snapshots.is_watched(assignment_view_name(cluster))
 
     def _build_batch(
         self, cycle: Cycle, input_generation: int, clusters: Sequence[str]
@@ -338,13 +338,13 @@ class AssignmentOutput:
             # Never send an invalid assignment.
             self._withheld_counter.inc()
             _log.error("assignment_held", cluster=cluster, faults=validation_errors[:5])
-            self._snapshots.wake_pending(assignment_view(cluster))
+            self._snapshots.wake_pending(assignment_view_name(cluster))
             return
         self._assignments[cluster] = assignment
         self.digests[cluster] = assignment.snapshot.of(ASSIGNMENT)[MARKER].version
         self._built_positions[cluster] = assignment.snapshot.position
         self._snapshots.publish(
-            assignment_view(cluster), assignment.snapshot, wake_pending_of_all_views=False
+            assignment_view_name(cluster), assignment.snapshot, wake_pending_of_all_views=False
         )
 
 

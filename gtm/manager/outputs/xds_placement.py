@@ -9,7 +9,7 @@ import msgspec
 
 from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.health.write_order import rank_by_affinity
-from gtm.manager.outputs.xds import assignment_view
+from gtm.manager.outputs.xds import assignment_view_name
 from gtm.model.ids import Position
 from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, AgentPlacement
 from gtm.xds.server.snapshot_cache import SnapshotCache
@@ -58,7 +58,7 @@ class PlacementService:
             agent_position = Position.parse(encoded_position.decode()) if encoded_position else None
         except ValueError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the position is not epoch.revision")
-        watch = self._snapshots.watch(assignment_view(cluster))
+        watch = self._snapshots.watch(assignment_view_name(cluster))
         try:
             while (
                 self._is_healthy(cluster) and self._position_to_serve(watch.view_name, agent_position) is None

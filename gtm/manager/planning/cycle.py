@@ -16,7 +16,7 @@ from gtm.model.locality import Locality
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
-from gtm.policy.multicluster.implicit_services import ImplicitServices, add_implicit_services
+from gtm.policy.multicluster.implicit_services import ImplicitServiceState, add_implicit_services
 from gtm.routing.compute import PlanCache, replan
 
 SMALL_CHANGE_LIMIT = 10
@@ -34,7 +34,7 @@ class Cycle:
 
     world: World = field(default_factory=World)
     stored_world: World | None = None
-    implicit_services: ImplicitServices = field(default_factory=ImplicitServices)
+    implicit_services: ImplicitServiceState = field(default_factory=ImplicitServiceState)
     plan: RoutingPlan = field(default_factory=lambda: RoutingPlan(position=Position(0, 0), plan_time=0.0))
     writes: tuple[LedgerWrite, ...] = ()
     plan_digest: str = ""
@@ -181,7 +181,7 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
     return plan.hosts, plan.fallback_addresses, plan.fallback_cname, routes, gateways, plan.subset_split
 
 
-def _with_implied_services(world: World, implicit_services: ImplicitServices, previous: World) -> World:
+def _with_implied_services(world: World, implicit_services: ImplicitServiceState, previous: World) -> World:
     if implicit_services.all_documents is world.documents:
         return world
     full_world = world.evolve(

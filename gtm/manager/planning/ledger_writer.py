@@ -44,7 +44,7 @@ class LedgerWriter:
             in_flight = self._in_flight.get(write.key)
             if in_flight is None:
                 self._in_flight[write.key] = write
-                self._track(asyncio.create_task(self._record(write)))
+                self._track(asyncio.create_task(self._commit_then_start_next(write)))
             elif in_flight != write:
                 self._queued[write.key] = write
 
@@ -65,7 +65,7 @@ class LedgerWriter:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _record(self, write: LedgerWrite) -> None:
+    async def _commit_then_start_next(self, write: LedgerWrite) -> None:
         result = "failed"
         try:
             with log_and_suppress("fact_not_recorded", key=write.key):
@@ -97,7 +97,7 @@ class LedgerWriter:
         return "recorded"
 
     async def _write_plan_time(self, advance: ClockAdvance) -> None:
-        compare = Compare(advance.store_key, advance.mod_revision)
+        compare = Compare(advance.store_key, advance.expected_mod_revision)
         try:
             with log_and_suppress("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):
                 # Either another planner advanced it, or plan time stops while the store is down.

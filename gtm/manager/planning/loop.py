@@ -20,10 +20,10 @@ from gtm.health.write_order import is_first_writer, live_planners
 from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
 from gtm.manager.planning.ledger_writer import LedgerWriter
 from gtm.manager.planning.schedule import (
-    Backlog,
-    PlannerAction,
     PlannerEvent,
-    PlannerPhase,
+    PlannerTransitionEffect,
+    PlanningCyclePhase,
+    ReplanUrgency,
     is_busy,
     transition,
 )
@@ -60,13 +60,13 @@ class PlanOutput(Protocol):
         """Accept a new cycle. Must not block."""
 
 
-MakeCycle = Callable[[Cycle, World], Cycle]
+NextCycleFunction = Callable[[Cycle, World], Cycle]
 
 
 class Planner:
     """Watches the store, plans, publishes and writes the ledger. Each process has one.
 
-    `node_name` is the process's witness name. `make_cycle` is the pure planning function.
+    `node_name` is the process's witness name. `compute_next_cycle` is the pure planning function.
     """
 
     def __init__(
@@ -78,10 +78,10 @@ class Planner:
         node_name: str,
         witness_heartbeat_timeout_s: float,
         registry: CollectorRegistry,
-        make_cycle: MakeCycle = next_batched_cycle,
+        compute_next_cycle: NextCycleFunction = next_batched_cycle,
     ) -> None:
         self._name = node_name
-        self._make_cycle = make_cycle
+        self._make_cycle = compute_next_cycle
         self._follower = follower
         self._outputs = tuple(outputs)
         self._ledger_writer = LedgerWriter(store, registry)
@@ -89,8 +89,8 @@ class Planner:
         self._clock_watch = PlanTimeAdvancer(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
-        self._backlog = Backlog.EMPTY
-        self._phase = PlannerPhase.IDLE
+        self._backlog = ReplanUrgency.EMPTY
+        self._phase = PlanningCyclePhase.IDLE
         self._due = asyncio.Event()
         """Wakes the plan loop. It is set while the backlog is due."""
         self._has_minor_change = asyncio.Event()
@@ -105,7 +105,7 @@ class Planner:
         """The error from planning the current state, or empty."""
         self.received_ns = self._backlog_received_ns = 0
         """Unix time at which the current cycle's first change arrived; 0 for state from disk."""
-        self._metrics = _Metrics(registry)
+        self._metrics = _PlannerMetrics(registry)
 
     @property
     def settled(self) -> bool:
@@ -141,15 +141,15 @@ class Planner:
         backlog, phase, actions = transition(self._backlog, self._phase, event)
         for action in actions:
             match action:
-                case PlannerAction.PUBLISH:
+                case PlannerTransitionEffect.PUBLISH:
                     self._publish_cycle()
-                case PlannerAction.WRITE_NOW:
+                case PlannerTransitionEffect.WRITE_NOW:
                     self._write_own()
-                case PlannerAction.WRITE_SOON:
+                case PlannerTransitionEffect.WRITE_SOON:
                     self._start_timer(WRITE_DELAY_AFTER_MOVE_S, self._write_own)
         self._backlog = backlog
         self._phase = phase
-        if backlog is Backlog.DUE:
+        if backlog is ReplanUrgency.DUE:
             self._due.set()
         else:
             self._due.clear()
@@ -167,14 +167,14 @@ class Planner:
     async def _plan_loop(self) -> None:
         while True:
             await self._due.wait()
-            if not (self._phase is PlannerPhase.WITHHELD and self.received_ns):
+            if not (self._phase is PlanningCyclePhase.WITHHELD and self.received_ns):
                 self.received_ns = self._backlog_received_ns
             self._backlog_received_ns = 0
             self._handle_event(PlannerEvent.START)
             self._handle_event(await self._plan_backlog())
             if self.cycle.is_rebalancing and not self.error:
                 self._handle_event(PlannerEvent.URGENT_CHANGE)
-            if self._phase is PlannerPhase.HOLDING:
+            if self._phase is PlanningCyclePhase.HOLDING:
                 await wait_for_event(self._due, HOLD_S)
                 self._handle_event(
                     PlannerEvent.SUPERSEDED if self._due.is_set() else PlannerEvent.HOLD_EXPIRED
@@ -319,7 +319,7 @@ def _key_kind(store_key: str) -> KeyKind | None:
     return parsed_key.kind if parsed_key is not None else None
 
 
-class _Metrics:
+class _PlannerMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.seconds = Histogram("gtm_planner_plan_seconds", "Time to compute one plan", registry=registry)
         self.cycles = Counter("gtm_planner_cycles", "Planning cycles", registry=registry)

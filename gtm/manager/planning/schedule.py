@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The planner's state machine: when to plan, when to publish and when to write the ledger.
 
-`Backlog` tracks the changes that are not planned yet, and `PlannerPhase` tracks the current cycle. Both are
-pure tables. `gtm.manager.planning.loop` sends the events, runs the timers and performs the actions.
+`ReplanUrgency` tracks the changes that are not planned yet, and `PlanningCyclePhase` tracks the current
+cycle. Both are pure tables. `gtm.manager.planning.loop` sends the events, runs the timers and performs the
+actions.
 """
 
 from enum import Enum, auto
 
 
-class Backlog(Enum):
+class ReplanUrgency(Enum):
     """The most urgent change that is not planned yet."""
 
     EMPTY = auto()
@@ -17,7 +18,7 @@ class Backlog(Enum):
     DUE = auto()
 
 
-class PlannerPhase(Enum):
+class PlanningCyclePhase(Enum):
     """The progress of the current cycle.
 
     A plan that has ledger writes but moves no traffic is withheld briefly, because the next plan may depend
@@ -50,7 +51,7 @@ class PlannerEvent(Enum):
     STOP = auto()
 
 
-class PlannerAction(Enum):
+class PlannerTransitionEffect(Enum):
     """An effect of a transition."""
 
     PUBLISH = auto()
@@ -59,50 +60,58 @@ class PlannerAction(Enum):
     """Write the ledger after a short delay, so that the data planes get the CPU first."""
 
 
-_Event, _Action = PlannerEvent, PlannerAction
+_Event, _Action = PlannerEvent, PlannerTransitionEffect
 
-BACKLOG_TRANSITIONS: dict[tuple[Backlog, PlannerEvent], Backlog] = {
-    (Backlog.EMPTY, _Event.MINOR_CHANGE): Backlog.DEFERRED,
-    (Backlog.EMPTY, _Event.URGENT_CHANGE): Backlog.DUE,
-    (Backlog.DEFERRED, _Event.URGENT_CHANGE): Backlog.DUE,
-    (Backlog.DEFERRED, _Event.TICK): Backlog.DUE,
-    (Backlog.DUE, _Event.START): Backlog.EMPTY,
+BACKLOG_TRANSITIONS: dict[tuple[ReplanUrgency, PlannerEvent], ReplanUrgency] = {
+    (ReplanUrgency.EMPTY, _Event.MINOR_CHANGE): ReplanUrgency.DEFERRED,
+    (ReplanUrgency.EMPTY, _Event.URGENT_CHANGE): ReplanUrgency.DUE,
+    (ReplanUrgency.DEFERRED, _Event.URGENT_CHANGE): ReplanUrgency.DUE,
+    (ReplanUrgency.DEFERRED, _Event.TICK): ReplanUrgency.DUE,
+    (ReplanUrgency.DUE, _Event.START): ReplanUrgency.EMPTY,
 }
-PHASE_TRANSITIONS: dict[tuple[PlannerPhase, PlannerEvent], tuple[PlannerPhase, tuple[PlannerAction, ...]]] = {
-    (PlannerPhase.IDLE, _Event.START): (PlannerPhase.PLANNING, ()),
-    (PlannerPhase.PLANNING, _Event.PLAN_WITHOUT_WRITES): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
-    (PlannerPhase.PLANNING, _Event.PLAN_MOVES_TRAFFIC): (
-        PlannerPhase.IDLE,
+PHASE_TRANSITIONS: dict[
+    tuple[PlanningCyclePhase, PlannerEvent], tuple[PlanningCyclePhase, tuple[PlannerTransitionEffect, ...]]
+] = {
+    (PlanningCyclePhase.IDLE, _Event.START): (PlanningCyclePhase.PLANNING, ()),
+    (PlanningCyclePhase.PLANNING, _Event.PLAN_WITHOUT_WRITES): (PlanningCyclePhase.IDLE, (_Action.PUBLISH,)),
+    (PlanningCyclePhase.PLANNING, _Event.PLAN_MOVES_TRAFFIC): (
+        PlanningCyclePhase.IDLE,
         (_Action.WRITE_SOON, _Action.PUBLISH),
     ),
-    (PlannerPhase.PLANNING, _Event.PLAN_ONLY_WRITES): (PlannerPhase.HOLDING, (_Action.WRITE_NOW,)),
-    (PlannerPhase.PLANNING, _Event.PLAN_FAILED): (PlannerPhase.IDLE, ()),
-    (PlannerPhase.PLANNING, _Event.STOP): (PlannerPhase.IDLE, ()),
-    (PlannerPhase.HOLDING, _Event.SUPERSEDED): (PlannerPhase.WITHHELD, ()),
-    (PlannerPhase.HOLDING, _Event.HOLD_EXPIRED): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
-    (PlannerPhase.HOLDING, _Event.STOP): (PlannerPhase.IDLE, ()),
-    (PlannerPhase.WITHHELD, _Event.START): (PlannerPhase.REPLANNING, ()),
-    (PlannerPhase.REPLANNING, _Event.PLAN_WITHOUT_WRITES): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
-    (PlannerPhase.REPLANNING, _Event.PLAN_MOVES_TRAFFIC): (
-        PlannerPhase.IDLE,
+    (PlanningCyclePhase.PLANNING, _Event.PLAN_ONLY_WRITES): (
+        PlanningCyclePhase.HOLDING,
+        (_Action.WRITE_NOW,),
+    ),
+    (PlanningCyclePhase.PLANNING, _Event.PLAN_FAILED): (PlanningCyclePhase.IDLE, ()),
+    (PlanningCyclePhase.PLANNING, _Event.STOP): (PlanningCyclePhase.IDLE, ()),
+    (PlanningCyclePhase.HOLDING, _Event.SUPERSEDED): (PlanningCyclePhase.WITHHELD, ()),
+    (PlanningCyclePhase.HOLDING, _Event.HOLD_EXPIRED): (PlanningCyclePhase.IDLE, (_Action.PUBLISH,)),
+    (PlanningCyclePhase.HOLDING, _Event.STOP): (PlanningCyclePhase.IDLE, ()),
+    (PlanningCyclePhase.WITHHELD, _Event.START): (PlanningCyclePhase.REPLANNING, ()),
+    (PlanningCyclePhase.REPLANNING, _Event.PLAN_WITHOUT_WRITES): (
+        PlanningCyclePhase.IDLE,
+        (_Action.PUBLISH,),
+    ),
+    (PlanningCyclePhase.REPLANNING, _Event.PLAN_MOVES_TRAFFIC): (
+        PlanningCyclePhase.IDLE,
         (_Action.WRITE_SOON, _Action.PUBLISH),
     ),
-    (PlannerPhase.REPLANNING, _Event.PLAN_ONLY_WRITES): (
-        PlannerPhase.IDLE,
+    (PlanningCyclePhase.REPLANNING, _Event.PLAN_ONLY_WRITES): (
+        PlanningCyclePhase.IDLE,
         (_Action.WRITE_NOW, _Action.PUBLISH),
     ),
-    (PlannerPhase.REPLANNING, _Event.PLAN_FAILED): (PlannerPhase.IDLE, (_Action.PUBLISH,)),
-    (PlannerPhase.REPLANNING, _Event.STOP): (PlannerPhase.WITHHELD, ()),
+    (PlanningCyclePhase.REPLANNING, _Event.PLAN_FAILED): (PlanningCyclePhase.IDLE, (_Action.PUBLISH,)),
+    (PlanningCyclePhase.REPLANNING, _Event.STOP): (PlanningCyclePhase.WITHHELD, ()),
 }
 
 
 def transition(
-    backlog: Backlog, phase: PlannerPhase, event: PlannerEvent
-) -> tuple[Backlog, PlannerPhase, tuple[PlannerAction, ...]]:
+    backlog: ReplanUrgency, phase: PlanningCyclePhase, event: PlannerEvent
+) -> tuple[ReplanUrgency, PlanningCyclePhase, tuple[PlannerTransitionEffect, ...]]:
     """Return the next state and the actions to perform in order. An event without a row changes nothing."""
     phase, actions = PHASE_TRANSITIONS.get((phase, event), (phase, ()))
     return BACKLOG_TRANSITIONS.get((backlog, event), backlog), phase, actions
 
 
-def is_busy(backlog: Backlog, phase: PlannerPhase) -> bool:
-    return backlog is Backlog.DUE or phase not in (PlannerPhase.IDLE, PlannerPhase.WITHHELD)
+def is_busy(backlog: ReplanUrgency, phase: PlanningCyclePhase) -> bool:
+    return backlog is ReplanUrgency.DUE or phase not in (PlanningCyclePhase.IDLE, PlanningCyclePhase.WITHHELD)

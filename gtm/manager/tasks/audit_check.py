@@ -35,10 +35,10 @@ _log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class _AuditRecordSummary:
+class _AuditRecordSizeAndLink:
     mod_revision: int
     size_bytes: int
-    chain_link: audit_log.Link
+    chain_link: audit_log.AuditRecordLink
 
 
 class AuditWatch:
@@ -62,7 +62,7 @@ class AuditWatch:
     def _reset(self) -> None:
         self._epoch = self._follower.world.position.epoch
         self._drill_retention = DrillRetention(self._store, self._retention)
-        self._records: dict[str, _AuditRecordSummary] = {}
+        self._records: dict[str, _AuditRecordSizeAndLink] = {}
         self._newest_sequence: int | None = None
         self._cursor = 0
         """The next slice ends before this record; 0 starts a new pass."""
@@ -198,7 +198,7 @@ class AuditWatch:
             last = await read_entry(store, numbered[-1])
             if not last:
                 raise StaleWrite(f"{numbered[-1]}: was pruned by another manager")
-            checkpoint = audit_log.AuditCheckpoint(
+            checkpoint = audit_log.AuditPruneCheckpoint(
                 audit_log.sequence_of(last.key), audit_log.link_of(last.value).digest
             )
             operations.append(Put(keys.AUDIT_CHECKPOINT, msgspec.json.encode(checkpoint)))
@@ -215,5 +215,5 @@ class AuditWatch:
         return True
 
 
-def _summarize(entry: Entry) -> _AuditRecordSummary:
-    return _AuditRecordSummary(entry.mod_revision, len(entry.value), audit_log.link_of(entry.value))
+def _summarize(entry: Entry) -> _AuditRecordSizeAndLink:
+    return _AuditRecordSizeAndLink(entry.mod_revision, len(entry.value), audit_log.link_of(entry.value))

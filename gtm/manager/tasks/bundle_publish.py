@@ -40,8 +40,8 @@ async def publish_own_bundle(
         await asyncio.sleep(until_tick_s(check_interval_s))
 
 
-def must_publish(own_bundle: Bundle, stored_text: str | None, last_synced_text: str | None) -> bool:
-    """Return whether to replace `stored_text` with `own_bundle`.
+def must_publish(control_plane_bundle: Bundle, stored_text: str | None, last_synced_text: str | None) -> bool:
+    """Return whether to replace `stored_text` with `control_plane_bundle`.
 
     `last_synced_text` is this process's last published or seen copy.
 
@@ -52,12 +52,12 @@ def must_publish(own_bundle: Bundle, stored_text: str | None, last_synced_text: 
     if stored_text is None:
         return True
     try:
-        stored_bundle = parse_bundle(stored_text, own_bundle.trust_domain)
+        stored_bundle = parse_bundle(stored_text, control_plane_bundle.trust_domain)
     except WireError:
         return True
     if last_synced_text is not None:
-        return last_synced_text != render_bundle(own_bundle)
-    return not set(own_bundle.x509_authorities) <= set(stored_bundle.x509_authorities)
+        return last_synced_text != render_bundle(control_plane_bundle)
+    return not set(control_plane_bundle.x509_authorities) <= set(stored_bundle.x509_authorities)
 
 
 async def _put(store: Store, follower: Follower, trust_domain: str, bundle_text: str) -> bool:

@@ -78,7 +78,7 @@ class BundleRefresh:
         self._control_domain = control_plane_trust_domain
         self._election = election
         self._poll_states: dict[str, _PollState] = {}
-        self._metrics = _Metrics(registry, self.bundle_statuses)
+        self._metrics = _BundleMetrics(registry, self.bundle_statuses)
         self._fetch_slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
 
     def bundle_statuses(self) -> list[TrustBundleStatus]:
@@ -302,7 +302,7 @@ def _endpoint(federation: Federation) -> BundleEndpointConfig | None:
     )
 
 
-class _Metrics:
+class _BundleMetrics:
     """Collects bundle ages and expiry times at scrape time, on every manager."""
 
     def __init__(

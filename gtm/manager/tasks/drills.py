@@ -14,7 +14,7 @@ from contextlib import suppress
 import structlog
 
 from gtm.control.drills.kill_switch import decode_entry
-from gtm.control.drills.local_runner import LocalDrillControl
+from gtm.control.drills.local_runner import InProcessDrillControl
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.writes.transactions import Actor
@@ -106,7 +106,7 @@ class DrillSchedule:
             if any(state.phase for state in attempts_today):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
-            control = LocalDrillControl(self._manager, plan.spec, actor, name)
+            control = InProcessDrillControl(self._manager, plan.spec, actor, name)
             runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
             try:
                 report = await runner.run(plan.spec)

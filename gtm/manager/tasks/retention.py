@@ -10,7 +10,7 @@ import msgspec
 import structlog
 
 from gtm.api.settings import RetentionSettings
-from gtm.control.drills.history import DrillIndex, DrillRecordSummary
+from gtm.control.drills.history import DrillIndex, DrillStateOrReportSummary
 from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.writes import transactions
 from gtm.drill.records import LOCK, DrillLock, ReportChainHead, ReportChainLink, report_key, state_key
@@ -82,7 +82,7 @@ class DrillRetention:
         return False
 
     def _prunable(
-        self, summary_by_store_key: Mapping[str, DrillRecordSummary], locked_drill_id: str
+        self, summary_by_store_key: Mapping[str, DrillStateOrReportSummary], locked_drill_id: str
     ) -> list[str]:
         """The drills beyond the limits, in the order of their reports."""
         sizes: dict[str, int] = {}
@@ -108,14 +108,14 @@ class DrillRetention:
         prunable = (drill for drill in old if order.get(drill, 0) < first_kept)
         return sorted(prunable, key=lambda drill: (order.get(drill, 0), drill))
 
-    def _is_needed_by_scheduler(self, state_summary: DrillRecordSummary | None) -> bool:
+    def _is_needed_by_scheduler(self, state_summary: DrillStateOrReportSummary | None) -> bool:
         """Whether the scheduler needs this drill to know that its plan has already run today."""
         columns = state_summary.list_columns if state_summary else {}
         return bool(columns.get("plan")) and self._clock() - columns["wall_time_s"] < _DAY_S
 
 
 def _report_chain_link(
-    summary_by_store_key: Mapping[str, DrillRecordSummary], drill_id: str
+    summary_by_store_key: Mapping[str, DrillStateOrReportSummary], drill_id: str
 ) -> ReportChainLink | None:
     report = summary_by_store_key.get(report_key(drill_id))
     return (

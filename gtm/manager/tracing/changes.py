@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from gtm.manager.planning.cycle import Cycle
-from gtm.manager.tracing.otlp import Exporter, TraceSpan, endpoint
+from gtm.manager.tracing.otlp import OtlpSpanExporter, TraceSpan, endpoint
 from gtm.model.ids import PositionText
 from gtm.model.world import World
 from gtm.waiting import wait_for_event
@@ -39,7 +39,7 @@ class TraceablePlanner(Protocol):
 
 
 @dataclass(slots=True, kw_only=True)
-class TracedChange:
+class TracedPlanChange:
     """One plan change. Times are Unix ns, or 0 if pending. The mappings are keyed by gateway."""
 
     store_position: PositionText
@@ -72,14 +72,14 @@ class ChangeTraces:
     """
 
     def __init__(
-        self, planner: TraceablePlanner, is_plan_served: Callable[[], bool], exporter: Exporter
+        self, planner: TraceablePlanner, is_plan_served: Callable[[], bool], exporter: OtlpSpanExporter
     ) -> None:
         self._planner = planner
         self._is_served = is_plan_served
         self._exporter = exporter
         self._digests_by_gateway: _GatewayDigests = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
-        self._open_changes: list[TracedChange] = []
+        self._open_changes: list[TracedPlanChange] = []
         self._previous_cycle = Cycle()
         self._wake = asyncio.Event()
 
@@ -98,14 +98,14 @@ class ChangeTraces:
         self._queued_cycles.append((time.time_ns(), self._planner.received_ns, cycle))
         self._wake.set()
 
-    def _collect_finished(self) -> list[TracedChange]:
+    def _collect_finished(self) -> list[TracedPlanChange]:
         """Process the queued cycles and return the changes that have finished."""
         while self._queued_cycles:
             planned_ns, received_ns, cycle = self._queued_cycles.popleft()
             self._digests_by_gateway = _gateway_digests(cycle.world)
             if cycle.plan_digest != self._previous_cycle.plan_digest and self._previous_cycle.plan_digest:
                 self._open_changes.append(
-                    TracedChange(
+                    TracedPlanChange(
                         store_position=str(cycle.world.position),
                         plan_digest=cycle.plan_digest,
                         received_ns=min(received_ns or planned_ns, planned_ns),
@@ -132,7 +132,7 @@ class ChangeTraces:
         return finished
 
 
-def spans_of(change: TracedChange) -> list[TraceSpan]:
+def spans_of(change: TracedPlanChange) -> list[TraceSpan]:
     """Return a root span for the change and a child span for each step."""
     steps = [("plan", change.received_ns, change.planned_ns, "")]
     if change.published_ns:
@@ -173,7 +173,7 @@ def make_traces(
 ) -> ChangeTraces | None:
     """Return a tracer for the receiver in the OTEL_* environment variables, or None if there is none."""
     url = endpoint()
-    return ChangeTraces(planner, is_plan_served, Exporter(url, instance_name)) if url else None
+    return ChangeTraces(planner, is_plan_served, OtlpSpanExporter(url, instance_name)) if url else None
 
 
 def _gateway_digests(world: World) -> _GatewayDigests:

@@ -67,7 +67,7 @@ def _otlp_attributes(values: Mapping[str, str]) -> list[dict[str, object]]:
     return [{"key": key, "value": {"stringValue": value}} for key, value in values.items()]
 
 
-class Exporter:
+class OtlpSpanExporter:
     """Sends spans of the process `instance_name` to `url`."""
 
     def __init__(self, url: str, instance_name: str) -> None:

@@ -13,7 +13,7 @@ from gtm.model.document_base import (
     Label,
     LocalityPart,
     Part,
-    TrustDomain,
+    ValidTrustDomainName,
 )
 
 
@@ -47,7 +47,7 @@ class ClusterSpec(Part):
     """Region and zone of the cluster."""
     coordinates: CoordinatesPart | None = None
     """Geographic position. Without it, distance is based on locality only."""
-    trust_domain: TrustDomain
+    trust_domain: ValidTrustDomainName
     """SPIFFE trust domain of the cluster. Only this cluster's agent may publish its trust bundle."""
     state: Literal["joining", "active", "leaving"] = "joining"
     """Membership state. Only an active cluster receives traffic and votes."""

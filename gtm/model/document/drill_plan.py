@@ -20,7 +20,7 @@ DAY_S = 86_400.0
 _SERVICE = r"^([a-z0-9-]+/[a-z0-9-]+)?$"
 _CLOCK = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"
 Day = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
-Clock = Annotated[str, Field(pattern=_CLOCK)]
+TimeOfDayText = Annotated[str, Field(pattern=_CLOCK)]
 UrlPath = Annotated[str, Field(pattern=r"^/[A-Za-z0-9/._~-]*$", max_length=200)]
 
 
@@ -390,9 +390,9 @@ class SchedulePart(Part):
     """Days of the week."""
     dates: tuple[dt.date, ...] = ()
     """Individual dates."""
-    earliest: Clock
+    earliest: TimeOfDayText
     """Earliest start time, such as `10:00`."""
-    latest: Clock
+    latest: TimeOfDayText
     """Latest start time on the same day."""
     blocked: tuple[dt.date, ...] = ()
     """Dates on which the drill never runs."""

@@ -13,8 +13,8 @@ from gtm.model.document_base import (
     Host,
     Label,
     Part,
-    Port,
-    TrustDomain,
+    ValidPortNumber,
+    ValidTrustDomainName,
     raise_validation_errors,
 )
 from gtm.model.ids import ServiceKey, SpiffeBundleJson
@@ -104,7 +104,7 @@ class RemoteServicePart(Part):
     host: Host | None = None
     """Authority that the partner's gateway expects. The default is `<name>.<namespace>.global`, which gtm's
     gateways use."""
-    further_ports: tuple[Port, ...] = Field(default=(), max_length=100)
+    further_ports: tuple[ValidPortNumber, ...] = Field(default=(), max_length=100)
     """Additional ports, reached as `<host>:<port>`. The partner must run gtm. Like the first port, they
     support only HTTP and gRPC."""
 
@@ -147,7 +147,7 @@ class FederationSpec(Part):
     """A partner's trust domain. `inbound` allows calls from the partner and `outbound` allows calls to it.
     With neither, gtm only stores the partner's trust bundle."""
 
-    trust_domain: TrustDomain
+    trust_domain: ValidTrustDomainName
     """The partner's trust domain. If the partner runs gtm, this is the trust domain of one cluster."""
     bundle_endpoint: BundleEndpointPart | None = None
     """Endpoint from which the trust bundle is fetched. Without it, `bundle` is used until you change it."""

@@ -12,7 +12,7 @@ from pydantic import BeforeValidator, Field, model_validator
 
 from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, Hostname
 from gtm.model.document.istio.destination_rule import API_VERSIONS, lowercase_host, uppercase_protocol
-from gtm.model.document_base import NamespacedBase, Part, Port
+from gtm.model.document_base import NamespacedBase, Part, ValidPortNumber
 
 GatewayVersion = Literal[
     "networking.istio.io/v1",
@@ -61,7 +61,7 @@ class AcceptedHost(NamedTuple):
 class ServerPortPart(Part):
     """A port of Istio's gateway."""
 
-    number: Port
+    number: ValidPortNumber
     """Port number. Gateways have a single public port, which is set in the agent's settings."""
     protocol: ServerProtocol
     """Protocol of the port."""
@@ -129,7 +129,7 @@ class ListenerPart(Part):
 
     name: str = Field(min_length=1, max_length=253)
     """Listener name, which routes can use as `sectionName`."""
-    port: Port
+    port: ValidPortNumber
     """Port number. Gateways have a single public port, which is set in the agent's settings."""
     protocol: str = Field(min_length=1, max_length=255)
     """Protocol of the listener."""

@@ -20,7 +20,7 @@ from gtm.model.document_base import (
     NamespacedBase,
     OwnDocumentBase,
     Part,
-    Port,
+    ValidPortNumber,
     raise_validation_errors,
 )
 from gtm.model.ids import FractionOfOne, ServiceKey, WholePercent
@@ -43,12 +43,12 @@ class ServicePortPart(Part):
 
     name: Label
     """Name, unique in the service."""
-    port: Port
+    port: ValidPortNumber
     """Port number as callers see it."""
     protocol: Literal["HTTP", "GRPC", "HTTP2", "TCP", "TLS"] = "HTTP"
     """Application protocol. `TCP` carries any protocol and is routed by port. `TLS` is routed by server name
     (SNI) and is not decrypted by gateways."""
-    gateway_port: Port | None = None
+    gateway_port: ValidPortNumber | None = None
     """For `TCP`, the port on which gateways listen. The default is `port`. The oldest service wins a
     conflict."""
 

@@ -8,9 +8,9 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
-from gtm.model.document_base import Part, Port, raise_validation_errors
+from gtm.model.document_base import Part, ValidPortNumber, raise_validation_errors
 from gtm.model.ids import PemText
-from gtm.model.syntax.quantity import Duration, ShortSeconds
+from gtm.model.syntax.quantity import Duration, HealthCheckDuration
 
 MAX_BODY_BYTES = 64 * 1024
 """A check searches only this much of a response body."""
@@ -197,7 +197,7 @@ class HealthCheck(Part):
     protocol: CheckProtocol = "HTTP"
     """`HTTP` and `HTTPS` send a GET request, `TCP` only connects, `GRPC` calls grpc.health.v1.Health, and
     `ICMP` sends a ping."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """Port to check. The default is the port of the target or endpoint."""
     path: RequestPath = "/"
     """Path and query of the HTTP request."""
@@ -211,9 +211,9 @@ class HealthCheck(Part):
     """Certificate verification. For `GRPC` and `TCP`, this field also turns TLS on, and `{}` is enough."""
     expect: HealthCheckExpect = HealthCheckExpect()
     """The healthy HTTP response. The default is any status from 200 to 399."""
-    interval: ShortSeconds = Field(default=5.0, ge=0.05, le=3600)
+    interval: HealthCheckDuration = Field(default=5.0, ge=0.05, le=3600)
     """Time between the starts of two checks of one address. Checks of one address never overlap."""
-    timeout: ShortSeconds = Field(default=2.0, ge=0.01, le=600)
+    timeout: HealthCheckDuration = Field(default=2.0, ge=0.01, le=600)
     """Time limit of a whole check, from connecting to the end of the response."""
     rise: int = Field(default=2, ge=1, le=100)
     """Consecutive successes that make an unhealthy address healthy."""

@@ -7,7 +7,7 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.health_check import Authority
-from gtm.model.document_base import Label, Part, Port
+from gtm.model.document_base import Label, Part, ValidPortNumber
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import canonical_address, canonical_host_name
 
@@ -36,7 +36,7 @@ class ServiceTargetPart(Part):
     """A host name that DNS returns as a CNAME record. It is healthy while any of its addresses is."""
     check: bool = True
     """Whether `healthCheck` applies. An unchecked target always counts as healthy."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """The port to check. The default is the port of `healthCheck`."""
     host: Authority | None = None
     """The Host header, gRPC authority and SNI of its check. The default is `healthCheck.host`."""

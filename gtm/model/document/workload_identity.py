@@ -6,14 +6,14 @@ from typing import Literal
 
 from pydantic import Field, field_validator
 
-from gtm.model.document_base import ClusterWideBase, Label, Part, TrustDomain
+from gtm.model.document_base import ClusterWideBase, Label, Part, ValidTrustDomainName
 from gtm.model.ids import PemText
 
 
 class MeshPart(Part):
     """The CA of an existing mesh. Its workloads count as workloads of the cluster whose gateway they call."""
 
-    trust_domain: TrustDomain
+    trust_domain: ValidTrustDomainName
     """Trust domain in the mesh's certificates. In policies, it names the workloads of `clusters`."""
     trust_bundle: PemText = Field(max_length=65536)
     """The mesh's root certificates, in PEM format."""

@@ -4,7 +4,7 @@
 import re
 from ipaddress import ip_address, ip_network
 
-Prefix = tuple[int, int, int]
+ParsedIpPrefix = tuple[int, int, int]
 """The bits of the address family (32 or 128), the first address, and the prefix length."""
 
 _BYTES = {str(number): number for number in range(256)}
@@ -20,7 +20,7 @@ def is_address(text: str) -> bool:
     return True
 
 
-def parse_prefix(text: str) -> Prefix:
+def parse_prefix(text: str) -> ParsedIpPrefix:
     """Parse a prefix. Accepts the same texts as `ipaddress.ip_network` and raises the same ValueError."""
     prefix = _parse_short_v6(text) if ":" in text else _parse_dotted_v4(text)
     if prefix is not None:
@@ -31,7 +31,7 @@ def parse_prefix(text: str) -> Prefix:
     return network.max_prefixlen, int(network.network_address), network.prefixlen
 
 
-def _parse_dotted_v4(text: str) -> Prefix | None:
+def _parse_dotted_v4(text: str) -> ParsedIpPrefix | None:
     address, _, length = text.partition("/")
     try:
         a, b, c, d = address.split(".")
@@ -40,7 +40,7 @@ def _parse_dotted_v4(text: str) -> Prefix | None:
         return None
 
 
-def _parse_short_v6(text: str) -> Prefix | None:
+def _parse_short_v6(text: str) -> ParsedIpPrefix | None:
     match = _SHORT_V6.fullmatch(text)
     if match is None:
         return None

@@ -39,7 +39,7 @@ class AttributeComparison:
     should_match: bool = True
 
 
-def parse_value(mixer_expression: str) -> MixerValueExpression:
+def parse_mixer_value(mixer_expression: str) -> MixerValueExpression:
     """Parse `request.headers["x"] | destination.service.name | "unknown"`, or raise ValueError."""
     alternatives: list[MixerAttribute | str] = []
     for operand in _split_top_level(_strip_parentheses(mixer_expression), "|"):
@@ -55,7 +55,7 @@ def parse_value(mixer_expression: str) -> MixerValueExpression:
     return tuple(alternatives)
 
 
-def parse_condition(text: str) -> tuple[AttributeComparison, ...]:
+def parse_mixer_condition(text: str) -> tuple[AttributeComparison, ...]:
     """Parse a condition into tests that must all pass. Raises ValueError if gateways cannot evaluate it."""
     return tuple(
         test
@@ -75,7 +75,7 @@ def _parse_comparison(text: str, *, should_match: bool) -> AttributeComparison |
         pattern = call["text"][1:-1]
         method = call.groupdict().get("how")
         glob = {"startsWith": f"{pattern}*", "endsWith": f"*{pattern}"}.get(method or "", pattern)
-        return AttributeComparison(parse_value(call["value"]), read_glob(glob), should_match)
+        return AttributeComparison(parse_mixer_value(call["value"]), read_glob(glob), should_match)
     comparison = _COMPARED.fullmatch(text)
     if comparison is None:
         raise ValueError(
@@ -88,7 +88,7 @@ def _parse_comparison(text: str, *, should_match: bool) -> AttributeComparison |
             should_match=expects_equal is (comparison["text"] == "true"),
         )
     return AttributeComparison(
-        parse_value(comparison["value"]), TextMatch("exact", comparison["text"][1:-1]), expects_equal
+        parse_mixer_value(comparison["value"]), TextMatch("exact", comparison["text"][1:-1]), expects_equal
     )
 
 

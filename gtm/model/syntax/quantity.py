@@ -42,7 +42,7 @@ def parse_seconds(value: object) -> float:
     return float(str(value) if _is_whole_number(value) else parse_duration(value))
 
 
-def parse_short_seconds(value: object) -> float:
+def parse_health_check_duration(value: object) -> float:
     """Like `parse_seconds`, but reject a number that is large enough to mean milliseconds."""
     if _is_whole_number(value) and int(str(value)) >= _AMBIGUOUS_NUMBER:
         raise ValueError(f"{value} needs a unit; write {value}s or {value}ms")
@@ -100,7 +100,9 @@ Duration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(ren
 Seconds = Annotated[float, BeforeValidator(parse_seconds), PlainSerializer(render_duration)]
 """A duration whose unit is optional, for TTLs and SOA timers."""
 
-ShortSeconds = Annotated[float, BeforeValidator(parse_short_seconds), PlainSerializer(render_duration)]
+HealthCheckDuration = Annotated[
+    float, BeforeValidator(parse_health_check_duration), PlainSerializer(render_duration)
+]
 """A duration whose unit is optional below 100 seconds, for health checks."""
 
 Fraction = Annotated[

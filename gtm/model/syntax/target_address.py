@@ -30,7 +30,7 @@ def canonical_address(text: str) -> str:
     return str(address)
 
 
-def target_name(target_key: str) -> str:
+def address_in_target_key(target_key: str) -> str:
     """Return the address or CNAME in a target's key."""
     endpoint = target_key.partition(" ")[0]
     return endpoint if is_address(endpoint) else (endpoint.rpartition(":")[0] or endpoint).strip("[]")

@@ -12,8 +12,8 @@ from gtm.policy.analysis.shadowed_matches import MatchIndex
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import NO_BACKEND_MESSAGE, HostIndex
 from gtm.policy.translate.http_route import (
-    RouteCallerScope,
     RouteDocument,
+    RouteListenerScope,
     precedence,
     route_attachments,
     translate_route,
@@ -21,7 +21,7 @@ from gtm.policy.translate.http_route import (
 from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners
 from gtm.settings.validation_errors import suggest_name
 
-_MatchIndex = tuple[int, int, int]
+_MatchPosition = tuple[int, int, int]
 """The indexes of a route, a rule in that route, and a match in that rule."""
 HttpRouteFinding = tuple[Severity, RouteDocument, str, str, str]
 """Severity, document, path, message, hint."""
@@ -94,7 +94,7 @@ def _check_shadowed_rules(
     documents: Sequence[RouteDocument], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[HttpRouteFinding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
-    scopes_by_host: dict[str, dict[int, RouteCallerScope]] = {}
+    scopes_by_host: dict[str, dict[int, RouteListenerScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
             if (
@@ -106,8 +106,8 @@ def _check_shadowed_rules(
                 is None
             ):
                 scopes_by_host.setdefault(host, {})[number] = scope
-    reachable: set[_MatchIndex] = set()
-    shadowed: dict[_MatchIndex, str] = {}
+    reachable: set[_MatchPosition] = set()
+    shadowed: dict[_MatchPosition, str] = {}
     for group in dict.fromkeys(tuple(scopes.items()) for scopes in scopes_by_host.values()):
         rules = []
         for number, scope in group:

@@ -19,7 +19,7 @@ from gtm.model.document.istio.mixer_quota import (
     RedisQuota,
 )
 from gtm.model.rate_limit import ADDRESS, RateLimitRule
-from gtm.model.syntax.mixer_expression import MixerAttribute, parse_condition, parse_value
+from gtm.model.syntax.mixer_expression import MixerAttribute, parse_mixer_condition, parse_mixer_value
 from gtm.model.syntax.quantity import render_duration
 from gtm.policy.translate.mixer_quota import (
     MixerResources,
@@ -145,7 +145,7 @@ def _check_instance(instance: MixerInstance | MixerQuota, mixer: MixerResources)
         yield instance, "", "no rule sends it to a memquota or redisquota, so it limits nothing", ""
     root = "spec.params.dimensions" if instance.kind == "instance" else "spec.dimensions"
     for name, text in dimensions(instance).items():
-        for alternative in parse_value(text):
+        for alternative in parse_mixer_value(text):
             if isinstance(alternative, str) or (
                 alternative.name.startswith("destination.") and is_supported_attribute(alternative)
             ):
@@ -158,7 +158,7 @@ def _check_instance(instance: MixerInstance | MixerQuota, mixer: MixerResources)
 def _check_rule(rule: MixerRule, mixer: MixerResources) -> Iterator[MixerFinding]:
     yield rule, "", f"{_RETIRED}a rate limit's `match` replaces conditions", "use spec.rateLimits"
     namespace = rule.metadata.namespace or ""
-    for comparison in parse_condition(rule.spec.match):
+    for comparison in parse_mixer_condition(rule.spec.match):
         for alternative in comparison.value:
             if isinstance(alternative, MixerAttribute) and not is_supported_attribute(alternative):
                 yield (

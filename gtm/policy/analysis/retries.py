@@ -26,10 +26,10 @@ def load_amplification(resources: DocumentSet) -> Iterator[Finding]:
     for service in resources.services:
         retry_findings += _check_hedging(service)
     for document in resources.virtual_services:
-        retry_findings += _check_virtual_service(document)
+        retry_findings += _check_virtual_service_retries(document)
     for route in resources.gateway_routes:
         if isinstance(route, HTTPRoute):
-            retry_findings += _check_http_route(route)
+            retry_findings += _check_http_route_retries(route)
     yield from retry_findings
     for service in resources.services:
         yield from _check_budget(service, "spec.retryBudget", service.spec.retry_budget)
@@ -89,7 +89,7 @@ def _check_hedging(service: GlobalService) -> Iterator[Finding]:
         yield _warning(service, "spec.timeouts.hedgeMethods", message, "hedge only GET, HEAD and OPTIONS")
 
 
-def _check_virtual_service(document: VirtualService) -> Iterator[Finding]:
+def _check_virtual_service_retries(document: VirtualService) -> Iterator[Finding]:
     for index, route in enumerate(document.spec.http):
         if route.retries is None or not route.retries.attempts:
             continue
@@ -101,7 +101,7 @@ def _check_virtual_service(document: VirtualService) -> Iterator[Finding]:
             yield _warning(document, f"spec.http[{index}].retries", message, hint)
 
 
-def _check_http_route(document: HTTPRoute) -> Iterator[Finding]:
+def _check_http_route_retries(document: HTTPRoute) -> Iterator[Finding]:
     for index, rule in enumerate(document.spec.rules):
         if rule.retry and rule.retry.attempts and (rule.retry.codes or rule.timeouts.backend_request):
             message = f"retries requests after they reached the application, {_WITHIN_BUDGET}"

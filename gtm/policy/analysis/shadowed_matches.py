@@ -12,18 +12,18 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import combinations
 
-from gtm.model.traffic import FieldMatch, Match, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, Match, TextMatch
 
 _MAX_CONDITIONS = 6
 """Above this many conditions, only earlier matches with all of them or at most two of them are found."""
 _MAX_COMPARED_SETS = 50
 """The most earlier condition sets on the same headers that are compared one by one."""
 _REGEX_METACHARACTERS = frozenset("\\.^$|?*+()[]{}")
-Conditions = frozenset[tuple[str, FieldMatch]]
+MatchConditions = frozenset[tuple[str, HeaderOrQueryMatch]]
 
 
 @dataclass(slots=True)
-class _SeenPaths:
+class _SeenPathMatches:
     """The paths seen under one set of conditions, each with the location of its first use."""
 
     location_by_exact_path: dict[str, str] = field(default_factory=dict)
@@ -65,14 +65,14 @@ class MatchIndex:
     """An index of the matches added so far."""
 
     def __init__(self) -> None:
-        self._paths: dict[tuple[Conditions, bool], _SeenPaths] = {}
-        self._inexact_sets: dict[frozenset[tuple[str, str]], dict[Conditions, None]] = {}
+        self._paths: dict[tuple[MatchConditions, bool], _SeenPathMatches] = {}
+        self._inexact_sets: dict[frozenset[tuple[str, str]], dict[MatchConditions, None]] = {}
 
     def add(self, match: Match, manifest_location: str) -> None:
         """Add a match. `manifest_location` is its location in the manifest."""
         conditions = _conditions(match)
         ignore_case = _ignores_case(match)
-        paths = self._paths.setdefault((conditions, ignore_case), _SeenPaths())
+        paths = self._paths.setdefault((conditions, ignore_case), _SeenPathMatches())
         paths.add(_case_folded(match, lowercase_path=ignore_case), manifest_location)
         if any(condition.value_match.kind != "exact" for _, condition in conditions):
             similar = self._inexact_sets.setdefault(_condition_kinds_and_names(conditions), {})
@@ -92,7 +92,7 @@ class MatchIndex:
                     return location
         return ""
 
-    def _implied_sets(self, conditions: Conditions) -> Iterator[Conditions]:
+    def _implied_sets(self, conditions: MatchConditions) -> Iterator[MatchConditions]:
         """Yield the condition sets that are true whenever `conditions` is true."""
         for subset in _subsets(conditions):
             yield subset
@@ -103,24 +103,26 @@ class MatchIndex:
                     yield earlier
 
 
-def _conditions(match: Match) -> Conditions:
+def _conditions(match: Match) -> MatchConditions:
     """Return a match's conditions other than the path. An excluded listener is also a condition."""
     applies_by_listener = {"egress": match.on_egress_listener, "public": match.on_public_listener}
     excluded_listeners = [
-        FieldMatch(name, TextMatch("present")) for name, applies in applies_by_listener.items() if not applies
+        HeaderOrQueryMatch(name, TextMatch("present"))
+        for name, applies in applies_by_listener.items()
+        if not applies
     ]
     return frozenset(
         [
             *(("header", header) for header in match.headers),
             *(("query", query) for query in match.query_params),
             *(
-                ("claim", FieldMatch(str(claim.claim_path), claim.value_match, claim.invert))
+                ("claim", HeaderOrQueryMatch(str(claim.claim_path), claim.value_match, claim.invert))
                 for claim in match.claims
             ),
             *(("not at", listener) for listener in excluded_listeners),
-            *([("grpc", FieldMatch("grpc", TextMatch("present")))] if match.grpc_only else []),
+            *([("grpc", HeaderOrQueryMatch("grpc", TextMatch("present")))] if match.grpc_only else []),
             *(
-                [("ports", FieldMatch(str(sorted(match.called_service_ports)), TextMatch("present")))]
+                [("ports", HeaderOrQueryMatch(str(sorted(match.called_service_ports)), TextMatch("present")))]
                 if match.called_service_ports
                 else []
             ),
@@ -128,18 +130,18 @@ def _conditions(match: Match) -> Conditions:
     )
 
 
-def _condition_kinds_and_names(conditions: Conditions) -> frozenset[tuple[str, str]]:
+def _condition_kinds_and_names(conditions: MatchConditions) -> frozenset[tuple[str, str]]:
     return frozenset((kind, condition.name) for kind, condition in conditions)
 
 
-def _subsets(conditions: Conditions) -> Iterator[Conditions]:
+def _subsets(conditions: MatchConditions) -> Iterator[MatchConditions]:
     """Yield subsets of the conditions, starting with the empty set."""
     sizes = range(len(conditions) + 1) if len(conditions) <= _MAX_CONDITIONS else (0, 1, 2, len(conditions))
     for size in sizes:
         yield from (frozenset(combination) for combination in combinations(conditions, size))
 
 
-def _implies(premise: tuple[str, FieldMatch], conclusion: tuple[str, FieldMatch]) -> bool:
+def _implies(premise: tuple[str, HeaderOrQueryMatch], conclusion: tuple[str, HeaderOrQueryMatch]) -> bool:
     if premise == conclusion:
         return True
     kind, narrow = premise

@@ -326,7 +326,7 @@ def _applies_internally(document: VirtualService, first_service_port: int) -> bo
     return any(match is None or match.on_egress_listener for match in matches)
 
 
-_ConnectionClass = tuple[bool, str, int | None, str | None, str | None]
+_ConnectionSelector = tuple[bool, str, int | None, str | None, str | None]
 """A class of connections: internal or not, SNI name, port, source and destination subnet. None means any."""
 
 
@@ -347,13 +347,13 @@ def check_route_matches(
 def _check_shadowed_connections(
     document: VirtualService, routes: Sequence[TcpRoutePart], field_path: str
 ) -> Iterator[VirtualServiceFinding]:
-    seen: dict[_ConnectionClass, str] = {}
+    seen: dict[_ConnectionSelector, str] = {}
     for index, route in enumerate(routes):
         for number, match in enumerate(route.match or (ConnectionMatchPart(),)):
             match_path = f"{field_path}[{index}]" + (f".match[{number}]" if route.match else "")
-            classes = _connection_classes(match, document)
+            classes = _connection_selectors(match, document)
             earlier = [
-                next((seen[wide] for wide in _wider_classes(narrow) if wide in seen), "")
+                next((seen[wide] for wide in _wider_selectors(narrow) if wide in seen), "")
                 for narrow in classes
             ]
             if earlier and all(earlier):
@@ -363,7 +363,7 @@ def _check_shadowed_connections(
                 seen |= dict.fromkeys(classes, match_path)
 
 
-def _connection_classes(match: ConnectionMatchPart, document: VirtualService) -> list[_ConnectionClass]:
+def _connection_selectors(match: ConnectionMatchPart, document: VirtualService) -> list[_ConnectionSelector]:
     """Return the connections that a match selects, or none if it needs the caller's labels or namespace."""
     if match.source_labels or match.source_namespace:
         return []
@@ -376,9 +376,9 @@ def _connection_classes(match: ConnectionMatchPart, document: VirtualService) ->
     return list(product(internal_values, names, [match.port], [match.source_subnet], subnets))
 
 
-def _wider_classes(connection_class: _ConnectionClass) -> Iterator[_ConnectionClass]:
+def _wider_selectors(selector: _ConnectionSelector) -> Iterator[_ConnectionSelector]:
     # A wider SNI name shadows nothing, because more specific names are always matched first.
-    is_internal, name, port, source, subnet = connection_class
+    is_internal, name, port, source, subnet = selector
     return product([is_internal], [name], (port, None), (source, None), (subnet, None))
 
 

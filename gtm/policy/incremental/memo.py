@@ -11,39 +11,46 @@ from operator import is_, is_not
 from typing import NamedTuple, TypeVar, TypeVarTuple, cast
 
 from gtm.model.document_base import Part
-from gtm.policy.incremental.tracking import Table, flatten_memo_arguments, invalidated_lookups, track_lookups
+from gtm.policy.incremental.tracking import (
+    MemoTable,
+    flatten_memo_arguments,
+    invalidated_lookups,
+    track_lookups,
+)
 
 Result = TypeVar("Result")
 Key = TypeVar("Key", bound=Hashable)
-Group = TypeVar("Group", bound=Hashable)
+GroupKeyT = TypeVar("GroupKeyT", bound=Hashable)
 Item = TypeVar("Item")
-Arguments = TypeVarTuple("Arguments")
-_Calls = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
+FunctionArguments = TypeVarTuple("FunctionArguments")
+_MemoizedCalls = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
 _ABSENT = object()
 
 
 class _MapState(NamedTuple):
     """The state of one `map_items` call: the result for each item, and the table lookups behind it."""
 
-    input_items: Table
-    result_by_item: Table
+    input_items: MemoTable
+    result_by_item: MemoTable
     lookups_by_item: Mapping[Hashable, frozenset[Hashable]]
 
 
 class Memo:
     """The cached calls of one translation. `previous_calls` is never modified; unused entries are dropped."""
 
-    def __init__(self, previous_calls: _Calls | None = None) -> None:
-        self._calls: _Calls = {}
+    def __init__(self, previous_calls: _MemoizedCalls | None = None) -> None:
+        self._calls: _MemoizedCalls = {}
         self._previous_calls = previous_calls or {}
-        self._changes: dict[tuple[int, int], tuple[Table, Table, set[Hashable]]] = {}
+        self._changes: dict[tuple[int, int], tuple[MemoTable, MemoTable, set[Hashable]]] = {}
         """Changed keys by the ids of two tables. Each entry holds both tables so that the ids stay unique."""
 
     def next_generation(self) -> "Memo":
         """Return the memo for the next translation."""
         return Memo(self._calls)
 
-    def call_nested(self, function: Callable[["Memo", *Arguments], Result], *arguments: *Arguments) -> Result:
+    def call_nested(
+        self, function: Callable[["Memo", *FunctionArguments], Result], *arguments: *FunctionArguments
+    ) -> Result:
         """Like `call`, but pass the function its own memo, which is kept even while the result is cached."""
         cached = self._previous_calls.get((function, None))
         if cached is None or not _is_same_argument(cached[0], arguments):
@@ -53,7 +60,10 @@ class Memo:
         return cast("tuple[Memo, Result]", cached[1])[1]
 
     def call(
-        self, cache_name: Hashable, function: Callable[[*Arguments], Result], *arguments: *Arguments
+        self,
+        cache_name: Hashable,
+        function: Callable[[*FunctionArguments], Result],
+        *arguments: *FunctionArguments,
     ) -> Result:
         """Return a function's result, cached under `cache_name`. Never mutate the arguments or the result."""
         key = function, cache_name
@@ -67,9 +77,9 @@ class Memo:
 
     def map_items(
         self,
-        function: Callable[[Item, *Arguments], Result | None],
+        function: Callable[[Item, *FunctionArguments], Result | None],
         items: Mapping[Key, Item],
-        *arguments: *Arguments,
+        *arguments: *FunctionArguments,
         cache_name: Hashable = "",
     ) -> Mapping[Key, Result]:
         """Map a function over `items`, dropping None results. The order of the results is undefined.
@@ -78,7 +88,7 @@ class Memo:
         function must not rely on the order of those dicts or keep a reference to them.
         """
         flat_arguments = tuple(flatten_memo_arguments(arguments))
-        table = cast("Table", items)
+        table = cast("MemoTable", items)
         previous_arguments, previous_state = self._previous_calls.get(
             (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
         )
@@ -95,14 +105,14 @@ class Memo:
 
     def map_grouped(
         self,
-        function: Callable[[Item, *Arguments], Mapping[Group, Result]],
+        function: Callable[[Item, *FunctionArguments], Mapping[GroupKeyT, Result]],
         items: Mapping[Key, Item],
-        *arguments: *Arguments,
-    ) -> Mapping[Group, Mapping[Key, Result]]:
+        *arguments: *FunctionArguments,
+    ) -> Mapping[GroupKeyT, Mapping[Key, Result]]:
         """Like `map_items`, for a function that returns values by group. The result is by group and item."""
-        new = cast("Mapping[Hashable, Table]", self.map_items(function, items, *arguments))
+        new = cast("Mapping[Hashable, MemoTable]", self.map_items(function, items, *arguments))
         _, cached = self._previous_calls.get((function, Memo.map_grouped), ((), ({}, {})))
-        old, before = cast("tuple[Mapping[Hashable, Table], Mapping[Hashable, Table]]", cached)
+        old, before = cast("tuple[Mapping[Hashable, MemoTable], Mapping[Hashable, MemoTable]]", cached)
         touched: dict[Hashable, dict[Hashable, object]] = {}
         for key in self._changed_keys(old, new):
             for group, value in {**dict.fromkeys(old.get(key, ()), _ABSENT), **new.get(key, {})}.items():
@@ -112,12 +122,12 @@ class Memo:
                     del touched[group][key]
                 else:
                     touched[group][key] = value
-        groups, changed = _apply_updates(
+        groups, changed = _copy_with_updates(
             before, {group: members or None for group, members in touched.items()}
         )
         self._cache_changed_keys(before, groups, changed)
         self._calls[function, Memo.map_grouped] = (), (new, groups)
-        return cast("Mapping[Group, Mapping[Key, Result]]", groups)
+        return cast("Mapping[GroupKeyT, Mapping[Key, Result]]", groups)
 
     def _invalidated_items(
         self,
@@ -141,7 +151,7 @@ class Memo:
             }
         return invalidated
 
-    def _changed_keys(self, old: Table, new: Table) -> set[Hashable]:
+    def _changed_keys(self, old: MemoTable, new: MemoTable) -> set[Hashable]:
         """Return the keys that were added, removed or changed. Each pair of tables is compared once."""
         if old is new:
             return set()
@@ -155,7 +165,7 @@ class Memo:
             self._cache_changed_keys(old, new, changed)
         return self._changes[id(old), id(new)][2]
 
-    def _cache_changed_keys(self, old: Table, new: Table, changed_keys: set[Hashable]) -> None:
+    def _cache_changed_keys(self, old: MemoTable, new: MemoTable, changed_keys: set[Hashable]) -> None:
         self._changes[id(old), id(new)] = old, new, changed_keys
 
 
@@ -180,11 +190,11 @@ def _recompute(
         if item_lookups:
             lookups[key] = frozenset(item_lookups)
             item_lookups.clear()
-    results, changed = _apply_updates(cached_state.result_by_item, new_results)
+    results, changed = _copy_with_updates(cached_state.result_by_item, new_results)
     return _MapState(cached_state.input_items, results, lookups), changed
 
 
-def _apply_updates(cached_results: Table, updates: Table) -> tuple[Table, set[Hashable]]:
+def _copy_with_updates(cached_results: MemoTable, updates: MemoTable) -> tuple[MemoTable, set[Hashable]]:
     """Return the table with `updates` applied (None deletes) and the changed keys. Reuse equal objects."""
     if not cached_results:
         initial = {key: value for key, value in updates.items() if value is not None}

@@ -12,7 +12,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 
-Kind = TypeVar("Kind", bound=DocumentBase)
+DocumentKindT = TypeVar("DocumentKindT", bound=DocumentBase)
 _UNSTORED_REVISION = 1 << 62
 """Greater than any revision, so that resources not yet stored sort last."""
 
@@ -24,27 +24,27 @@ class DocumentsByKind:
         self._world = world
         self._memo = memo or Memo()
 
-    def of(self, *kinds: type[Kind]) -> list[Kind]:
+    def of(self, *kinds: type[DocumentKindT]) -> list[DocumentKindT]:
         """Return the resources of the given kinds, oldest first, then by key."""
         return sort_by_rank(self.by_age(*kinds))
 
-    def by_age(self, *kinds: type[Kind]) -> Mapping[Rank, Kind]:
+    def by_age(self, *kinds: type[DocumentKindT]) -> Mapping[Rank, DocumentKindT]:
         """Return the resources of the given kinds, keyed by a rank of age and key."""
         documents = self._world.documents_of(*kinds)
         create_revisions = self._memo.call(kinds, _create_revisions_of, list(documents), self._world.created)
-        return cast("Mapping[Rank, Kind]", self._ranked((kinds, "age"), documents, create_revisions))
+        return cast("Mapping[Rank, DocumentKindT]", self._ranked((kinds, "age"), documents, create_revisions))
 
-    def by_key(self, kind: type[Kind]) -> Mapping[Rank, Kind]:
+    def by_key(self, kind: type[DocumentKindT]) -> Mapping[Rank, DocumentKindT]:
         """Return the resources of one kind, keyed by a rank that ignores age."""
         documents = self._world.documents_of(kind)
-        return cast("Mapping[Rank, Kind]", self._ranked(kind, documents, [0] * len(documents)))
+        return cast("Mapping[Rank, DocumentKindT]", self._ranked(kind, documents, [0] * len(documents)))
 
     def _ranked(
         self, cache_name: Hashable, documents: Mapping[DocumentKey, Document], create_revisions: list[int]
     ) -> dict[Rank, Document]:
         # Cache the ranks separately, because identical rank objects compare much faster.
         ranks = self._memo.call(cache_name, _ranks, create_revisions, list(documents))
-        return self._memo.call(cache_name, _by_rank, ranks, list(documents.values()))
+        return self._memo.call(cache_name, _keyed_by_rank, ranks, list(documents.values()))
 
 
 def _create_revisions_of(keys: list[DocumentKey], create_revisions: Mapping[DocumentKey, int]) -> list[int]:
@@ -55,5 +55,5 @@ def _ranks(create_revisions: list[int], keys: list[DocumentKey]) -> list[Rank]:
     return list(zip(create_revisions, keys, strict=True))
 
 
-def _by_rank(ranks: list[Rank], documents: list[Document]) -> dict[Rank, Document]:
+def _keyed_by_rank(ranks: list[Rank], documents: list[Document]) -> dict[Rank, Document]:
     return dict(zip(ranks, documents, strict=True))

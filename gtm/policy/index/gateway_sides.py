@@ -3,14 +3,14 @@
 
 from collections.abc import Mapping
 
-from gtm.model.rate_limit import Side
+from gtm.model.rate_limit import RateLimitListener
 
 _GATEWAY_LABELS = frozenset({"istio", "istio.io/gateway-name", "gateway.networking.k8s.io/gateway-name"})
 GATEWAY_KINDS = frozenset({"Gateway", "GatewayClass"})
 """The `targetRefs` kinds that refer to gateways."""
 
 
-def listener_for_labels(labels: Mapping[str, str]) -> Side | None:
+def listener_for_labels(labels: Mapping[str, str]) -> RateLimitListener | None:
     """Return the listener for the Istio gateway that `labels` select, or None if they select no gateway."""
     gateway_names = [
         value for key, value in labels.items() if key in _GATEWAY_LABELS or value.endswith("gateway")

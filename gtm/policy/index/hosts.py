@@ -23,7 +23,7 @@ from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, BackendRefP
 from gtm.model.document.gateway_api.reference_grant import Grant
 from gtm.model.document.index import Rank, TrackedTables, key_by_rank, sort_by_rank
 from gtm.model.ids import PortNumber, ServiceKey
-from gtm.model.traffic import PortChoice
+from gtm.model.traffic import DestinationPort
 from gtm.policy.incremental.memo import Memo
 
 MESH = "mesh"
@@ -214,12 +214,12 @@ class HostIndex(TrackedTables):
         ports = {listener.port for listener in self.attached_listeners(document)}
         return tuple(sorted(ports - {0, *SCHEME_PORTS.values()}))
 
-    def port_of(self, key: ServiceKey | None, requested_port: int | None) -> PortChoice:
+    def port_of(self, key: ServiceKey | None, requested_port: int | None) -> DestinationPort:
         """Return the service port that a destination selects. An unknown port selects the first port."""
         extra_ports = self.ports[key][1:] if key is not None else ()
         if requested_port is None:
-            return PortChoice(preserved_ports=extra_ports)
-        return PortChoice(requested_port if requested_port in extra_ports else 0)
+            return DestinationPort(preserved_ports=extra_ports)
+        return DestinationPort(requested_port if requested_port in extra_ports else 0)
 
     def find(self, host: str, default_namespace: str) -> ServiceKey | None:
         """Return the service for a short name, a namespaced name, a fully qualified name or a public host."""
@@ -279,7 +279,7 @@ def index_service_hosts(
             "", _services_by_gateway_port, keys, memo.map_items(_gateway_ports, services)
         ),
         listeners_by_gateway={
-            name: memo.call(name, _gateway_listeners, gateway) for name, gateway in by_name.items()
+            name: memo.call(name, _gateway_accepted_hosts, gateway) for name, gateway in by_name.items()
         },
         selector_by_gateway={
             name: str(sorted(gateway.spec.selector.items()))
@@ -309,7 +309,7 @@ def _gateway_ports(service: GlobalService) -> list[int] | None:
     return [port.dedicated_gateway_port for port in service.spec.ports if port.dedicated_gateway_port] or None
 
 
-def _gateway_listeners(gateway: Gateway) -> tuple[AcceptedHost, ...]:
+def _gateway_accepted_hosts(gateway: Gateway) -> tuple[AcceptedHost, ...]:
     return tuple(gateway.accepted_hosts)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from gtm.model.document import GlobalService
 from gtm.model.document.global_service import ServicePortPart
 from gtm.model.ids import ServiceKey
-from gtm.model.rate_limit import Side
+from gtm.model.rate_limit import RateLimitListener
 
 
 def port_owners(services: Iterable[GlobalService]) -> dict[int, ServiceKey]:
@@ -38,7 +38,9 @@ def conflicting_ports(
     ]
 
 
-def listeners_with_shadowed_sni(document: GlobalService, port: ServicePortPart) -> frozenset[Side]:
+def listeners_with_shadowed_sni(
+    document: GlobalService, port: ServicePortPart
+) -> frozenset[RateLimitListener]:
     """Return the listeners on which the service's SNI names route to an earlier port instead of this one.
 
     All ports share the names, so the first port gets them. On the public listener, HTTP ports also use TLS.
@@ -46,5 +48,7 @@ def listeners_with_shadowed_sni(document: GlobalService, port: ServicePortPart) 
     earlier_protocols = {
         earlier_port.protocol for earlier_port in document.spec.ports[: document.spec.ports.index(port)]
     }
-    internal: frozenset[Side] = frozenset({"egress"} if "TLS" in earlier_protocols else ())
-    return internal | (frozenset[Side]({"public"}) if earlier_protocols - {"TCP"} else frozenset())
+    internal: frozenset[RateLimitListener] = frozenset({"egress"} if "TLS" in earlier_protocols else ())
+    return internal | (
+        frozenset[RateLimitListener]({"public"}) if earlier_protocols - {"TCP"} else frozenset()
+    )

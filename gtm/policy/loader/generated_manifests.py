@@ -34,20 +34,20 @@ def without_server_fields(manifest: dict[str, Raw]) -> dict[str, Raw]:
     return {**{key: item for key, item in manifest.items() if key != "status"}, "metadata": user_metadata}
 
 
-def without_nulls(value: Raw, null_keys_to_keep: Collection[object]) -> Raw:
+def without_nulls(value: Raw, unknown_keys_to_keep: Collection[object]) -> Raw:
     """Remove the keys whose value is null, as the Kubernetes API server does.
 
-    The `null_keys_to_keep` stay, so that they are still reported. So do the nulls in an EnvoyFilter's
+    The `unknown_keys_to_keep` stay, so that they are still reported. So do the nulls in an EnvoyFilter's
     patches.
     """
     if isinstance(value, list):
-        return [without_nulls(item, null_keys_to_keep) for item in value]
+        return [without_nulls(item, unknown_keys_to_keep) for item in value]
     if not isinstance(value, dict):
         return value
     return {
-        key: item if key == "value" else without_nulls(item, null_keys_to_keep)
+        key: item if key == "value" else without_nulls(item, unknown_keys_to_keep)
         for key, item in value.items()
-        if item is not None or key in null_keys_to_keep or not _KEY.fullmatch(str(key))
+        if item is not None or key in unknown_keys_to_keep or not _KEY.fullmatch(str(key))
     }
 
 
@@ -58,11 +58,11 @@ def with_lowercase_memquota(manifest: dict[str, Raw]) -> dict[str, Raw]:
     return {key: _lowercase_memquota(key, item) for key, item in manifest.items()}
 
 
-def _lowercase_memquota(field_name: str, value: Raw) -> Raw:
+def _lowercase_memquota(manifest_field_name: str, value: Raw) -> Raw:
     if isinstance(value, list):
-        return [_lowercase_memquota(field_name, item) for item in value]
+        return [_lowercase_memquota(manifest_field_name, item) for item in value]
     if isinstance(value, dict):
         return {name: _lowercase_memquota(name, item) for name, item in value.items()}
-    if isinstance(value, str) and field_name in {"kind", "adapter", "compiledAdapter", "handler"}:
+    if isinstance(value, str) and manifest_field_name in {"kind", "adapter", "compiledAdapter", "handler"}:
         return _OLD_MEMQUOTA.sub("memquota", value)
     return value

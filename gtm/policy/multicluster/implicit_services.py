@@ -28,14 +28,14 @@ IMPLIED_BY_ANNOTATION = "gtm.internal/implied-by"
 FIRST_PORT, PORT_COUNT = 20000, 10000
 """The gateway port range for plain TCP ports. A hash of the service and port number selects the port."""
 _IMPLICIT_AGE_OFFSET = 1 << 62
-Reports = Map[ClusterName, ServiceReport]
+ReportsByCluster = Map[ClusterName, ServiceReport]
 
 
 @dataclass(frozen=True, slots=True)
-class _ExportedService:
+class _FleetExportedService:
     """An exported service, and the reports that it was derived from."""
 
-    reports: Reports = field(compare=False)
+    reports: ReportsByCluster = field(compare=False)
     creation_time_sort_key: int
     clusters: tuple[ClusterName, ...]
     headless: bool
@@ -51,19 +51,19 @@ class _ImplicitService:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ImplicitServices:
+class ImplicitServiceState:
     """The explicit and implicit resources together, with the inputs that they were built from."""
 
     stored_documents: Map[DocumentKey, Document] = field(default_factory=Map)
     stored_create_revisions: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
-    reports_by_service: Map[ServiceKey, Reports] = field(default_factory=Map)
-    exported: Mapping[ServiceKey, _ExportedService] = field(default_factory=dict)
+    reports_by_service: Map[ServiceKey, ReportsByCluster] = field(default_factory=Map)
+    exported: Mapping[ServiceKey, _FleetExportedService] = field(default_factory=dict)
     implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
     all_documents: Map[DocumentKey, Document] = field(default_factory=Map)
     create_revisions: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
 
 
-def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitServices:
+def add_implicit_services(world: World, previous: ImplicitServiceState) -> ImplicitServiceState:
     """Add implicit services to the resources of `world`. Unchanged objects are reused from `previous`."""
     has_same_documents = (
         previous.stored_documents is world.documents and previous.stored_create_revisions is world.created
@@ -92,7 +92,7 @@ def add_implicit_services(world: World, previous: ImplicitServices) -> ImplicitS
             for key in implicit
         }
         created = world.created.update(ages) if implicit else world.created
-    return ImplicitServices(
+    return ImplicitServiceState(
         stored_documents=world.documents,
         stored_create_revisions=world.created,
         reports_by_service=world.services,
@@ -109,8 +109,8 @@ def is_implied(document: Document) -> bool:
 
 
 def _exported_services(
-    world: World, keys: Iterable[ServiceKey], previous_services: Mapping[ServiceKey, _ExportedService]
-) -> Iterator[tuple[ServiceKey, _ExportedService]]:
+    world: World, keys: Iterable[ServiceKey], previous_services: Mapping[ServiceKey, _FleetExportedService]
+) -> Iterator[tuple[ServiceKey, _FleetExportedService]]:
     """Yield those services that are exported and have no GlobalService. Reuse unchanged results."""
     for key in keys:
         reports = world.services.get(key)
@@ -126,10 +126,10 @@ def _exported_services(
         if exports:
             yield key, _read_exports(reports, exports)
         elif exposed := {name: report for name, report in reports.items() if report.hosts}:
-            yield key, _read_exposed(reports, exposed)
+            yield key, _read_ingress_service(reports, exposed)
 
 
-def _read_exports(reports: Reports, exports: Mapping[ClusterName, Export]) -> _ExportedService:
+def _read_exports(reports: ReportsByCluster, exports: Mapping[ClusterName, Export]) -> _FleetExportedService:
     merged = merge_exports(exports)
     tcp_ports = {port.port for port in merged.ports if port.transport == "TCP"}
     ports: dict[int, ServicePort] = {}
@@ -137,7 +137,7 @@ def _read_exports(reports: Reports, exports: Mapping[ClusterName, Export]) -> _E
         for port in reports[cluster].ports:
             if port.port in tcp_ports and all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
-    return _ExportedService(
+    return _FleetExportedService(
         reports,
         _timestamp_sort_key(merged.oldest.since),
         merged.clusters,
@@ -146,22 +146,24 @@ def _read_exports(reports: Reports, exports: Mapping[ClusterName, Export]) -> _E
     )
 
 
-def _read_exposed(reports: Reports, exposed_reports: Mapping[ClusterName, ServiceReport]) -> _ExportedService:
+def _read_ingress_service(
+    reports: ReportsByCluster, reports_with_hosts: Mapping[ClusterName, ServiceReport]
+) -> _FleetExportedService:
     """Read a service that is only behind an ingress. Its age is that of its oldest Ingress or route."""
     since = {
         name: report.exposure.since
-        for name, report in exposed_reports.items()
+        for name, report in reports_with_hosts.items()
         if isinstance(report.exposure, Exposure)
     }
     ports: dict[int, ServicePort] = {}
-    for cluster in sorted(exposed_reports, key=lambda name: (since[name], name)):
-        for port in exposed_reports[cluster].ports:
+    for cluster in sorted(reports_with_hosts, key=lambda name: (since[name], name)):
+        for port in reports_with_hosts[cluster].ports:
             if all(port.name != added.name for added in ports.values()):
                 ports.setdefault(port.port, port)
-    return _ExportedService(
+    return _FleetExportedService(
         reports,
         _timestamp_sort_key(min(since.values())),
-        tuple(sorted(exposed_reports)),
+        tuple(sorted(reports_with_hosts)),
         False,
         tuple(ports.values()),
     )
@@ -174,7 +176,7 @@ def _timestamp_sort_key(timestamp: str) -> int:
 
 def _build_implicit_services(
     world: World,
-    exported: Mapping[ServiceKey, _ExportedService],
+    exported: Mapping[ServiceKey, _FleetExportedService],
     previous_services: Mapping[DocumentKey, _ImplicitService],
 ) -> Iterator[tuple[DocumentKey, _ImplicitService]]:
     """Build implicit services oldest first, so older ones pick gateway ports first. Reuse unchanged ones."""
@@ -201,7 +203,7 @@ def _build_implicit_services(
 
 def _build_global_service(
     key: ServiceKey,
-    service: _ExportedService,
+    service: _FleetExportedService,
     port_and_gateway_ports: Iterable[tuple[ServicePort, int | None]],
 ) -> GlobalService:
     metadata = {

@@ -62,7 +62,7 @@ from gtm.settings.validation_errors import suggest_name
 _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
 """Claims with space-delimited values (RFC 8693, section 4.2, and an Istio convention)."""
 Policy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
-Targeting = TypeVar("Targeting", bound=SelectingDocument)
+SelectingDocumentT = TypeVar("SelectingDocumentT", bound=SelectingDocument)
 SecurityFinding = tuple[Policy, str, str, str]
 """Resource, path, message, hint."""
 
@@ -137,8 +137,8 @@ def selects_service(service: GlobalService, document: SelectingDocument) -> bool
 
 
 def by_target(
-    documents: Ranked[Targeting], index_keys: Mapping[Rank, list[IndexKeys]] | None = None
-) -> Index[GlobalService, Targeting]:
+    documents: Ranked[SelectingDocumentT], index_keys: Mapping[Rank, list[IndexKeys]] | None = None
+) -> Index[GlobalService, SelectingDocumentT]:
     """Index resources by the services that they select.
 
     `index_keys` can supply cached results of `selector_index_keys`.
@@ -318,10 +318,10 @@ def check_security_policies(
         if not selects_ingress_gateway(document) and not matched:
             yield document, "spec", "matches no GlobalService", "select one by its labels or name"
         elif selects_ingress_gateway(document):
-            yield from _check_gateway_scope(document, service_namespaces)
+            yield from _check_gateway_policy_reach(document, service_namespaces)
     for policy, matched in policy_index.subjects_by_item(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
-            caveat = _tcp_caveat(matched)
+            caveat = _deny_all_tcp_caveat(matched)
             message = f"has no rules, so it denies every request that no other policy allows{caveat}"
             yield policy, "spec.rules", message, "add rules if this is unintended"
         if not trust_domain_aliases or selects_ingress_gateway(policy):
@@ -334,14 +334,14 @@ def check_security_policies(
         yield from _check_deny_all(service, policy_index.of(service))
 
 
-def _tcp_caveat(services: Iterable[GlobalService]) -> str:
+def _deny_all_tcp_caveat(services: Iterable[GlobalService]) -> str:
     """Return the caveat to a deny-all warning for services with TCP or TLS ports."""
     if any(port.protocol in {"TCP", "TLS"} for service in services for port in service.spec.ports):
         return "; connections routed to other services or ports are checked only between clusters"
     return ""
 
 
-def _check_gateway_scope(document: Policy, service_namespaces: set[str]) -> Iterator[SecurityFinding]:
+def _check_gateway_policy_reach(document: Policy, service_namespaces: set[str]) -> Iterator[SecurityFinding]:
     """Report a namespace's gateway policy that also affects others, since all share the public listener."""
     namespace = document.metadata.namespace or ""
     if namespace in service_namespaces and (affected := sorted(service_namespaces - {namespace})):
@@ -451,7 +451,7 @@ def _check_deny_all(
     allow = [policy for policy in policies if policy.action == "ALLOW"]
     for policy in deny:
         if all(_access_policy(policy, single_port).condition == ALWAYS for single_port in service.by_port()):
-            message = f"denies every request to {service.service}{_tcp_caveat([service])}"
+            message = f"denies every request to {service.service}{_deny_all_tcp_caveat([service])}"
             yield policy, "spec.rules", message, "limit the rules to the requests to deny"
     if allow and all(
         _access_policy(policy, single_port).condition == NEVER
@@ -461,5 +461,5 @@ def _check_deny_all(
         for policy in allow:
             if policy.spec.rules:
                 message = f"denies every request to {service.service}, because no ALLOW rule can match"
-                message += _tcp_caveat([service])
+                message += _deny_all_tcp_caveat([service])
                 yield policy, "spec.rules", message, "add a rule that can match"

@@ -14,8 +14,8 @@ from gtm.model.document.istio.tcp_route import ConnectionMatchPart, TcpRoutePart
 from gtm.policy.index.gateway_sides import listener_for_labels
 from gtm.policy.index.hosts import MESH
 
-_Match = TypeVar("_Match", HttpMatchPart, ConnectionMatchPart)
-_Route = TypeVar("_Route", HttpRoutePart, TcpRoutePart)
+_IstioMatchT = TypeVar("_IstioMatchT", HttpMatchPart, ConnectionMatchPart)
+_IstioRouteT = TypeVar("_IstioRouteT", HttpRoutePart, TcpRoutePart)
 _EGRESS_HOST_MARKER = "egressgateway"
 """The substring that identifies the host of an Istio egress gateway."""
 
@@ -56,16 +56,16 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     def to_mesh(gateways: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(dict.fromkeys(MESH if is_egress(name) else name for name in gateways))
 
-    def rewrite_match(match: _Match) -> _Match:
+    def rewrite_match(match: _IstioMatchT) -> _IstioMatchT:
         update: dict[str, object] = {"gateways": to_mesh(match.gateways)}
         if match.gateways and all(map(is_egress, match.gateways)):
             # The port belongs to the removed hop.
             update["port"] = None
         return match.model_copy(update=update)
 
-    def rewrite_routes(routes: Sequence[_Route], default_match: _Match) -> tuple[_Route, ...]:
+    def rewrite_routes(routes: Sequence[_IstioRouteT], empty_match: _IstioMatchT) -> tuple[_IstioRouteT, ...]:
         return tuple(
-            _disable_route(route, default_match)
+            _disable_route(route, empty_match)
             if route.route and all(is_egress_gateway(target.destination.host) for target in route.route)
             else route.model_copy(update={"match": tuple(map(rewrite_match, route.match))})
             for route in routes
@@ -79,11 +79,11 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     return document.model_copy(update={"spec": spec.model_copy(update=update)})
 
 
-def _disable_route(route: _Route, default_match: _Match) -> _Route:
+def _disable_route(route: _IstioRouteT, empty_match: _IstioMatchT) -> _IstioRouteT:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
     unmatchable_condition = {"source_namespace": "-"}
     matches = tuple(
-        match.model_copy(update=unmatchable_condition) for match in (route.match or (default_match,))
+        match.model_copy(update=unmatchable_condition) for match in (route.match or (empty_match,))
     )
     return route.model_copy(update={"match": matches, "route": ()})
 

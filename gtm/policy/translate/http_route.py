@@ -34,16 +34,16 @@ from gtm.model.traffic import (
     NO_CHANGE,
     Cors,
     Destination,
-    FieldMatch,
     FixedResponse,
     HeaderChange,
+    HeaderOrQueryMatch,
     HostRules,
+    HttpRoutingRule,
     Match,
     Mirror,
     Redirect,
     Retry,
     Rewrite,
-    Rule,
     Session,
     TextMatch,
 )
@@ -52,13 +52,13 @@ from gtm.policy.index.hosts import SCHEME_PORTS, HostIndex, host_breadth, hosts_
 from gtm.policy.translate.virtual_service_owners import NO_OWNERS, VirtualServiceHostOwners
 
 RouteDocument = HTTPRoute | GRPCRoute
-RulePart = HttpRouteRulePart | GrpcRouteRulePart
+HttpOrGrpcRulePart = HttpRouteRulePart | GrpcRouteRulePart
 _ANY_NAME = "[^/]+"
 """A regex for any gRPC service or method name."""
 _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request")
 
 
-class RouteCallerScope(NamedTuple):
+class RouteListenerScope(NamedTuple):
     """A route's traffic: internal callers on `called_service_ports` (empty means all), and public clients.
 
     `host_breadth` is the specificity of the host name that matched.
@@ -69,14 +69,14 @@ class RouteCallerScope(NamedTuple):
     called_service_ports: frozenset[int] = frozenset()
     host_breadth: tuple[bool, int] = (False, 0)
 
-    def joined(self, other: "RouteCallerScope") -> "RouteCallerScope":
+    def joined(self, other: "RouteListenerScope") -> "RouteListenerScope":
         """Return the union of both."""
         has_all_ports = any(
             scope.for_internal_callers and not scope.called_service_ports for scope in (self, other)
         )
         ports = frozenset[int]() if has_all_ports else self.called_service_ports | other.called_service_ports
         public = self.for_public_clients or other.for_public_clients
-        return RouteCallerScope(
+        return RouteListenerScope(
             self.for_internal_callers or other.for_internal_callers,
             public,
             ports,
@@ -84,7 +84,7 @@ class RouteCallerScope(NamedTuple):
         )
 
 
-_Attachment = tuple[RouteDocument, dict[str, RouteCallerScope]]
+_RouteWithHostScopes = tuple[RouteDocument, dict[str, RouteListenerScope]]
 """A route, and the traffic that it applies to for each authority of one service."""
 
 
@@ -105,8 +105,8 @@ def route_rules(
 
 def _attachments(
     document: RouteDocument, host_index: HostIndex, owners: VirtualServiceHostOwners
-) -> dict[ServiceKey, _Attachment]:
-    attachments: dict[ServiceKey, _Attachment] = {}
+) -> dict[ServiceKey, _RouteWithHostScopes]:
+    attachments: dict[ServiceKey, _RouteWithHostScopes] = {}
     if not document.spec.rules:
         return attachments
     for key, host, scope in route_attachments(document, host_index):
@@ -118,12 +118,14 @@ def _attachments(
     return attachments
 
 
-def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostIndex) -> tuple[HostRules, ...]:
-    scopes_by_host: dict[str, list[tuple[Rank, RouteCallerScope]]] = {}
+def _service_rules(
+    attachments: Mapping[Rank, _RouteWithHostScopes], host_index: HostIndex
+) -> tuple[HostRules, ...]:
+    scopes_by_host: dict[str, list[tuple[Rank, RouteListenerScope]]] = {}
     for rank in sorted(attachments):
         for host, scope in attachments[rank][1].items():
             scopes_by_host.setdefault(host, []).append((rank, scope))
-    groups: dict[tuple[tuple[Rank, RouteCallerScope], ...], set[str]] = {}
+    groups: dict[tuple[tuple[Rank, RouteListenerScope], ...], set[str]] = {}
     for host, scopes in scopes_by_host.items():
         groups.setdefault(tuple(scopes), set()).add(host)
     host_rules = []
@@ -140,7 +142,7 @@ def _service_rules(attachments: Mapping[Rank, _Attachment], host_index: HostInde
 
 def route_attachments(
     document: RouteDocument, host_index: HostIndex
-) -> Iterator[tuple[ServiceKey, str, RouteCallerScope]]:
+) -> Iterator[tuple[ServiceKey, str, RouteListenerScope]]:
     """Yield each service and authority that a route attaches to, with the traffic that it applies to."""
     namespace = document.metadata.namespace or ""
     for parent in document.spec.parent_refs:
@@ -154,7 +156,7 @@ def route_attachments(
             if not ports <= set(service_ports):
                 continue
             for host in sorted(host_index.authorities_by_service.get(key, ())):
-                yield key, host, RouteCallerScope(for_internal_callers=True, called_service_ports=ports)
+                yield key, host, RouteListenerScope(for_internal_callers=True, called_service_ports=ports)
     listeners = host_index.attached_listeners(document)
     if not listeners:
         return
@@ -165,21 +167,21 @@ def route_attachments(
                     yield (
                         key,
                         host,
-                        RouteCallerScope(for_public_clients=True, host_breadth=host_breadth(name)),
+                        RouteListenerScope(for_public_clients=True, host_breadth=host_breadth(name)),
                     )
 
 
 def translate_route(
-    document: RouteDocument, scope: RouteCallerScope, host_index: HostIndex
-) -> Iterator[Rule]:
+    document: RouteDocument, scope: RouteListenerScope, host_index: HostIndex
+) -> Iterator[HttpRoutingRule]:
     """Translate a route into one rule per match."""
-    rules: Sequence[RulePart] = document.spec.rules
+    rules: Sequence[HttpOrGrpcRulePart] = document.spec.rules
     for index, rule in enumerate(rules):
-        for path, match in _matches(rule, scope):
+        for path, match in _translate_rule_matches(rule, scope):
             yield _rule(document, index, path, match, host_index)
 
 
-def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
+def precedence(rule: HttpRoutingRule) -> tuple[int, int, int, int, int]:
     """Return the Gateway API sort key of a rule with one match. A stable sort leaves older rules first.
 
     gRPC rules sort by the length of the service name, then of the method name.
@@ -195,7 +197,9 @@ def precedence(rule: Rule) -> tuple[int, int, int, int, int]:
     return rank, -len(path.value), -len(methods), len(methods) - len(match.headers), -len(match.query_params)
 
 
-def _matches(rule: RulePart, scope: RouteCallerScope) -> Iterator[tuple[str, Match]]:
+def _translate_rule_matches(
+    rule: HttpOrGrpcRulePart, scope: RouteListenerScope
+) -> Iterator[tuple[str, Match]]:
     """Yield each match with the path prefix that it consumes."""
     internal, public, ports, _ = scope
     if isinstance(rule, GrpcRouteRulePart):
@@ -217,7 +221,9 @@ def _matches(rule: RulePart, scope: RouteCallerScope) -> Iterator[tuple[str, Mat
     for match in rule.matches or (HttpRouteMatchPart(),):
         kind, value = match.path.type, match.path.value
         method = (
-            (FieldMatch(":method", TextMatch("exact", match.method)),) if match.method is not None else ()
+            (HeaderOrQueryMatch(":method", TextMatch("exact", match.method)),)
+            if match.method is not None
+            else ()
         )
         yield (
             value if kind == "PathPrefix" else "/",
@@ -239,12 +245,12 @@ _PATHS = {
 }
 
 
-def _field_matches(matches: Sequence[ValueMatchPart]) -> tuple[FieldMatch, ...]:
+def _field_matches(matches: Sequence[ValueMatchPart]) -> tuple[HeaderOrQueryMatch, ...]:
     """Translate header or query matches. If a name is repeated, the first match is used."""
-    by_name: dict[str, FieldMatch] = {}
+    by_name: dict[str, HeaderOrQueryMatch] = {}
     for match in matches:
         text = TextMatch("exact" if match.type == "Exact" else "regex", match.value)
-        by_name.setdefault(match.name, FieldMatch(match.name, text))
+        by_name.setdefault(match.name, HeaderOrQueryMatch(match.name, text))
     return tuple(by_name.values())
 
 
@@ -262,7 +268,7 @@ def _grpc_path(match: MethodMatchPart) -> TextMatch:
 
 def _rule(
     document: RouteDocument, rule_index: int, matched_prefix: str, match: Match, host_index: HostIndex
-) -> Rule:
+) -> HttpRoutingRule:
     rule = document.spec.rules[rule_index]
     filters = {route_filter.type: route_filter for route_filter in rule.filters}
     redirect = filters.get("RequestRedirect")
@@ -287,7 +293,7 @@ def _rule(
             redirect.request_redirect, matched_prefix, host_index.custom_listener_ports(document)
         )
     http_rule = rule if isinstance(rule, HttpRouteRulePart) else HttpRouteRulePart()
-    return Rule(
+    return HttpRoutingRule(
         name=f"{document.metadata.name}/{rule.name or rule_index}",
         matches=(translated_redirect.narrowed(match) if translated_redirect is not None else match,),
         destinations=destinations,

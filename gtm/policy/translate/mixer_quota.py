@@ -35,14 +35,14 @@ from gtm.model.syntax.mixer_expression import (
     AttributeComparison,
     MixerAttribute,
     MixerValueExpression,
-    parse_condition,
-    parse_value,
+    parse_mixer_condition,
+    parse_mixer_value,
 )
-from gtm.model.traffic import FieldMatch, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
 from gtm.policy.translate.rate_limit import path_header_match
 from gtm.policy.translate.virtual_service import translate_string_match
 
-_Named = TypeVar("_Named", bound=MixerDocument)
+_MixerDocumentT = TypeVar("_MixerDocumentT", bound=MixerDocument)
 ROOT = "istio-system"
 """Rules in this namespace apply to all services. Other rules apply only to their own namespace."""
 _MAX_CLIENT_KEYS = 4
@@ -106,9 +106,9 @@ def _bound_names(binding: QuotaSpecBinding) -> list[IndexKeys]:
 
 
 def _by_name(
-    documents: Iterable[_Named],
-    get_lookup_names: Callable[[_Named], list[str]] = lambda document: [document.metadata.name],
-) -> Index[Iterable[str], _Named]:
+    documents: Iterable[_MixerDocumentT],
+    get_lookup_names: Callable[[_MixerDocumentT], list[str]] = lambda document: [document.metadata.name],
+) -> Index[Iterable[str], _MixerDocumentT]:
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,
@@ -129,7 +129,7 @@ class _ResolvedExpression:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _QuotaCharge:
+class _ResolvedQuota:
     """A quota that a service's requests are charged to, and the conditions for the charge."""
 
     limit_name_prefix: str
@@ -137,8 +137,8 @@ class _QuotaCharge:
     quota: QuotaPart
     dimensions: dict[str, _ResolvedExpression]
     cost_per_request: int
-    matches: tuple[FieldMatch, ...]
-    exemptions: tuple[tuple[FieldMatch, ...], ...] = field(default=())
+    matches: tuple[HeaderOrQueryMatch, ...]
+    exemptions: tuple[tuple[HeaderOrQueryMatch, ...], ...] = field(default=())
 
 
 def read_mixer(documents: Iterable[DocumentBase]) -> MixerResources:
@@ -234,7 +234,7 @@ def dimensions(instance: MixerInstance | MixerQuota) -> dict[str, str]:
 
 def _charges(
     name_prefix: str, rule: QuotaRulePart, charge: ChargePart, service: GlobalService, mixer: MixerResources
-) -> Iterator[_QuotaCharge]:
+) -> Iterator[_ResolvedQuota]:
     clauses = tuple(
         _match_or_constant(
             _resolve_value((_attribute(attribute),), service), translate_string_match(text), should_match=True
@@ -249,7 +249,7 @@ def _charges(
             if mixer_rule.metadata.namespace not in {ROOT, service.metadata.namespace}:
                 continue
             conditions = [
-                _evaluate(comparison, service) for comparison in parse_condition(mixer_rule.spec.match)
+                _evaluate(comparison, service) for comparison in parse_mixer_condition(mixer_rule.spec.match)
             ]
             if False in conditions or False in clauses:
                 continue
@@ -263,34 +263,34 @@ def _charges(
                 None,
             )
             if quota is not None:
-                yield _QuotaCharge(
+                yield _ResolvedQuota(
                     limit_name_prefix=f"{name_prefix}-{instance.metadata.name}-{mixer_rule.metadata.name}",
                     bucket_group_prefix=f"{mixer_rule.key} {handler.key} {instance.key}",
                     quota=quota,
                     dimensions={
-                        key: _resolve_value(parse_value(text), service)
+                        key: _resolve_value(parse_mixer_value(text), service)
                         for key, text in dimensions(instance).items()
                     },
                     cost_per_request=charge.charge,
                     matches=tuple(
-                        check for check in (*clauses, *conditions) if isinstance(check, FieldMatch)
+                        check for check in (*clauses, *conditions) if isinstance(check, HeaderOrQueryMatch)
                     ),
                 )
 
 
-def _limits(charge: _QuotaCharge) -> Iterator[RateLimitRule]:
+def _limits(charge: _ResolvedQuota) -> Iterator[RateLimitRule]:
     """Yield one limit for each override that can match, and one for all other requests."""
     headers = [
         dimension.header_name for dimension in charge.dimensions.values() if dimension.header_name is not None
     ]
     client_keys = tuple(dict.fromkeys(headers))[:_MAX_CLIENT_KEYS]
-    exemptions: list[tuple[FieldMatch, ...]] = []
+    exemptions: list[tuple[HeaderOrQueryMatch, ...]] = []
     quotas: list[QuotaPart | QuotaOverridePart] = [*charge.quota.overrides, charge.quota]
     for number, quota in enumerate(quotas):
         checks = _override_checks(quota, charge)
         if False in checks:
             continue
-        matches = tuple(check for check in checks if isinstance(check, FieldMatch))
+        matches = tuple(check for check in checks if isinstance(check, HeaderOrQueryMatch))
         window = quota.valid_duration or charge.quota.valid_duration
         yield RateLimitRule(
             name=f"{charge.limit_name_prefix}-{number}",
@@ -308,7 +308,9 @@ def _limits(charge: _QuotaCharge) -> Iterator[RateLimitRule]:
         exemptions.append(matches)
 
 
-def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _QuotaCharge) -> list[FieldMatch | bool]:
+def _override_checks(
+    quota: QuotaPart | QuotaOverridePart, charge: _ResolvedQuota
+) -> list[HeaderOrQueryMatch | bool]:
     if isinstance(quota, QuotaPart):
         return []
     return [
@@ -319,7 +321,7 @@ def _override_checks(quota: QuotaPart | QuotaOverridePart, charge: _QuotaCharge)
     ]
 
 
-def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldMatch | bool:
+def _evaluate(comparison: AttributeComparison, service: GlobalService) -> HeaderOrQueryMatch | bool:
     return _match_or_constant(
         _resolve_value(comparison.value, service), comparison.text_match, should_match=comparison.should_match
     )
@@ -327,7 +329,7 @@ def _evaluate(comparison: AttributeComparison, service: GlobalService) -> FieldM
 
 def _match_or_constant(
     resolved: _ResolvedExpression, text_match: TextMatch, *, should_match: bool
-) -> FieldMatch | bool:
+) -> HeaderOrQueryMatch | bool:
     """Return a header match, or a constant if the result doesn't depend on the request."""
     if resolved.header_name is None:
         return (
@@ -341,25 +343,25 @@ def _match_or_constant(
         and text_match.value == resolved.fallback_literal
     ):
         # The fallback literal matches when the header is missing.
-        return FieldMatch(resolved.header_name, TextMatch("present"), invert=should_match)
+        return HeaderOrQueryMatch(resolved.header_name, TextMatch("present"), invert=should_match)
     match = (
         path_header_match(text_match)
         if resolved.header_name == ":path"
-        else FieldMatch(resolved.header_name, text_match)
+        else HeaderOrQueryMatch(resolved.header_name, text_match)
     )
-    return FieldMatch(match.name, match.value_match, invert=not should_match)
+    return HeaderOrQueryMatch(match.name, match.value_match, invert=not should_match)
 
 
-def _matches_text(value: str, text_match: TextMatch) -> bool:
+def _matches_text(literal: str, text_match: TextMatch) -> bool:
     if text_match.kind == "prefix":
-        return value.startswith(text_match.value)
+        return literal.startswith(text_match.value)
     if text_match.kind == "regex":
-        return re.fullmatch(text_match.value, value) is not None
-    return text_match.kind == "present" or value == text_match.value
+        return re.fullmatch(text_match.value, literal) is not None
+    return text_match.kind == "present" or literal == text_match.value
 
 
 def _attribute(text: str) -> MixerAttribute:
-    attribute = parse_value(text)[0]
+    attribute = parse_mixer_value(text)[0]
     assert isinstance(attribute, MixerAttribute)
     return attribute
 

@@ -11,7 +11,7 @@ import re
 from gtm.model.document import GlobalService
 from gtm.model.document.rate_limits import EachClientPart, LimitedRequestsPart, RateLimitPart
 from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceLimits
-from gtm.model.traffic import FieldMatch, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
 from gtm.policy.translate.virtual_service import translate_string_match
 
 
@@ -32,13 +32,13 @@ def translate_rate_limits(
     )
 
 
-def path_header_match(text: TextMatch) -> FieldMatch:
+def path_header_match(text: TextMatch) -> HeaderOrQueryMatch:
     """Convert a path match to a match on the `:path` header, which includes the query string."""
     if text.kind == "exact":
-        return FieldMatch(":path", TextMatch("regex", re.escape(text.value) + r"(?:[?#].*)?"))
+        return HeaderOrQueryMatch(":path", TextMatch("regex", re.escape(text.value) + r"(?:[?#].*)?"))
     if text.kind == "regex":
-        return FieldMatch(":path", TextMatch("regex", f"(?:{text.value})(?:[?#].*)?"))
-    return FieldMatch(":path", text)
+        return HeaderOrQueryMatch(":path", TextMatch("regex", f"(?:{text.value})(?:[?#].*)?"))
+    return HeaderOrQueryMatch(":path", text)
 
 
 def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -> RateLimitRule:
@@ -58,13 +58,13 @@ def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -
     )
 
 
-def _field_matches(match: LimitedRequestsPart) -> tuple[FieldMatch, ...]:
+def _field_matches(match: LimitedRequestsPart) -> tuple[HeaderOrQueryMatch, ...]:
     fields = [path_header_match(translate_string_match(match.path))] if match.path is not None else []
     if match.methods:
-        fields.append(FieldMatch(":method", TextMatch("regex", "|".join(match.methods))))
+        fields.append(HeaderOrQueryMatch(":method", TextMatch("regex", "|".join(match.methods))))
     return (
         *fields,
-        *(FieldMatch(name, translate_string_match(value)) for name, value in match.headers.items()),
+        *(HeaderOrQueryMatch(name, translate_string_match(value)) for name, value in match.headers.items()),
     )
 
 

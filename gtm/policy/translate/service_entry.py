@@ -45,7 +45,7 @@ def translate_service_entries(
     `entries` must be sorted oldest first. A TLS port becomes HTTP if `rules` configure TLS origination for
     it.
     """
-    owned_hosts = _service_by_name(services)
+    owned_hosts = _service_keys_by_host(services)
     ports: dict[ServiceKey, dict[int, EntryPortPart]] = {}
     endpoints: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
     keys: dict[str, ServiceKey] = {}
@@ -84,7 +84,7 @@ def service_if_related(
     """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
     return (
         service
-        if any(host.partition(".")[0] in entry_first_label_set for host in _service_by_name([service]))
+        if any(host.partition(".")[0] in entry_first_label_set for host in _service_keys_by_host([service]))
         else None
     )
 
@@ -108,7 +108,7 @@ def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:
     )
 
 
-def _service_by_name(services: Iterable[GlobalService]) -> dict[str, ServiceKey]:
+def _service_keys_by_host(services: Iterable[GlobalService]) -> dict[str, ServiceKey]:
     """Map every name of each GlobalService to that service."""
     return {
         host: service.service
@@ -156,7 +156,7 @@ def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
 ) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
-    owners = _service_by_name(services)
+    owners = _service_keys_by_host(services)
     external = translate_service_entries(entries, services)
     gateway_ports = port_owners([*services, *external.values()])
     keys = {key.name: key for key in external}

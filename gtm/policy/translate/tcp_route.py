@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from gtm.model.document import GlobalService, TCPRoute, TLSRoute
 from gtm.model.document.global_service import ServicePortPart
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import ConnectionRule, Destination, PortChoice
+from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, HostIndex
 from gtm.policy.translate.virtual_service_tcp import (
@@ -21,14 +21,14 @@ from gtm.policy.translate.virtual_service_tcp import (
 )
 from gtm.settings.validation_errors import suggest_name
 
-ConnectionDocument = TCPRoute | TLSRoute
-ConnectionRouteFinding = tuple[Severity, ConnectionDocument, str, str, str]
+TcpOrTlsRoute = TCPRoute | TLSRoute
+ConnectionRouteFinding = tuple[Severity, TcpOrTlsRoute, str, str, str]
 """Severity, document, path, message, hint."""
 _CLOSED = "its connections are closed"
 
 
 def translate_connection_routes(
-    documents: Sequence[ConnectionDocument], host_index: HostIndex, services: Services
+    documents: Sequence[TcpOrTlsRoute], host_index: HostIndex, services: Services
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port. `documents` must be sorted oldest first."""
     rules_by_port: dict[ServicePortKey, list[ConnectionRule]] = {}
@@ -39,7 +39,7 @@ def translate_connection_routes(
 
 
 def _rules(
-    document: ConnectionDocument, host_index: HostIndex, services: Services
+    document: TcpOrTlsRoute, host_index: HostIndex, services: Services
 ) -> Iterator[tuple[ServicePortKey, ConnectionRule]]:
     # Internal callers and public clients share a TCP port, so only a TLSRoute can separate them.
     uses_sni = isinstance(document, TLSRoute)
@@ -59,7 +59,7 @@ def _rules(
         )
 
 
-def _internal_ports(document: ConnectionDocument, services: Services) -> list[ServicePortKey]:
+def _internal_ports(document: TcpOrTlsRoute, services: Services) -> list[ServicePortKey]:
     """Return the service ports at which a route applies to internal callers."""
     protocol = "TLS" if isinstance(document, TLSRoute) else "TCP"
     namespace = document.metadata.namespace or ""
@@ -77,9 +77,7 @@ def _internal_ports(document: ConnectionDocument, services: Services) -> list[Se
     return ports
 
 
-def _public_ports(
-    document: ConnectionDocument, host_index: HostIndex, services: Services
-) -> list[ServicePortKey]:
+def _public_ports(document: TcpOrTlsRoute, host_index: HostIndex, services: Services) -> list[ServicePortKey]:
     """Return the service ports that a route's Gateways expose, matched by port number or host name."""
     listeners = host_index.attached_listeners(document)
     ports: list[ServicePortKey] = []
@@ -115,7 +113,7 @@ def _public_ports(
 
 
 def _destinations(
-    document: ConnectionDocument, port: ServicePortPart, host_index: HostIndex, services: Services
+    document: TcpOrTlsRoute, port: ServicePortPart, host_index: HostIndex, services: Services
 ) -> tuple[Destination, ...]:
     destinations = []
     for backend in document.spec.rules[0].backend_refs:
@@ -126,14 +124,16 @@ def _destinations(
             service = resolved[0] if resolved else None
             destinations.append(
                 Destination(
-                    service=service, port=PortChoice(resolved[1] if resolved else 0), weight=backend.weight
+                    service=service,
+                    port=DestinationPort(resolved[1] if resolved else 0),
+                    weight=backend.weight,
                 )
             )
     return tuple(destinations) or (Destination(service=None),)
 
 
 def check_tcp_and_tls_routes(
-    documents: Sequence[ConnectionDocument],
+    documents: Sequence[TcpOrTlsRoute],
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     virtual_service_ports: Mapping[ServicePortKey, object],
@@ -142,7 +142,7 @@ def check_tcp_and_tls_routes(
 
     VirtualServices own the ports in `virtual_service_ports`.
     """
-    owners: dict[ServicePortKey, ConnectionDocument] = {}
+    owners: dict[ServicePortKey, TcpOrTlsRoute] = {}
     for document in documents:
         port_keys = [port_key for port_key, _ in _rules(document, host_index, services)]
         if not port_keys:
@@ -172,7 +172,7 @@ def check_tcp_and_tls_routes(
                 yield Severity.WARNING, document, path, message, "use an HTTPRoute"
 
 
-def _unattached_finding(document: ConnectionDocument, host_index: HostIndex) -> ConnectionRouteFinding:
+def _unattached_finding(document: TcpOrTlsRoute, host_index: HostIndex) -> ConnectionRouteFinding:
     """Explain why a route attaches to no service port."""
     if isinstance(document, TLSRoute):
         message = "no GlobalService with protocol TLS has these hosts, so the route is ignored"

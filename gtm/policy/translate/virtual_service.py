@@ -35,18 +35,18 @@ from gtm.model.traffic import (
     NO_CHANGE,
     Cors,
     Destination,
-    FieldMatch,
     FixedResponse,
     HeaderChange,
+    HeaderOrQueryMatch,
     HostRules,
-    InjectedHttpFault,
+    HttpRoutingRule,
     JwtClaimMatch,
     Match,
     Mirror,
     Redirect,
     Retry,
     Rewrite,
-    Rule,
+    RouteFaultInjection,
     TextMatch,
 )
 from gtm.policy.incremental.memo import Memo
@@ -81,9 +81,9 @@ def _host_rules_by_service(
     document: VirtualService, host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> dict[ServiceKey, list[HostRules]]:
     groups: dict[ServiceKey, list[HostRules]] = {}
-    cache: dict[tuple[int, int], tuple[Rule, ...]] = {}
+    cache: dict[tuple[int, int], tuple[HttpRoutingRule, ...]] = {}
 
-    def rules_of(source: VirtualService, key: ServiceKey) -> tuple[Rule, ...]:
+    def rules_of(source: VirtualService, key: ServiceKey) -> tuple[HttpRoutingRule, ...]:
         # A wildcard can match every service, and their rules differ only by the service's first port.
         cache_key = id(source), host_index.ports[key][0]
         if cache_key not in cache:
@@ -107,8 +107,8 @@ def _host_rules_by_service(
 def _host_rule_groups(
     hosts: frozenset[str],
     internal_and_public: tuple[bool, bool],
-    rules: Sequence[Rule],
-    rules_from_newer_resources: Sequence[Rule],
+    rules: Sequence[HttpRoutingRule],
+    rules_from_newer_resources: Sequence[HttpRoutingRule],
 ) -> tuple[HostRules, ...]:
     """Group the owner's `rules` for these hosts, adding `rules_from_newer_resources` for public clients."""
     if not rules_from_newer_resources:
@@ -123,7 +123,7 @@ def _host_rule_groups(
     return (public,)
 
 
-def _split_catch_all(rule: Rule) -> Iterator[Rule]:
+def _split_catch_all(rule: HttpRoutingRule) -> Iterator[HttpRoutingRule]:
     """Split a rule into its specific matches and its catch-all matches."""
     for want_catch_all in (False, True):
         if matches := tuple(match for match in rule.matches if is_catch_all(match) is want_catch_all):
@@ -135,7 +135,9 @@ def is_catch_all(match: Match) -> bool:
     return has_no_conditions and match.path in {None, TextMatch("prefix", "/")}
 
 
-def _restrict_to_listeners(internal_and_public: tuple[bool, bool], rules: Iterable[Rule]) -> Iterator[Rule]:
+def _restrict_to_listeners(
+    internal_and_public: tuple[bool, bool], rules: Iterable[HttpRoutingRule]
+) -> Iterator[HttpRoutingRule]:
     internal, public = internal_and_public
     for rule in rules:
         matches = [
@@ -169,8 +171,8 @@ def _timeouts(host_rule_groups: Sequence[HostRules]) -> dict[ServiceKey, list[fl
     return timeouts
 
 
-def _longest_timeout_s(timeouts_s_by_service: Mapping[ServiceKey, list[float]]) -> float:
-    timeouts = [timeout_s for values in timeouts_s_by_service.values() for timeout_s in values]
+def _longest_timeout_s(timeouts_s_by_source_service: Mapping[ServiceKey, list[float]]) -> float:
+    timeouts = [timeout_s for values in timeouts_s_by_source_service.values() for timeout_s in values]
     return max(timeouts) if all(timeouts) else 0.0
 
 
@@ -185,7 +187,7 @@ def matched_services(document: VirtualService, host_index: HostIndex) -> dict[Se
 
 def translate_virtual_service(
     document: VirtualService, service: ServiceKey, host_index: HostIndex
-) -> tuple[Rule, ...]:
+) -> tuple[HttpRoutingRule, ...]:
     """Translate a VirtualService's routes for one of its services. Skip routes that can never match."""
     namespace = document.metadata.namespace or ""
     rules = []
@@ -216,7 +218,7 @@ def matches_of(
 
 def _rule(
     name: str, route: HttpRoutePart, matches: tuple[Match, ...], default_namespace: str, host_index: HostIndex
-) -> Rule:
+) -> HttpRoutingRule:
     mirrors = [(mirror.destination, mirror.percentage) for mirror in route.mirrors]
     if route.mirror is not None:
         legacy_percentage = (
@@ -224,7 +226,7 @@ def _rule(
         )
         mirrors.append((route.mirror, route.mirror_percentage or legacy_percentage))
     response = route.direct_response
-    return Rule(
+    return HttpRoutingRule(
         name=name,
         matches=matches,
         destinations=_destinations(route.route, default_namespace, host_index),
@@ -257,22 +259,27 @@ def _rule(
 def _match(match: HttpMatchPart, default_gateway_names: tuple[str, ...], first_service_port: int) -> Match:
     pseudo_headers = {":method": match.method, ":scheme": match.scheme, ":authority": match.authority}
     fields = [
-        FieldMatch(name, translate_string_match(value)) for name, value in pseudo_headers.items() if value
+        HeaderOrQueryMatch(name, translate_string_match(value))
+        for name, value in pseudo_headers.items()
+        if value
     ]
     if match.port is not None:
         port_suffix = f":{match.port}"
         pattern = f"[^:]+({port_suffix})?" if match.port == first_service_port else f"[^:]+{port_suffix}"
-        fields.append(FieldMatch(":authority", TextMatch("regex", pattern)))
+        fields.append(HeaderOrQueryMatch(":authority", TextMatch("regex", pattern)))
     headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
     headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]
-    fields += [FieldMatch(name, text, invert) for name, text, invert in headers if not claim_path(name)]
+    fields += [
+        HeaderOrQueryMatch(name, text, invert) for name, text, invert in headers if not claim_path(name)
+    ]
     effective_gateways = match.gateways or default_gateway_names
     return Match(
         path=translate_string_match(match.uri) if match.uri is not None else None,
         ignore_case=match.ignore_uri_case,
         headers=tuple(fields),
         query_params=tuple(
-            FieldMatch(name, translate_string_match(value)) for name, value in match.query_params.items()
+            HeaderOrQueryMatch(name, translate_string_match(value))
+            for name, value in match.query_params.items()
         ),
         claims=tuple(
             JwtClaimMatch(path, text, invert) for name, text, invert in headers if (path := claim_path(name))
@@ -373,10 +380,10 @@ def _retry(retries: RetriesPart) -> Retry:
     )
 
 
-def _fault(fault: FaultPart) -> InjectedHttpFault:
+def _fault(fault: FaultPart) -> RouteFaultInjection:
     delay = fault.delay
     abort = fault.abort or AbortPart(http_status=503)
-    return InjectedHttpFault(
+    return RouteFaultInjection(
         delay_s=delay.fixed_delay if delay is not None else 0.0,
         delay_per_million=parts_per_million(delay.percentage, delay.percent or 0) if delay is not None else 0,
         abort_status=abort.http_status if fault.abort is not None else None,

@@ -16,7 +16,7 @@ from gtm.policy.finding import Severity
 
 VirtualServiceFinding = tuple[Severity, VirtualService, str, str, str]
 """Severity, document, path, message, hint."""
-RouteOrigin = tuple[VirtualService, int]
+VirtualServiceAndRouteIndex = tuple[VirtualService, int]
 """The VirtualService that defines a route, and the route's index in it."""
 _STRING_MATCH_FIELDS = ("uri", "scheme", "method", "authority")
 _MAPS = ("headers", "without_headers", "query_params")
@@ -29,7 +29,7 @@ class MergedVirtualService:
     """A VirtualService with its delegates' routes merged in, and the origin of each route."""
 
     document: VirtualService
-    route_origins: tuple[RouteOrigin, ...]
+    route_origins: tuple[VirtualServiceAndRouteIndex, ...]
 
 
 def merge_all_delegates(documents: Sequence[VirtualService]) -> list[MergedVirtualService]:
@@ -47,7 +47,7 @@ def merge_delegates(
             document, tuple((document, index) for index in range(len(document.spec.http)))
         )
     routes: list[HttpRoutePart] = []
-    origins: list[RouteOrigin] = []
+    origins: list[VirtualServiceAndRouteIndex] = []
     for index, route in enumerate(document.spec.http):
         merged = list(_routes(document, index, route, delegates))
         routes += [merged_route for merged_route, _ in merged]
@@ -108,7 +108,7 @@ def _routes(
     route_index: int,
     route: HttpRoutePart,
     delegates: Mapping[tuple[str, str], VirtualService],
-) -> Iterator[tuple[HttpRoutePart, RouteOrigin]]:
+) -> Iterator[tuple[HttpRoutePart, VirtualServiceAndRouteIndex]]:
     if route.delegate is None:
         yield route, (root, route_index)
         return

@@ -40,7 +40,7 @@ class _HostClaim(NamedTuple):
     host_breadth: IsWildcardAndNegatedLength
     for_internal_callers: bool
     for_public_clients: bool
-    has_no_gateway: bool
+    names_no_gateway: bool
     gateway_pod_selectors: frozenset[str]
 
 
@@ -58,7 +58,7 @@ class VirtualServiceHostOwners(TrackedTables):
                 internal = claim.document
             if claim.for_public_clients:
                 public = claim.document
-            if claim.has_no_gateway:
+            if claim.names_no_gateway:
                 default = claim.document
         return internal, public or default
 
@@ -191,7 +191,7 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
             host_breadth(host),
             internal,
             for_public_clients=False,
-            has_no_gateway=has_no_gateway,
+            names_no_gateway=has_no_gateway,
             gateway_pod_selectors=gateway_selectors,
         )
         for names in host_index.match_hosts(document, host).values():

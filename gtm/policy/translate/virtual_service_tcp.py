@@ -18,7 +18,7 @@ from gtm.model.document.istio.tcp_route import (
     TlsMatchPart,
 )
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import ConnectionRule, Destination, PortChoice
+from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, MESH, HostIndex, host_breadth
 from gtm.policy.index.visibility import conflict_advice
@@ -36,7 +36,7 @@ def connection_rules(
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port."""
     return {
-        port_key: sort_by_sni_specificity(_translate(document, port, host_index, services))
+        port_key: sort_by_sni_specificity(_translate_connection_routes(document, port, host_index, services))
         for port_key, (document, port) in _owners(documents_oldest_first, host_index, services).items()
     }
 
@@ -61,20 +61,20 @@ def _owners(
             continue
         for key in matched_services(document, host_index):
             for port in services[key].spec.ports:
-                if _routes(document, port):
+                if _tcp_or_tls_routes(document, port):
                     owners.setdefault((key, port.port), (document, port))
     return owners
 
 
-def _routes(document: VirtualService, port: ServicePortPart) -> Sequence[TcpRoutePart]:
+def _tcp_or_tls_routes(document: VirtualService, port: ServicePortPart) -> Sequence[TcpRoutePart]:
     name = _ROUTE_FIELDS.get(port.protocol)
     return (getattr(document.spec, name) or ()) if name else ()
 
 
-def _translate(
+def _translate_connection_routes(
     document: VirtualService, port: ServicePortPart, host_index: HostIndex, services: Services
 ) -> Iterator[ConnectionRule]:
-    for route in _routes(document, port):
+    for route in _tcp_or_tls_routes(document, port):
         destinations = tuple(
             _destination(target, document, port, host_index, services, is_only_target=len(route.route) == 1)
             for target in route.route
@@ -108,7 +108,7 @@ def _destination(
         if resolved
         else None,
         subset=target.destination.subset or "",
-        port=PortChoice(resolved[1] if resolved else 0),
+        port=DestinationPort(resolved[1] if resolved else 0),
         weight=1 if is_only_target else target.weight,
     )
 
@@ -180,7 +180,10 @@ def check_connection_routes(
                     f"use {_ROUTE_FIELDS[protocol]} routes",
                 )
             for port in ports:
-                if _routes(document, port) and (owner := owners[key, port.port][0]) is not document:
+                if (
+                    _tcp_or_tls_routes(document, port)
+                    and (owner := owners[key, port.port][0]) is not document
+                ):
                     message = f"the older {owner.key} already routes the connections of {key}"
                     path = f"spec.{_ROUTE_FIELDS[port.protocol]}"
                     severity, hint = conflict_advice(owner, document)
@@ -195,7 +198,12 @@ def _check_route(
     services: Services,
 ) -> Iterator[VirtualServiceFinding | Finding]:
     matched = matched_services(document, host_index)
-    ports = [port for key in matched for port in services[key].spec.ports if route in _routes(document, port)]
+    ports = [
+        port
+        for key in matched
+        for port in services[key].spec.ports
+        if route in _tcp_or_tls_routes(document, port)
+    ]
     for index, target in enumerate(route.route):
         destination = target.destination
         field_path = f"{route_field_path}.route[{index}].destination"

@@ -14,7 +14,7 @@ from gtm.model.world import World
 from gtm.routing.simulation.plan_diff import ShareChange, compare_worlds
 from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 
-RemainingWaitByService = dict[str, tuple[float, str]]
+OverrideWaitByService = dict[str, tuple[float, str]]
 """The remaining wait in seconds and a description of the last override, by service."""
 
 
@@ -30,7 +30,7 @@ def check_wait(
     changed = [override for override in ended_overrides if is_unexpired(override, world.clock)] + list(
         added_overrides
     )
-    waits: RemainingWaitByService = {}
+    waits: OverrideWaitByService = {}
     for service, period_s in _periods(world):
         changed_clusters = {override.cluster for override in changed if override.service in ("", service)}
         last_change_at = _recent_overrides(world, service, period_s)
@@ -127,7 +127,7 @@ def _remaining_wait(
     return period_s - elapsed_s, reason
 
 
-def _rejections(waits: RemainingWaitByService, changes_by_service: dict[str, list[ShareChange]]) -> list[str]:
+def _rejections(waits: OverrideWaitByService, changes_by_service: dict[str, list[ShareChange]]) -> list[str]:
     """Return one message, about the service with the longest wait."""
     if not waits:
         return []

@@ -19,7 +19,7 @@ TOLERANCE = 1.005
 """Shares are whole percentages, so a load may slightly exceed a ceiling before the ceiling binds."""
 
 
-class Meter(StrEnum):
+class CeilingQuantity(StrEnum):
     """The quantity that a ceiling limits: all served requests, or requests or megabits through gateways."""
 
     SERVED = "served"
@@ -27,40 +27,40 @@ class Meter(StrEnum):
     MEGABITS = "megabits"
 
 
-Ceiling = tuple[str, Meter]
+ClusterCeilingKey = tuple[str, CeilingQuantity]
 """A cluster name and the quantity that is limited."""
-Ceilings = Mapping[Ceiling, float]
+ClusterCeilings = Mapping[ClusterCeilingKey, float]
 """Requests or megabits per second."""
 
 
-def ceilings_of(world: World, cluster_views: Mapping[str, ClusterView]) -> Ceilings:
+def ceilings_of(world: World, cluster_views: Mapping[str, ClusterView]) -> ClusterCeilings:
     """Return the ceilings from Cluster resources, and those that agents report for gateways in use."""
-    ceilings: dict[Ceiling, float] = {}
+    ceilings: dict[ClusterCeilingKey, float] = {}
     for name, cluster in world.clusters().items():
         limits = cluster.spec.limits or ClusterLimitsPart()
         gateways = _gateways_in_use(cluster_views[name]) if name in cluster_views else ()
         amounts = {
-            Meter.SERVED: limits.requests_per_second,
-            Meter.INGRESS: limits.ingress_requests_per_second
+            CeilingQuantity.SERVED: limits.requests_per_second,
+            CeilingQuantity.INGRESS: limits.ingress_requests_per_second
             or _combined_limit(gateways, lambda gateway_limits: gateway_limits.requests_per_second),
-            Meter.MEGABITS: limits.ingress_megabits_per_second
+            CeilingQuantity.MEGABITS: limits.ingress_megabits_per_second
             or _combined_limit(gateways, lambda gateway_limits: gateway_limits.megabits_per_second),
         }
         ceilings |= {(name, meter): amount for meter, amount in amounts.items() if amount is not None}
     return ceilings
 
 
-def cost_per_request(capacity: CapacityPart | None, meter: Meter) -> float:
+def ceiling_use_per_request(capacity: CapacityPart | None, meter: CeilingQuantity) -> float:
     """Return how much one request counts towards a ceiling. For bandwidth, an unknown size counts as 0."""
-    if meter is not Meter.MEGABITS:
+    if meter is not CeilingQuantity.MEGABITS:
         return 1.0
     size = capacity.kilobytes_per_request if capacity is not None else None
     return (size or 0.0) * 8 / 1000
 
 
-def render_cluster_ceiling(meter: Meter, rps_or_mbps: float) -> str:
+def render_cluster_ceiling(meter: CeilingQuantity, rps_or_mbps: float) -> str:
     """Format a ceiling with its unit."""
-    return f"{rps_or_mbps:.0f} {'Mbit/s' if meter is Meter.MEGABITS else 'requests/s'}"
+    return f"{rps_or_mbps:.0f} {'Mbit/s' if meter is CeilingQuantity.MEGABITS else 'requests/s'}"
 
 
 def _gateways_in_use(view: ClusterView) -> tuple[Gateway, ...]:
@@ -80,7 +80,9 @@ def _combined_limit(
     return sum(known) if known and len(known) == len(amounts) else None
 
 
-def exceeds_any_ceiling(ceilings: Ceilings, loads_per_service: Iterable[Mapping[Ceiling, float]]) -> bool:
+def exceeds_any_ceiling(
+    ceilings: ClusterCeilings, loads_per_service: Iterable[Mapping[ClusterCeilingKey, float]]
+) -> bool:
     total = dict.fromkeys(ceilings, 0.0)
     for service_loads in loads_per_service:
         for ceiling, load in service_loads.items():

@@ -13,7 +13,7 @@ from operator import add
 
 from gtm.health.fleet import ClusterView
 from gtm.routing.arrays import IntArray, np
-from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, Regions, TrafficSource, path_cost_ms
+from gtm.routing.inputs.distance import MAX_COST_MS, NO_REGIONS, RegionPairLookup, TrafficSource, path_cost_ms
 
 NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
 COST_PER_MS = NAME_TIE_BREAKS * DISTANCE_TIE_BREAKS
@@ -23,7 +23,7 @@ name, so that a small change does not switch between equal optima.
 MAX_PATH_COST = (MAX_COST_MS + 1) * COST_PER_MS
 
 
-Matrix = IntArray
+IntMatrix = IntArray
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,16 +38,16 @@ class CostMatrix:
     """1 where the source and the cluster are in different regions, otherwise 0."""
 
     @cached_property
-    def matrix(self) -> Matrix:
+    def matrix(self) -> IntMatrix:
         """`cost_rows` as an array."""
         return self._as_array(self.cost_rows)
 
     @cached_property
-    def crosses_region(self) -> Matrix:
+    def crosses_region(self) -> IntMatrix:
         """`region_crossing_rows` as an array."""
         return self._as_array(self.region_crossing_rows)
 
-    def _as_array(self, rows: Sequence[Sequence[int]]) -> Matrix:
+    def _as_array(self, rows: Sequence[Sequence[int]]) -> IntMatrix:
         return np.array(rows, dtype=np.int64).reshape(len(rows), len(self.column_by_cluster))
 
 
@@ -63,7 +63,7 @@ _NO_COSTS = CostMatrix(
 def build_cost_matrix(
     traffic_sources: Sequence[TrafficSource],
     cluster_views: Mapping[str, ClusterView],
-    regions: Regions = NO_REGIONS,
+    regions: RegionPairLookup = NO_REGIONS,
     previous: tuple[Sequence[TrafficSource], CostMatrix] | None = None,
     relocated_clusters: Collection[str] = (),
 ) -> CostMatrix:
@@ -120,7 +120,7 @@ def build_cost_matrix(
     )
 
 
-def changed_costs(before: CostMatrix, after: CostMatrix) -> Matrix:
+def changed_costs(before: CostMatrix, after: CostMatrix) -> IntMatrix:
     """Return the (row, column) of each entry that differs. Both matrices must have the same layout."""
     return np.argwhere(before.matrix != after.matrix)
 
@@ -134,7 +134,7 @@ def order_differs(
     return not np.array_equal(columns_by_cost(old), columns_by_cost(new))
 
 
-def columns_by_cost(costs: Matrix) -> Matrix:
+def columns_by_cost(costs: IntMatrix) -> IntMatrix:
     """Return each row's columns, cheapest first. Ties go to the lower column, which is name order."""
     return np.argsort(costs, axis=1, kind="stable")
 
@@ -143,7 +143,7 @@ def _name_tie_break(cluster_column: int) -> int:
     return min(cluster_column, NAME_TIE_BREAKS - 1)
 
 
-def _path_cost(traffic_source: TrafficSource, view: ClusterView, regions: Regions) -> int:
+def _path_cost(traffic_source: TrafficSource, view: ClusterView, regions: RegionPairLookup) -> int:
     price, distance = path_cost_ms(traffic_source, view, regions)
     tie_break = min(DISTANCE_TIE_BREAKS - 1, int(distance * DISTANCE_TIE_BREAKS))
     return price * COST_PER_MS + tie_break * NAME_TIE_BREAKS

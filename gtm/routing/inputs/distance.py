@@ -45,7 +45,7 @@ class TrafficSource:
     """The calling cluster, None for clients."""
 
 
-class Regions:
+class RegionPairLookup:
     """Looks up two localities in the region table. The most specific matching pair wins."""
 
     def __init__(self, table: RegionTable | None) -> None:
@@ -101,7 +101,7 @@ class Regions:
         return [pair for pair in pairs if pair is not None]
 
 
-NO_REGIONS = Regions(None)
+NO_REGIONS = RegionPairLookup(None)
 
 
 def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
@@ -130,7 +130,9 @@ def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> t
 
 
 def nearest_first(
-    traffic_source: TrafficSource, cluster_views: Mapping[str, ClusterView], regions: Regions = NO_REGIONS
+    traffic_source: TrafficSource,
+    cluster_views: Mapping[str, ClusterView],
+    regions: RegionPairLookup = NO_REGIONS,
 ) -> tuple[str, ...]:
     """Sort clusters: itself, same zone, same region, then by ring and egress price, distance and name."""
     sort_keys = {
@@ -140,7 +142,7 @@ def nearest_first(
 
 
 def path_cost_ms(
-    traffic_source: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS
+    traffic_source: TrafficSource, view: ClusterView, regions: RegionPairLookup = NO_REGIONS
 ) -> tuple[int, float]:
     """Return the cost in whole milliseconds and a tie-breaker: the distance as a fraction of half the globe.
 
@@ -157,13 +159,15 @@ def path_cost_ms(
     return latency_ring_cost(_round_trip_ms(traffic_source, view, regions, distance_km)) + egress, tie_breaker
 
 
-def round_trip_ms(traffic_source: TrafficSource, view: ClusterView, regions: Regions = NO_REGIONS) -> float:
+def round_trip_ms(
+    traffic_source: TrafficSource, view: ClusterView, regions: RegionPairLookup = NO_REGIONS
+) -> float:
     """Return the measured, else configured, else estimated round-trip time. It is infinite if unknown."""
     return _round_trip_ms(traffic_source, view, regions, _distance_km(traffic_source, view))
 
 
 def _round_trip_ms(
-    traffic_source: TrafficSource, view: ClusterView, regions: Regions, distance_km: float
+    traffic_source: TrafficSource, view: ClusterView, regions: RegionPairLookup, distance_km: float
 ) -> float:
     light_ms = distance_km / KM_PER_MS
     measured = traffic_source.rtt_ms_by_cluster.get(view.name, math.nan)

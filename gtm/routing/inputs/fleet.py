@@ -8,15 +8,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from gtm.health.fleet import ClusterView, view_fleet
-from gtm.health.target_quorum import TargetVoters, target_voters
+from gtm.health.target_quorum import FleetTargetVoters, target_voters
 from gtm.model.document import GlobalService
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.override import Override
 from gtm.model.world import World
-from gtm.routing.inputs.cluster_limits import Ceilings, ceilings_of
+from gtm.routing.inputs.cluster_limits import ClusterCeilings, ceilings_of
 from gtm.routing.inputs.cost_matrix import CostMatrix, build_cost_matrix
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
-from gtm.routing.inputs.distance import Regions, TrafficSource, traffic_sources
+from gtm.routing.inputs.distance import RegionPairLookup, TrafficSource, traffic_sources
 from gtm.routing.inputs.service import (
     ServiceInputs,
     StoredOverridesByCluster,
@@ -40,8 +40,8 @@ class FleetInputs:
     overrides: StoredOverridesByCluster
     unreachable_by_caller_cluster: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: DemandByCluster = field(default_factory=dict)
-    ceilings: Ceilings = field(default_factory=dict)
-    health_check_voters: TargetVoters = field(default_factory=TargetVoters)
+    ceilings: ClusterCeilings = field(default_factory=dict)
+    health_check_voters: FleetTargetVoters = field(default_factory=FleetTargetVoters)
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
         return service_inputs_of(
@@ -95,7 +95,7 @@ def changed_overrides(before: FleetInputs, after: FleetInputs) -> tuple[Override
     return tuple(overrides)
 
 
-def _voters(world: World, previous: FleetInputs | None) -> TargetVoters:
+def _voters(world: World, previous: FleetInputs | None) -> FleetTargetVoters:
     if previous is not None and all(
         getattr(world, field_name) is getattr(previous.world, field_name)
         for field_name in ("documents", "profiles", "heartbeats", "cluster_ledgers")
@@ -175,9 +175,9 @@ def _cost_matrix(
 ) -> CostMatrix:
     table = world.region_table()
     if previous is None:
-        return build_cost_matrix(sources, cluster_views, Regions(table))
+        return build_cost_matrix(sources, cluster_views, RegionPairLookup(table))
     if world.documents is not previous.world.documents and table != previous.world.region_table():
-        return build_cost_matrix(sources, cluster_views, Regions(table))
+        return build_cost_matrix(sources, cluster_views, RegionPairLookup(table))
     changed = (
         set()
         if cluster_views is previous.cluster_views
@@ -187,7 +187,7 @@ def _cost_matrix(
         return previous.costs
     moved = {name for name, _ in changed}
     return build_cost_matrix(
-        sources, cluster_views, Regions(table), (previous.traffic_sources, previous.costs), moved
+        sources, cluster_views, RegionPairLookup(table), (previous.traffic_sources, previous.costs), moved
     )
 
 

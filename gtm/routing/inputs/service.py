@@ -15,15 +15,15 @@ from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, view_for_agentless_targets
 from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, address_drains, resolve_overrides
-from gtm.health.rotation_status import Access, usable_gateways
-from gtm.health.target_quorum import ClusterDestinations, ServiceVotes, TargetVoters, target_voters
+from gtm.health.rotation_status import AccessPath, usable_gateways
+from gtm.health.target_quorum import ClusterDestinations, FleetTargetVoters, ServiceVotes, target_voters
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ClusterName, EndpointCount, PlanTime, ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.model.rollout import RolloutRecord
-from gtm.model.syntax.target_address import target_name
+from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.world import World
 
 DEFAULT_FACTOR = 140
@@ -71,12 +71,14 @@ class ServiceInputs:
     """The clusters that have targets, or external gateways to which the service's health check applies."""
     latest_rollout: RolloutRecord | None = None
 
-    def targets_of(self, cluster_name: str, access: Access = Access.PUBLIC) -> ClusterDestinations | None:
+    def targets_of(
+        self, cluster_name: str, access: AccessPath = AccessPath.PUBLIC
+    ) -> ClusterDestinations | None:
         """Return a cluster's targets, if it has any. Only DNS clients use them."""
-        destinations = self.destinations_by_cluster.get(cluster_name) if access is Access.PUBLIC else None
+        destinations = self.destinations_by_cluster.get(cluster_name) if access is AccessPath.PUBLIC else None
         return destinations if destinations is not None and destinations.are_targets else None
 
-    def view(self, name: str, access: Access) -> ClusterView:
+    def view(self, name: str, access: AccessPath) -> ClusterView:
         """Return the cluster on one access path. Its agent has no bearing on its targets."""
         return (
             self.cluster_views[name]
@@ -84,14 +86,14 @@ class ServiceInputs:
             else view_for_agentless_targets(self.cluster_views[name])
         )
 
-    def overrides_for(self, cluster_name: str, access: Access) -> ActiveOverrides:
+    def overrides_for(self, cluster_name: str, access: AccessPath) -> ActiveOverrides:
         """Return a cluster's overrides on one access path. Draining all its healthy targets drains it."""
         active = self.active_overrides[cluster_name]
         targets = self.targets_of(cluster_name, access)
         drain = targets.drain if targets is not None and self.overrides_by_id else None
         return active if drain is None else dataclasses.replace(active, drains=(*active.drains, drain))
 
-    def counts_for(self, name: str, access: Access) -> EndpointCounts:
+    def counts_for(self, name: str, access: AccessPath) -> EndpointCounts:
         """Return the counts that decide a cluster's share on one access path."""
         targets = self.targets_of(name, access)
         if targets is None:
@@ -120,7 +122,7 @@ def all_service_inputs(
     )
 
 
-def ledger_key(cluster: str, access: Access) -> str:
+def ledger_key(cluster: str, access: AccessPath) -> str:
     """Return `<cluster>/<access>`, the key format of a service's ledger."""
     return f"{cluster}/{access}"
 
@@ -143,7 +145,7 @@ def service_inputs_of(
     overrides: StoredOverridesByCluster,
     key: ServiceKey,
     resource: GlobalService,
-    health_check_voters: TargetVoters | None = None,
+    health_check_voters: FleetTargetVoters | None = None,
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
@@ -214,7 +216,7 @@ def drainable_addresses(destinations_by_cluster: Mapping[str, ClusterDestination
     return {
         name
         for address in addresses
-        for name in (address.address_or_cname, target_name(address.target_key))
+        for name in (address.address_or_cname, address_in_target_key(address.target_key))
         if name
     }
 

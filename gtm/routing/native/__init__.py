@@ -9,7 +9,7 @@ from functools import cache
 from gtm.native.build import FLOW
 from gtm.routing.arrays import np
 from gtm.routing.flow_instance import FlowSolverInput
-from gtm.routing.inputs.cost_matrix import Matrix
+from gtm.routing.inputs.cost_matrix import IntMatrix
 
 _ABI = 1
 
@@ -38,7 +38,7 @@ def library() -> ctypes.CDLL | None:
     return loaded if loaded is not None and loaded.gtm_flow_abi() == _ABI else None
 
 
-def solve_flow_natively(library: ctypes.CDLL, solver_input: FlowSolverInput) -> Matrix:
+def solve_flow_natively(library: ctypes.CDLL, solver_input: FlowSolverInput) -> IntMatrix:
     """Return the same flows as `gtm.routing.optimizer.min_cost_flow.solve_flow_in_python`."""
     source_count, cluster_count = solver_input.arc_costs.shape
     matrices = [

@@ -10,25 +10,25 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.health.rotation_status import Access
+from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import np
-from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackRank, RoutingCandidate
+from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackTier, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED
-from gtm.routing.inputs.cost_matrix import Matrix, columns_by_cost
+from gtm.routing.inputs.cost_matrix import IntMatrix, columns_by_cost
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.routing.shares.ranking import Objects, fallbacks_of
+from gtm.routing.shares.ranking import NumpyObjectArray, fallbacks_of
 from gtm.routing.shares.rounding import TOTAL, shares_of
 from gtm.routing.shares.strategies import allows_fast_path
 from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain_fallback, single_target
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UniformSources:
+class SourcesWithSameClusters:
     """Sources that all see the same clusters."""
 
     cost_matrix_rows: tuple[int, ...]
@@ -38,22 +38,22 @@ class UniformSources:
     traffic_sources: Sequence[TrafficSource]
     clusters_in_rotation: tuple[str, ...]
     """The clusters in rotation, sorted."""
-    costs: Matrix
-    cluster_indexes_by_cost: Matrix
+    costs: IntMatrix
+    cluster_indexes_by_cost: IntMatrix
     """One row per source with indexes into `clusters_in_rotation`, nearest first."""
     usable_count_per_source: Sequence[int]
     """How many entries of its `cluster_indexes_by_cost` row can serve a source.
 
     The rest serve only their own callers.
     """
-    fallback_table: Objects
+    fallback_table: NumpyObjectArray
     """Entry `[k, j]` is cluster j as fallback k + 1."""
-    excluded_by_access: Mapping[Access, Mapping[str, RoutingCandidate]]
+    excluded_by_access: Mapping[AccessPath, Mapping[str, RoutingCandidate]]
     """The excluded candidates, by access path and cluster."""
     local_only_reasons: Mapping[ClusterName, Because]
     """The reasons, if any, of the clusters that serve only their own callers."""
 
-    def routes(self, flows: Matrix, limit_reason_by_cluster: Mapping[str, Because]) -> dict[int, Route]:
+    def routes(self, flows: IntMatrix, limit_reason_by_cluster: Mapping[str, Because]) -> dict[int, Route]:
         """Return routes by row, omitting sources that no cluster may serve."""
         limit_reason_by_cluster = {**limit_reason_by_cluster, **self.local_only_reasons}
         limited_targets = {
@@ -76,13 +76,13 @@ class UniformSources:
                 targets, fallbacks = self._split_route(index, flows[index], limit_reason_by_cluster)
             else:
                 continue
-            excluded = self._excluded(traffic_source) if self.excluded_by_access[Access.INGRESS] else ()
+            excluded = self._excluded(traffic_source) if self.excluded_by_access[AccessPath.INGRESS] else ()
             routes[self.cost_matrix_rows[index]] = Route(
                 source=traffic_source.source, targets=targets, fallbacks=fallbacks, excluded=excluded
             )
         return routes
 
-    def _single_target_fallbacks(self, chosen_columns: Matrix) -> list[tuple[Fallback, ...]]:
+    def _single_target_fallbacks(self, chosen_columns: IntMatrix) -> list[tuple[Fallback, ...]]:
         """Return each source's fallbacks when one cluster takes all traffic: the others, nearest first."""
         count = len(self.clusters_in_rotation) - 1
         others = self.cluster_indexes_by_cost[
@@ -97,7 +97,7 @@ class UniformSources:
         ]
 
     def _split_route(
-        self, source_index: int, source_flow_row: Matrix, limit_reason_by_cluster: Mapping[str, Because]
+        self, source_index: int, source_flow_row: IntMatrix, limit_reason_by_cluster: Mapping[str, Because]
     ) -> tuple[tuple[Target, ...], tuple[Fallback, ...]]:
         """Return the targets and fallbacks of a source that several clusters serve."""
         traffic_source = self.traffic_sources[source_index]
@@ -128,9 +128,9 @@ class UniformSources:
 
     def _excluded(self, traffic_source: TrafficSource) -> tuple[Exclusion, ...]:
         remote_excluded = self.excluded_by_access[
-            Access.PUBLIC if traffic_source.caller_cluster is None else Access.INGRESS
+            AccessPath.PUBLIC if traffic_source.caller_cluster is None else AccessPath.INGRESS
         ]
-        local_excluded = self.excluded_by_access[Access.LOCAL]
+        local_excluded = self.excluded_by_access[AccessPath.LOCAL]
         return tuple(
             [
                 exclusion_of(local_excluded[name] if name == traffic_source.caller_cluster else candidate)
@@ -145,10 +145,10 @@ def group_uniform_sources(
     candidates: CandidateClusters,
     fleet: FleetInputs,
     rps_by_source_row: Mapping[int, float],
-    costs: Matrix,
+    costs: IntMatrix,
     *,
     all_fully_in_rotation: bool,
-) -> UniformSources | None:
+) -> SourcesWithSameClusters | None:
     """Group these sources for the fast path. Returns None if a cluster or source needs the general path.
 
     `rps_by_source_row` is by row. `costs` has a row per source and a column per cluster of the service.
@@ -183,7 +183,7 @@ def group_uniform_sources(
             ]
     all_are_usable = len(in_rotation) - len(local_only) >= len(service.cluster_names)
     possibly_excluded = () if all_are_usable else service.cluster_names
-    return UniformSources(
+    return SourcesWithSameClusters(
         cost_matrix_rows=rows,
         demand_rps=tuple([rps_by_source_row[row] for row in rows]),
         traffic_sources=origins,
@@ -198,7 +198,7 @@ def group_uniform_sources(
             access: {
                 name: candidates[name, access]
                 for name in possibly_excluded
-                if name not in in_rotation or (name in local_only and access is not Access.LOCAL)
+                if name not in in_rotation or (name in local_only and access is not AccessPath.LOCAL)
             }
             for access in ACCESSES
         },
@@ -219,14 +219,14 @@ def _clusters_in_rotation(
     local_only = {}
     for name in service.cluster_names:
         local, *remote = [
-            candidates[name, access] for access in (Access.LOCAL, Access.INGRESS, Access.PUBLIC)
+            candidates[name, access] for access in (AccessPath.LOCAL, AccessPath.INGRESS, AccessPath.PUBLIC)
         ]
         if all_fully_eligible((local, *remote)):
             in_rotation.append(name)
             continue
-        if any(candidate.rank is not FallbackRank.NONE for candidate in remote):
+        if any(candidate.rank is not FallbackTier.NONE for candidate in remote):
             return (), {}
-        if local.rank is FallbackRank.NONE:
+        if local.rank is FallbackTier.NONE:
             continue
         if local.allowed_share_percent < 100 or (
             local.because is not None and local.because.reason is not Reason.STALE

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from gtm.model.document import CapacityPart
 from gtm.routing.arrays import FloatArray, np
 from gtm.routing.flow_instance import UNLIMITED
-from gtm.routing.inputs.cost_matrix import MAX_PATH_COST, Matrix
+from gtm.routing.inputs.cost_matrix import MAX_PATH_COST, IntMatrix
 from gtm.routing.inputs.service import ServiceInputs
 
 PRIORITY_COST = MAX_PATH_COST
@@ -98,7 +98,7 @@ def cost_steps(
     limit_factor: float,
     *,
     equalize_utilization: bool,
-) -> tuple[Matrix, tuple[int, ...]]:
+) -> tuple[IntMatrix, tuple[int, ...]]:
     """Return the convex cost steps: their widths (one row per cluster) and the unit cost of each.
 
     The steps are the minimum (at a negative cost), the limit, degraded endpoints, and increasing overload.
@@ -107,7 +107,7 @@ def cost_steps(
     limit = np.minimum([limits.soft_limit_rps * limit_factor for limits in cluster_limits], max_rps)
     min_rps = np.minimum([limits.min_rps for limits in cluster_limits], limit)
     degraded_capacity_rps = np.array([limits.degraded_endpoints_rps for limits in cluster_limits])
-    steps: list[tuple[Matrix, int]] = []
+    steps: list[tuple[IntMatrix, int]] = []
     if min_rps.any():
         steps.append((_to_solver_units(min_rps * solver_units_per_rps), -OVER_CAP_COST // 2))
     width = _to_solver_units((limit - min_rps) * solver_units_per_rps)
@@ -129,6 +129,6 @@ def cost_steps(
     return np.stack([width for width, _ in steps], axis=1), tuple(step_cost for _, step_cost in steps)
 
 
-def _to_solver_units(fractional_units: FloatArray) -> Matrix:
+def _to_solver_units(fractional_units: FloatArray) -> IntMatrix:
     """Convert amounts to whole solver units. The amounts must not be NaN."""
     return np.minimum(np.maximum(fractional_units, 0.0), float(UNLIMITED)).astype(np.int64)

@@ -13,7 +13,7 @@ change both together.
 from gtm.routing import native
 from gtm.routing.arrays import np
 from gtm.routing.flow_instance import FlowSolverInput
-from gtm.routing.inputs.cost_matrix import Matrix
+from gtm.routing.inputs.cost_matrix import IntMatrix
 
 INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""
@@ -48,7 +48,7 @@ class _Arcs:
             self.next_unit_cost, self.last_unit_cost = self._base_costs.copy(), self._base_costs.copy()
             self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
-    def residual_capacity(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
+    def residual_capacity(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> IntMatrix:
         """Return how many units these arcs can gain before their unit cost rises."""
         if self.is_linear:
             return np.array([INFINITE])
@@ -59,7 +59,7 @@ class _Arcs:
         )
         return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
 
-    def removable(self, source_rows: Matrix, cluster_columns: Matrix) -> Matrix:
+    def removable(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> IntMatrix:
         """Return how many units these arcs can lose before their unit saving falls."""
         if self.is_linear:
             return self.flow[source_rows, cluster_columns]
@@ -70,13 +70,13 @@ class _Arcs:
         )
         return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
 
-    def add(self, source_rows: Matrix, cluster_columns: Matrix, flow_units: Matrix | int) -> None:
+    def add(self, source_rows: IntMatrix, cluster_columns: IntMatrix, flow_units: IntMatrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
         self.flow[source_rows, cluster_columns] += flow_units
         if not self.is_linear:
             self._refresh(source_rows, cluster_columns)
 
-    def _refresh(self, source_rows: Matrix, cluster_columns: Matrix) -> None:
+    def _refresh(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> None:
         flow = self.flow[source_rows, cluster_columns]
         settled = self._settled_flows[source_rows, cluster_columns]
         soft_cap = self._soft_caps[source_rows, cluster_columns]
@@ -90,7 +90,7 @@ class _Arcs:
         )
 
 
-def solve_flow(solver_input: FlowSolverInput) -> Matrix:
+def solve_flow(solver_input: FlowSolverInput) -> IntMatrix:
     """Return the cheapest flow from each source to each cluster. Supply missing from a row is unserved."""
     library = native.library()
     return (
@@ -100,14 +100,14 @@ def solve_flow(solver_input: FlowSolverInput) -> Matrix:
     )
 
 
-def solve_flow_in_python(solver_input: FlowSolverInput) -> Matrix:
+def solve_flow_in_python(solver_input: FlowSolverInput) -> IntMatrix:
     arcs = _Arcs(solver_input)
     _fill_cheapest_arcs(arcs, solver_input.supply_by_source)
     _ResidualGraph(solver_input, arcs).run()
     return arcs.flow[:, :-1].copy()
 
 
-def _fill_cheapest_arcs(arcs: _Arcs, supply_by_source: Matrix) -> None:
+def _fill_cheapest_arcs(arcs: _Arcs, supply_by_source: IntMatrix) -> None:
     """Put every source's supply on its cheapest arcs, ignoring cluster limits."""
     remaining = supply_by_source.copy()
     rows = np.arange(len(supply_by_source))
@@ -204,7 +204,7 @@ class _ResidualGraph:
                 self._refresh(cluster)
         self._place(from_column, last, units)
 
-    def _shortest_paths(self, from_column: int) -> tuple[Matrix, Matrix]:
+    def _shortest_paths(self, from_column: int) -> tuple[IntMatrix, IntMatrix]:
         """Return the cost and predecessor of the cheapest path to each cluster. Fewer hops win a tie.
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.

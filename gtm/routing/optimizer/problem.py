@@ -17,11 +17,11 @@ from gtm.model.ids import ClusterName
 from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import BoolArray, np
-from gtm.routing.eligibility import FallbackRank, RoutingCandidate
+from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED, FlowSolverInput
-from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.routing.optimizer.bulk_sources import UniformSources
+from gtm.routing.optimizer.bulk_sources import SourcesWithSameClusters
 from gtm.routing.optimizer.load_cost import (
     OVER_CAP_COST,
     OVERLOAD_COST,
@@ -32,9 +32,9 @@ from gtm.routing.optimizer.load_cost import (
     load_limits_of,
 )
 from gtm.routing.optimizer.min_cost_flow import solve_flow
-from gtm.routing.shares.change_budget import FULL_SHARE, settled_shares
+from gtm.routing.shares.change_budget import FULL_SHARE, recorded_budget_shares
 from gtm.routing.shares.rounding import TOTAL, shares_of
-from gtm.routing.shares.strategies import STRATEGIES, Fill, allows_fast_path, share_reason
+from gtm.routing.shares.strategies import STRATEGIES, ClusterFillMode, allows_fast_path, share_reason
 from gtm.routing.shares.waterfall import (
     RouteInputs,
     in_failover_order,
@@ -48,7 +48,7 @@ UNITS = 1_000_000
 UNSERVED = 50 * OVERLOAD_COST
 SETTLED_DISCOUNT = 3 * COST_PER_MS
 """The discount for keeping settled shares. It is less than the smallest gap between two latency rings."""
-Mask = BoolArray
+BoolMask = BoolArray
 
 
 class OptimizerSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -69,26 +69,26 @@ class FlowProblem:
     """One service's flow problem."""
 
     capacity: CapacityPart
-    sources: Sequence[OptimizerSource] | UniformSources
+    sources: Sequence[OptimizerSource] | SourcesWithSameClusters
     clusters: tuple[str, ...]
     cluster_limits: Mapping[ClusterName, LoadLimits]
     solver_units_per_rps: float
     """Solver units for one request per second."""
     limit_factor: float
     """The factor by which all limits are scaled to fit the demand."""
-    local_arc_mask: Mask
+    local_arc_mask: BoolMask
     """Entry `[i, j]` is true if source i is cluster j."""
     solver_input: FlowSolverInput
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ConstrainedFlows:
+class FlowsUnderCeilings:
     """Flows that respect shared ceilings.
 
     `ceiling_text_by_cluster` describes the binding ceiling of each cluster.
     """
 
-    flows: Matrix
+    flows: IntMatrix
     ceiling_text_by_cluster: Mapping[str, str]
 
 
@@ -97,7 +97,7 @@ def build_flow_problem(
     capacity: CapacityPart,
     endpoint_rps_by_cluster: Mapping[str, float],
     sources: Sequence[OptimizerSource],
-    costs: Matrix,
+    costs: IntMatrix,
 ) -> FlowProblem | None:
     """Build the problem for these sources. Returns None if there is no demand or no cluster can serve.
 
@@ -109,7 +109,7 @@ def build_flow_problem(
     if total_demand_rps <= 0 or not cluster_limits:
         return None
     solver_units_per_rps = UNITS / total_demand_rps
-    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN
+    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is ClusterFillMode.EVEN
     limit_factor = limit_scale_factor(
         total_demand_rps, list(cluster_limits.values()), equalize_utilization=equalize_utilization
     )
@@ -135,7 +135,7 @@ def build_uniform_flow_problem(
     service: ServiceInputs,
     capacity: CapacityPart,
     endpoint_rps_by_cluster: Mapping[str, float],
-    sources: UniformSources,
+    sources: SourcesWithSameClusters,
 ) -> FlowProblem | None:
     """Build the same problem as `build_flow_problem`, faster, for sources that all see the same clusters."""
     total_demand_rps = sum(sources.demand_rps)
@@ -176,7 +176,7 @@ def build_uniform_flow_problem(
     )
 
 
-def _local_mask(source_clusters: Sequence[str | None], clusters: tuple[str, ...]) -> Mask:
+def _local_mask(source_clusters: Sequence[str | None], clusters: tuple[str, ...]) -> BoolMask:
     column_of = {name: index for index, name in enumerate(clusters)}
     is_local = np.zeros((len(source_clusters), len(clusters)), dtype=bool)
     pairs = [
@@ -188,7 +188,7 @@ def _local_mask(source_clusters: Sequence[str | None], clusters: tuple[str, ...]
 
 
 def optimize_routes(
-    problem: FlowProblem, constrained_flows: ConstrainedFlows | None = None
+    problem: FlowProblem, constrained_flows: FlowsUnderCeilings | None = None
 ) -> dict[int, Route]:
     """Return routes by row, omitting sources that no cluster may serve.
 
@@ -198,7 +198,7 @@ def optimize_routes(
     binding_limits = _find_binding_limits(
         problem, flows, constrained_flows.ceiling_text_by_cluster if constrained_flows is not None else {}
     )
-    if isinstance(problem.sources, UniformSources):
+    if isinstance(problem.sources, SourcesWithSameClusters):
         return problem.sources.routes(flows, binding_limits)
     flows = _pool_equal_sources(problem.sources, problem.solver_input.arc_costs, flows)
     amounts: list[dict[str, int]] = [{} for _ in problem.sources]
@@ -213,13 +213,16 @@ def optimize_routes(
     }
 
 
-def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: Matrix, flows: Matrix) -> Matrix:
+def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: IntMatrix, flows: IntMatrix) -> IntMatrix:
     """Give sources with the same choices the sum of their flows, if the strategy fills clusters evenly.
 
     The solver may send each of them to a different cluster. But a gateway also applies its route to public
     requests, so the clusters get their planned loads only if such sources have the same split.
     """
-    if not sources or STRATEGIES[sources[0].route_inputs.routing.strategy].fill is Fill.CHEAPEST_FIRST:
+    if (
+        not sources
+        or STRATEGIES[sources[0].route_inputs.routing.strategy].fill is ClusterFillMode.CHEAPEST_FIRST
+    ):
         return flows
     groups: dict[Hashable, list[int]] = {}
     for row, source in enumerate(sources):
@@ -234,7 +237,7 @@ def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: Matrix, flows
 
 
 def _find_binding_limits(
-    problem: FlowProblem, flows: Matrix, ceiling_text_by_cluster: Mapping[str, str]
+    problem: FlowProblem, flows: IntMatrix, ceiling_text_by_cluster: Mapping[str, str]
 ) -> dict[str, Because]:
     """Return the binding limit of each cluster that has one."""
     binding_limits: dict[str, Because] = {}
@@ -280,11 +283,15 @@ def _route(
     )
 
 
-def _limit_reason(limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool) -> Because:
+def _limit_reason(
+    this_cluster_limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool
+) -> Because:
     if is_overloaded:
-        percent = 10 * round(load_rps / max(limits.soft_limit_rps, 1e-9) * 10)
+        percent = 10 * round(load_rps / max(this_cluster_limits.soft_limit_rps, 1e-9) * 10)
         return Because(Reason.OVERLOADED, {"cluster": cluster_name, "percent": str(min(percent, 10**6))})
-    return Because(Reason.AT_LIMIT, {"cluster": cluster_name, "limit": f"{limits.soft_limit_rps:.0f}"})
+    return Because(
+        Reason.AT_LIMIT, {"cluster": cluster_name, "limit": f"{this_cluster_limits.soft_limit_rps:.0f}"}
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -313,7 +320,7 @@ def optimizer_source_of(
     if not route_inputs.all_eligible or rules.uses_order or rules.uses_weights:
         if rules.uses_order:
             usable = in_failover_order(route_inputs)
-        usable = [candidate for candidate in usable if candidate.rank is FallbackRank.ABLE]
+        usable = [candidate for candidate in usable if candidate.rank is FallbackTier.ABLE]
         if rules.uses_weights:
             usable = [candidate for candidate in usable if candidate.weight > 0] or usable
         elif route_inputs.weight_override_reasons:
@@ -372,14 +379,14 @@ def _limits_by_cluster(
 def _solver_input(
     service: ServiceInputs,
     sources: Sequence[OptimizerSource],
-    arc_costs: Matrix,
+    arc_costs: IntMatrix,
     cluster_limits: Mapping[str, LoadLimits],
     solver_units_per_rps: float,
     limit_factor: float,
 ) -> FlowSolverInput:
     column_of = {name: index for index, name in enumerate(cluster_limits)}
     supply = np.array([_supply(source, solver_units_per_rps) for source in sources], dtype=np.int64)
-    soft_caps: Matrix | None = None
+    soft_caps: IntMatrix | None = None
     for index, source in enumerate(sources):
         if len(source.eligible_candidates) < len(column_of):
             forbidden = np.ones(len(column_of), dtype=bool)
@@ -403,7 +410,7 @@ def _solver_input(
         if service.ledger.settled is not msgspec.UNSET
         else None
     )
-    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is Fill.EVEN_WITHIN_TIER
+    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is ClusterFillMode.EVEN_WITHIN_TIER
     step_capacities, step_costs = cost_steps(
         list(cluster_limits.values()),
         solver_units_per_rps,
@@ -437,7 +444,10 @@ def _supply(source: OptimizerSource, solver_units_per_rps: float) -> int:
 
 def _settled_share(service: ServiceInputs, source: OptimizerSource, cluster_name: str) -> int:
     return max(
-        0, min(FULL_SHARE, settled_shares(service, str(source.route_inputs.source)).get(cluster_name, 0))
+        0,
+        min(
+            FULL_SHARE, recorded_budget_shares(service, str(source.route_inputs.source)).get(cluster_name, 0)
+        ),
     )
 
 
@@ -455,8 +465,8 @@ def _apply_preferences(
     source: OptimizerSource,
     supply_units: int,
     column_by_cluster: Mapping[str, int],
-    arc_cost_row: Matrix,
-    soft_cap_row: Matrix,
+    arc_cost_row: IntMatrix,
+    soft_cap_row: IntMatrix,
 ) -> None:
     """Fill in one source's row: the strategy's costs, and the caps from ramps, drains and weights."""
     route_inputs = source.route_inputs

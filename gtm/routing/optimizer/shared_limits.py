@@ -14,16 +14,16 @@ from gtm.model.ids import ServiceKey
 from gtm.routing.arrays import np
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cluster_limits import (
-    Ceiling,
-    Ceilings,
-    Meter,
-    cost_per_request,
+    CeilingQuantity,
+    ClusterCeilingKey,
+    ClusterCeilings,
+    ceiling_use_per_request,
     render_cluster_ceiling,
 )
-from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.routing.optimizer.load_cost import OVER_CAP_COST
 from gtm.routing.optimizer.min_cost_flow import solve_flow
-from gtm.routing.optimizer.problem import ConstrainedFlows, FlowProblem, Mask
+from gtm.routing.optimizer.problem import BoolMask, FlowProblem, FlowsUnderCeilings
 
 PRICED_ROUNDS = 4
 CUT_ROUNDS = 4
@@ -35,33 +35,33 @@ class _ServiceFlows:
     """One service's working state: its flows, the added prices and the caps from cuts."""
 
     problem: FlowProblem
-    flows: Matrix
-    added_arc_costs: Matrix
-    arc_soft_caps: Matrix
+    flows: IntMatrix
+    added_arc_costs: IntMatrix
+    arc_soft_caps: IntMatrix
 
-    def load(self, ceiling: Ceiling) -> float:
+    def load(self, ceiling: ClusterCeilingKey) -> float:
         flows = self.flows[self._rows(ceiling), self._column(ceiling)]
         return float(flows.sum()) / self.problem.solver_units_per_rps * self.usage_per_request(ceiling)
 
-    def usage_per_request(self, ceiling: Ceiling) -> float:
-        return cost_per_request(self.problem.capacity, ceiling[1])
+    def usage_per_request(self, ceiling: ClusterCeilingKey) -> float:
+        return ceiling_use_per_request(self.problem.capacity, ceiling[1])
 
-    def add_price(self, ceiling: Ceiling, price_delta: int) -> None:
+    def add_price(self, ceiling: ClusterCeilingKey, price_delta: int) -> None:
         self.added_arc_costs[self._rows(ceiling), self._column(ceiling)] += price_delta
 
-    def cut(self, ceiling: Ceiling, fraction_to_keep: float) -> None:
+    def cut(self, ceiling: ClusterCeilingKey, fraction_to_keep: float) -> None:
         rows = self._rows(ceiling)
         column = self._column(ceiling)
         allowed = np.floor(self.flows[rows, column] * fraction_to_keep).astype(np.int64)
         self.arc_soft_caps[rows, column] = np.minimum(self.arc_soft_caps[rows, column], allowed)
 
-    def _column(self, ceiling: Ceiling) -> int:
+    def _column(self, ceiling: ClusterCeilingKey) -> int:
         return self.problem.clusters.index(ceiling[0])
 
-    def _rows(self, ceiling: Ceiling) -> Mask:
+    def _rows(self, ceiling: ClusterCeilingKey) -> BoolMask:
         """Return the sources that count towards a ceiling. Gateway ceilings exclude local callers."""
         is_local = self.problem.local_arc_mask[:, self._column(ceiling)]
-        return ~is_local if ceiling[1] is not Meter.SERVED else np.ones(len(is_local), dtype=bool)
+        return ~is_local if ceiling[1] is not CeilingQuantity.SERVED else np.ones(len(is_local), dtype=bool)
 
     def solve(self) -> None:
         solver_input = self.problem.solver_input
@@ -85,8 +85,8 @@ class _ServiceFlows:
 
 
 def solve_under_ceilings(
-    problems: Mapping[ServiceKey, FlowProblem], ceilings: Ceilings
-) -> dict[ServiceKey, ConstrainedFlows]:
+    problems: Mapping[ServiceKey, FlowProblem], ceilings: ClusterCeilings
+) -> dict[ServiceKey, FlowsUnderCeilings]:
     """Return the flows of all services, within the ceilings as far as possible."""
     try:
         return _price_and_cut(problems, ceilings)
@@ -95,8 +95,8 @@ def solve_under_ceilings(
 
 
 def _price_and_cut(
-    problems: Mapping[ServiceKey, FlowProblem], ceilings: Ceilings
-) -> dict[ServiceKey, ConstrainedFlows]:
+    problems: Mapping[ServiceKey, FlowProblem], ceilings: ClusterCeilings
+) -> dict[ServiceKey, FlowsUnderCeilings]:
     flows_by_service = {key: _initial_flows(problem) for key, problem in sorted(problems.items())}
     flows_by_ceiling = {
         ceiling: [
@@ -106,7 +106,7 @@ def _price_and_cut(
         ]
         for ceiling in sorted(ceilings)
     }
-    searches = {ceiling: _PriceSearch() for ceiling in flows_by_ceiling}
+    searches = {ceiling: _CeilingPriceSearch() for ceiling in flows_by_ceiling}
     for _ in range(PRICED_ROUNDS):
         loads = _loads(flows_by_ceiling)
         changed = [search.update(loads[ceiling], ceilings[ceiling]) for ceiling, search in searches.items()]
@@ -125,7 +125,7 @@ def _price_and_cut(
             searches[ceiling].was_ever_exceeded = True
             for service_flows in flows_by_ceiling[ceiling]:
                 service_flows.cut(ceiling, ceilings[ceiling] / loads[ceiling])
-        _solve([state for ceiling in exceeded for state in flows_by_ceiling[ceiling]])
+        _solve_each_service([state for ceiling in exceeded for state in flows_by_ceiling[ceiling]])
         if not exceeded:
             break
     descriptions: dict[str, str] = {}
@@ -133,13 +133,13 @@ def _price_and_cut(
         if search.was_ever_exceeded:
             descriptions.setdefault(name, render_cluster_ceiling(meter, ceilings[name, meter]))
     return {
-        key: ConstrainedFlows(flows=state.flows, ceiling_text_by_cluster=descriptions)
+        key: FlowsUnderCeilings(flows=state.flows, ceiling_text_by_cluster=descriptions)
         for key, state in flows_by_service.items()
     }
 
 
 @dataclass(slots=True)
-class _PriceSearch:
+class _CeilingPriceSearch:
     """The bisection of one ceiling's price.
 
     The final price is `too_low_price`. The ceiling is still exceeded there, so the cuts fill it exactly.
@@ -171,16 +171,18 @@ class _PriceSearch:
         return self.next_price != self.current_price
 
 
-FlowsByCeiling = Mapping[Ceiling, list[_ServiceFlows]]
+ServiceFlowsByCeiling = Mapping[ClusterCeilingKey, list[_ServiceFlows]]
 
 
-def _loads(flows_by_ceiling: FlowsByCeiling) -> dict[Ceiling, float]:
+def _loads(flows_by_ceiling: ServiceFlowsByCeiling) -> dict[ClusterCeilingKey, float]:
     return {
         ceiling: sum(state.load(ceiling) for state in states) for ceiling, states in flows_by_ceiling.items()
     }
 
 
-def _apply_prices(flows_by_ceiling: FlowsByCeiling, searches: Mapping[Ceiling, _PriceSearch]) -> None:
+def _apply_prices(
+    flows_by_ceiling: ServiceFlowsByCeiling, searches: Mapping[ClusterCeilingKey, _CeilingPriceSearch]
+) -> None:
     """Apply the new prices and solve the affected services again."""
     touched: list[_ServiceFlows] = []
     for ceiling, search in searches.items():
@@ -198,10 +200,10 @@ def _apply_prices(flows_by_ceiling: FlowsByCeiling, searches: Mapping[Ceiling, _
                     - round(search.current_price * relative_weight),
                 )
         search.current_price = search.next_price
-    _solve(touched)
+    _solve_each_service(touched)
 
 
-def _solve(service_flows: Iterable[_ServiceFlows]) -> None:
+def _solve_each_service(service_flows: Iterable[_ServiceFlows]) -> None:
     """Solve each distinct service once."""
     for state in {id(state): state for state in service_flows}.values():
         state.solve()

@@ -114,7 +114,7 @@ def apply_change_budget(
     )
 
 
-def settled_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
+def recorded_budget_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
     """Return a source's settled shares, which may be empty."""
     settled = service.ledger.settled
     return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_key, {})

@@ -11,22 +11,22 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from gtm.health.rotation_status import Access
+from gtm.health.rotation_status import AccessPath
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateClusters, FallbackRank, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import CandidateClusters, FallbackTier, RotationPhase, RoutingCandidate
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.panic import is_below_half_healthy, is_in_panic
 from gtm.routing.shares.waterfall import panic_candidates
 
 OWN_REASONS = frozenset({Reason.NO_ENDPOINTS, Reason.NO_HEALTHY, Reason.FORCED_DOWN})
-Group = tuple[str, str]
+FailoverGroupKey = tuple[str, str]
 """Namespace and name of a group."""
-ClusterAccess = tuple[str, Access]
+ClusterAccessPair = tuple[str, AccessPath]
 
 
-def group_of(key: ServiceKey, resource: GlobalService | None) -> Group | None:
+def group_of(key: ServiceKey, resource: GlobalService | None) -> FailoverGroupKey | None:
     name = resource.spec.group if resource is not None else None
     return (key.namespace, name) if name is not None else None
 
@@ -53,7 +53,7 @@ def apply_failover_groups(
 
     `endpoints_needed_of` returns how many endpoints a service's demand needs, or None if unknown.
     """
-    groups: dict[Group, list[int]] = {}
+    groups: dict[FailoverGroupKey, list[int]] = {}
     for index, (service, _) in enumerate(services):
         if service.spec.group is not None:
             groups.setdefault((service.key.namespace, service.spec.group), []).append(index)
@@ -71,17 +71,19 @@ def _apply_group(
     group_services: Sequence[tuple[ServiceInputs, CandidateClusters]],
     endpoints_needed_of: Callable[[ServiceInputs], float | None],
 ) -> list[CandidateClusters]:
-    out_of_rotation: dict[ClusterAccess, dict[ServiceKey, RoutingCandidate]] = {}
-    least_ramped_by_place: dict[ClusterAccess, RoutingCandidate] = {}
+    out_of_rotation: dict[ClusterAccessPair, dict[ServiceKey, RoutingCandidate]] = {}
+    least_ramped_by_place: dict[ClusterAccessPair, RoutingCandidate] = {}
     for service, candidates in group_services:
         served_accesses = {
-            access for (_, access), candidate in candidates.items() if candidate.rank is FallbackRank.ABLE
+            access for (_, access), candidate in candidates.items() if candidate.rank is FallbackTier.ABLE
         }
         in_panic = _places_in_panic(service, candidates, endpoints_needed_of)
         for place, candidate in candidates.items():
             if place in in_panic:
                 continue
-            if place[1] in _usable_accesses(served_accesses) and _is_out_for_own_reason(service, candidate):
+            if place[1] in _accesses_with_any_cluster(served_accesses) and _is_out_for_own_reason(
+                service, candidate
+            ):
                 out_of_rotation.setdefault(place, {})[service.key] = candidate
             elif (
                 candidate.phase is RotationPhase.IN
@@ -101,7 +103,7 @@ def _places_in_panic(
     service: ServiceInputs,
     candidates: CandidateClusters,
     endpoints_needed_of: Callable[[ServiceInputs], float | None],
-) -> set[ClusterAccess]:
+) -> set[ClusterAccessPair]:
     """Return the places that a service uses in panic, now or once its failures are recorded.
 
     This is evaluated for callers with no failed links.
@@ -113,11 +115,13 @@ def _places_in_panic(
     } | service.ledger.declined
     if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
         return set()
-    places: set[ClusterAccess] = set()
-    for remote_access in (Access.PUBLIC, Access.INGRESS):
+    places: set[ClusterAccessPair] = set()
+    for remote_access in (AccessPath.PUBLIC, AccessPath.INGRESS):
         members = [candidate for (_, access), candidate in candidates.items() if access is remote_access]
         if is_in_panic(members, below_half_since, endpoints_needed_of(service)):
-            accesses = (remote_access, Access.LOCAL) if remote_access is Access.INGRESS else (remote_access,)
+            accesses = (
+                (remote_access, AccessPath.LOCAL) if remote_access is AccessPath.INGRESS else (remote_access,)
+            )
             places |= {
                 (candidate.cluster, access) for candidate in panic_candidates(members) for access in accesses
             }
@@ -127,8 +131,8 @@ def _places_in_panic(
 def _exclude_unless_last(
     service: ServiceInputs,
     candidates: CandidateClusters,
-    out_of_rotation: Mapping[ClusterAccess, Mapping[ServiceKey, RoutingCandidate]],
-    least_ramped_by_cluster_access: Mapping[ClusterAccess, RoutingCandidate],
+    out_of_rotation: Mapping[ClusterAccessPair, Mapping[ServiceKey, RoutingCandidate]],
+    least_ramped_by_cluster_access: Mapping[ClusterAccessPair, RoutingCandidate],
 ) -> CandidateClusters:
     """Apply the group's exclusions to a service, unless they would leave it without any cluster."""
     adjusted = {
@@ -137,8 +141,8 @@ def _exclude_unless_last(
         )
         for place, candidate in candidates.items()
     }
-    served_accesses = _usable_accesses(
-        {access for (_, access), candidate in adjusted.items() if candidate.rank is FallbackRank.ABLE}
+    served_accesses = _accesses_with_any_cluster(
+        {access for (_, access), candidate in adjusted.items() if candidate.rank is FallbackTier.ABLE}
     )
     return {
         place: candidate if place[1] in served_accesses else candidates[place]
@@ -146,11 +150,11 @@ def _exclude_unless_last(
     }
 
 
-def _usable_accesses(accesses_in_rotation: set[Access]) -> set[Access]:
+def _accesses_with_any_cluster(accesses_in_rotation: set[AccessPath]) -> set[AccessPath]:
     """Return the access paths that have a cluster in rotation. Local callers can also use other clusters."""
     return (
-        accesses_in_rotation | {Access.LOCAL}
-        if Access.INGRESS in accesses_in_rotation
+        accesses_in_rotation | {AccessPath.LOCAL}
+        if AccessPath.INGRESS in accesses_in_rotation
         else accesses_in_rotation
     )
 
@@ -185,14 +189,14 @@ def _follow_group(
                 phase=RotationPhase.DRAINED,
                 allowed_share_percent=0,
                 because=because,
-                rank=FallbackRank.DRAINED,
+                rank=FallbackTier.DRAINED,
             )
         return replace(
             candidate,
             phase=RotationPhase.OUT,
             allowed_share_percent=0,
             because=because,
-            rank=FallbackRank.NONE,
+            rank=FallbackTier.NONE,
         )
     if (
         candidate.phase is RotationPhase.IN

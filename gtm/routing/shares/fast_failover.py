@@ -8,10 +8,10 @@ builds the route. Recovered clusters are not added. The full plan replaces this 
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 
-from gtm.health.rotation_status import Access
+from gtm.health.rotation_status import AccessPath
 from gtm.model.plan import Fallback, Route, Target
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateClusters, FallbackRank, RoutingCandidate, build_candidate
+from gtm.routing.eligibility import CandidateClusters, FallbackTier, RoutingCandidate, build_candidate
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion
@@ -41,22 +41,22 @@ def remove_failed_clusters(
         access: {
             name: candidate
             for name in service.cluster_names
-            if (candidate := candidates[name, access]).rank is not FallbackRank.ABLE
+            if (candidate := candidates[name, access]).rank is not FallbackTier.ABLE
         }
-        for access in Access
+        for access in AccessPath
     }
     new_routes: list[Route] = []
     rows_without_targets: list[int] = []
     for row, (origin, route) in enumerate(zip(traffic_sources, routes, strict=True)):
         caller = origin.caller_cluster
-        removed: RemovedClusters = out_by_access[Access.PUBLIC if caller is None else Access.INGRESS]
-        if caller is not None and (caller in removed or caller in out_by_access[Access.LOCAL]):
+        removed: RemovedClusters = out_by_access[AccessPath.PUBLIC if caller is None else AccessPath.INGRESS]
+        if caller is not None and (caller in removed or caller in out_by_access[AccessPath.LOCAL]):
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
-            if caller in out_by_access[Access.LOCAL]:
-                removed = {**removed, caller: out_by_access[Access.LOCAL][caller]}
+            if caller in out_by_access[AccessPath.LOCAL]:
+                removed = {**removed, caller: out_by_access[AccessPath.LOCAL][caller]}
         for name in unreachable_by_caller_cluster.get(caller or "", ()):
-            if (name, Access.INGRESS) in candidates:
-                removed = {**removed, name: build_candidate(service, name, Access.INGRESS, caller)}
+            if (name, AccessPath.INGRESS) in candidates:
+                removed = {**removed, name: build_candidate(service, name, AccessPath.INGRESS, caller)}
         if not removed:
             new_routes.append(route)
             continue
@@ -93,9 +93,9 @@ def _without_clusters(
         candidate for candidate in removed_clusters.values() if candidate.cluster not in already_excluded
     ]
     exclusions = [
-        exclusion_of(candidate) for candidate in newly_removed if candidate.rank is FallbackRank.NONE
+        exclusion_of(candidate) for candidate in newly_removed if candidate.rank is FallbackTier.NONE
     ]
-    standby = [candidate for candidate in newly_removed if candidate.rank is not FallbackRank.NONE]
+    standby = [candidate for candidate in newly_removed if candidate.rank is not FallbackTier.NONE]
     if standby:
         standby.sort(key=lambda candidate: (candidate.rank, candidate.cluster))
         fallbacks += tuple(

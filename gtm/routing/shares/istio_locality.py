@@ -16,7 +16,7 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document import DistributePart, Routing
 from gtm.model.document.global_service import Strategy
 from gtm.model.locality import Locality, topology_labels
-from gtm.routing.eligibility import FallbackRank, RoutingCandidate
+from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.shares.ranking import exclude_by_policy
 
@@ -30,21 +30,21 @@ LOCALITY_LEVELS = 5
 
 
 @dataclass(frozen=True, slots=True)
-class LabelledLocality:
+class ClusterTopology:
     """The locality and labels of a source or cluster."""
 
     locality: Locality
     labels: Mapping[str, str] = field(default_factory=dict)
 
 
-def labelled_locality(
+def cluster_topology(
     cluster_name: str | None, locality: Locality, cluster_labels: Mapping[str, str]
-) -> LabelledLocality:
+) -> ClusterTopology:
     """Return the place of a cluster, or of a client locality if `cluster_name` is None.
 
     Unknowns get no label.
     """
-    return LabelledLocality(locality, topology_labels(locality, cluster_name or "") | dict(cluster_labels))
+    return ClusterTopology(locality, topology_labels(locality, cluster_name or "") | dict(cluster_labels))
 
 
 def locality_level(source: Locality, destination: Locality, failover_region: str | None = None) -> int:
@@ -73,7 +73,7 @@ def label_level(
 
 
 def istio_priorities(
-    routing: Routing, source: LabelledLocality, locality_by_cluster: Mapping[str, LabelledLocality]
+    routing: Routing, source: ClusterTopology, locality_by_cluster: Mapping[str, ClusterTopology]
 ) -> dict[str, int]:
     """Return each place's priority as Istio numbers them: consecutively from 0, nearest first.
 
@@ -157,10 +157,10 @@ def apply_istio_locality(
         if traffic_source.caller_cluster is not None
         else {}
     )
-    source = labelled_locality(traffic_source.caller_cluster, traffic_source.locality, labels)
+    source = cluster_topology(traffic_source.caller_cluster, traffic_source.locality, labels)
     views = {candidate.cluster: cluster_views[candidate.cluster] for candidate in candidates}
     locality_by_cluster = {
-        name: labelled_locality(view.name, view.locality, view.labels) for name, view in views.items()
+        name: cluster_topology(view.name, view.locality, view.labels) for name, view in views.items()
     }
     tiers = istio_priorities(routing, source, locality_by_cluster)
     ordered = tuple(sorted(candidates, key=lambda candidate: tiers[candidate.cluster]))
@@ -183,12 +183,12 @@ def apply_istio_locality(
             candidate if candidate.weight > 0 else exclude_by_policy(candidate, "distribute names others")
             for candidate in weighted
         )
-    if any(candidate.rank is FallbackRank.ABLE and candidate.weight > 0 for candidate in weighted):
+    if any(candidate.rank is FallbackTier.ABLE and candidate.weight > 0 for candidate in weighted):
         routing = routing.model_copy(update={"strategy": Strategy.WEIGHTED})
     return TieredCandidates(routing, weighted, tiers)
 
 
-def _most_specific_first(pattern_and_weight: tuple[str, int]) -> tuple[int, int, str]:
+def _most_specific_first(locality_and_percent: tuple[str, int]) -> tuple[int, int, str]:
     """Sort the most specific pattern first, and `*` after names."""
-    pattern = pattern_and_weight[0]
+    pattern = locality_and_percent[0]
     return -len([segment for segment in pattern.split("/") if segment != "*"]), -pattern.count("/"), pattern

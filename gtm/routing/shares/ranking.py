@@ -10,25 +10,25 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from gtm.health.rotation_status import Access, RotationStatus
+from gtm.health.rotation_status import AccessPath, InRotationStatus
 from gtm.model.document import PolicyPart
 from gtm.model.plan import Fallback
 from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import ObjectArray, np
 from gtm.routing.eligibility import (
     CandidateClusters,
-    FallbackRank,
+    FallbackTier,
     RotationPhase,
     RoutingCandidate,
     build_candidate,
 )
-from gtm.routing.inputs.cost_matrix import COST_PER_MS, Matrix, columns_by_cost
+from gtm.routing.inputs.cost_matrix import COST_PER_MS, IntMatrix, columns_by_cost
 from gtm.routing.inputs.distance import MAX_CROSSING_COST_MS, TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.waterfall import plain_fallback
 
-Objects = ObjectArray
+NumpyObjectArray = ObjectArray
 MAX_SHARED_TABLE = 500
 """The shared table has a column for each cluster, and targets can name thousands."""
 _MAX_PLAIN_COSTS = 100
@@ -41,7 +41,7 @@ SourceRowIndex = int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RankedCandidates:
+class CandidateRankingBySource:
     """A service's candidate clusters as each source sees them."""
 
     candidates_by_source_row: Mapping[int, tuple[RoutingCandidate, ...]]
@@ -50,16 +50,16 @@ class RankedCandidates:
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
 
-def costs_of(service: ServiceInputs, fleet: FleetInputs) -> Matrix:
+def costs_of(service: ServiceInputs, fleet: FleetInputs) -> IntMatrix:
     """Return the request costs, with a row per source and a column per cluster of the service."""
     columns = [fleet.costs.column_by_cluster[name] for name in service.cluster_names]
     costs = fleet.costs.matrix[:, columns]
-    if penalty := _crossing_penalty(service):
+    if penalty := _region_crossing_penalty(service):
         costs = costs + penalty * fleet.costs.crosses_region[:, columns]
     return costs
 
 
-def _crossing_penalty(service: ServiceInputs) -> int:
+def _region_crossing_penalty(service: ServiceInputs) -> int:
     policy = service.spec.routing.policy
     if policy is None:
         return 0
@@ -70,12 +70,12 @@ def rank_candidates(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    costs: Matrix | None,
+    costs: IntMatrix | None,
     source_rows: Sequence[int],
-) -> RankedCandidates:
+) -> CandidateRankingBySource:
     """Rank a service's candidates for the sources in `source_rows`. `costs` defaults to `costs_of`."""
     if not source_rows:
-        return RankedCandidates(candidates_by_source_row={}, fallback_chains={})
+        return CandidateRankingBySource(candidates_by_source_row={}, fallback_chains={})
     policy = service.spec.routing.policy
     if costs is None and len(fleet.traffic_sources) * len(fleet.cluster_views) <= _MAX_PLAIN_COSTS:
         candidates_per_source, fallback_chains = _rank_with_lists(service, candidates, fleet, source_rows)
@@ -94,16 +94,16 @@ def rank_candidates(
                 _as_seen_by(service, candidates, caller, candidate)
                 for candidate in candidates_per_source[index]
             ]
-        elif (caller, Access.LOCAL) in candidates:
+        elif (caller, AccessPath.LOCAL) in candidates:
             candidates_per_source[index][0] = candidates[
-                caller, Access.LOCAL
+                caller, AccessPath.LOCAL
             ]  # a cluster is always nearest to itself
     if policy is not None and policy.residency:
         candidates_per_source = [
             _apply_residency(service, policy, origin, row)
             for origin, row in zip(origins, candidates_per_source, strict=True)
         ]
-    return RankedCandidates(
+    return CandidateRankingBySource(
         candidates_by_source_row=dict(zip(source_rows, map(tuple, candidates_per_source), strict=True)),
         fallback_chains=dict(zip(source_rows, map(tuple, fallback_chains), strict=True)),
     )
@@ -112,14 +112,16 @@ def rank_candidates(
 def _rank_with_lists(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, source_rows: Sequence[int]
 ) -> _Ranking:
-    penalty = _crossing_penalty(service)
+    penalty = _region_crossing_penalty(service)
     columns = {name: fleet.costs.column_by_cluster[name] for name in service.cluster_names}
     candidates_per_source, fallback_chains = [], []
     for row in source_rows:
         costs, crossings = fleet.costs.cost_rows[row], fleet.costs.region_crossing_rows[row]
         cost_by_name = {name: costs[column] + penalty * crossings[column] for name, column in columns.items()}
         names = sorted(cost_by_name, key=cost_by_name.__getitem__)
-        access = Access.PUBLIC if fleet.traffic_sources[row].caller_cluster is None else Access.INGRESS
+        access = (
+            AccessPath.PUBLIC if fleet.traffic_sources[row].caller_cluster is None else AccessPath.INGRESS
+        )
         candidates_per_source.append([candidates[name, access] for name in names])
         fallback_chains.append([plain_fallback(name, position) for position, name in enumerate(names[1:], 1)])
     return candidates_per_source, fallback_chains
@@ -129,12 +131,12 @@ def _rank_with_arrays(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    costs: Matrix,
+    costs: IntMatrix,
     source_rows: Sequence[int],
 ) -> _Ranking:
     order = columns_by_cost(costs if len(source_rows) == len(costs) else costs[source_rows])
-    ingress_members = _object_array([candidates[name, Access.INGRESS] for name in service.cluster_names])
-    public_members = _object_array([candidates[name, Access.PUBLIC] for name in service.cluster_names])
+    ingress_members = _object_array([candidates[name, AccessPath.INGRESS] for name in service.cluster_names])
+    public_members = _object_array([candidates[name, AccessPath.PUBLIC] for name in service.cluster_names])
     candidates_per_source: list[list[RoutingCandidate]] = ingress_members[order].tolist()
     for index, row in enumerate(source_rows):
         if fleet.traffic_sources[row].caller_cluster is None:
@@ -148,9 +150,9 @@ def _as_seen_by(
 ) -> RoutingCandidate:
     """Return a candidate as a calling cluster sees it: locally, or over the link between the two."""
     if source_cluster == candidate.cluster:
-        return candidates[candidate.cluster, Access.LOCAL]
+        return candidates[candidate.cluster, AccessPath.LOCAL]
     if source_cluster in service.cluster_views[candidate.cluster].ledger.links:
-        return build_candidate(service, candidate.cluster, Access.INGRESS, source_cluster)
+        return build_candidate(service, candidate.cluster, AccessPath.INGRESS, source_cluster)
     return candidate
 
 
@@ -172,24 +174,24 @@ def _apply_residency(
 
 def exclude_by_policy(candidate: RoutingCandidate, policy_description: str) -> RoutingCandidate:
     because = Because(Reason.FORBIDDEN, {"cluster": candidate.cluster, "policy": policy_description})
-    status = RotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
+    status = InRotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
     return replace(
         candidate,
         phase=RotationPhase.OUT,
-        rank=FallbackRank.NONE,
+        rank=FallbackTier.NONE,
         allowed_share_percent=0,
         rotation_status=status,
         because=because,
     )
 
 
-def _object_array(values: Sequence[object]) -> Objects:
+def _object_array(values: Sequence[object]) -> NumpyObjectArray:
     array = np.empty(len(values), dtype=object)
     array[:] = values
     return array
 
 
-def fallbacks_of(cluster_names: Sequence[str], fleet: FleetInputs) -> Objects:
+def fallbacks_of(cluster_names: Sequence[str], fleet: FleetInputs) -> NumpyObjectArray:
     """Return the fallback table of these clusters. In all but huge fleets, services share a few."""
     if len(fleet.cluster_views) > MAX_SHARED_TABLE:
         return fallback_table(tuple(cluster_names))
@@ -201,7 +203,7 @@ def fallbacks_of(cluster_names: Sequence[str], fleet: FleetInputs) -> Objects:
 
 
 @lru_cache(maxsize=1 << 6)
-def fallback_table(cluster_names: tuple[str, ...], max_positions: int | None = None) -> Objects:
+def fallback_table(cluster_names: tuple[str, ...], max_positions: int | None = None) -> NumpyObjectArray:
     """Return a table of fallbacks with a column per cluster and a row per position, up to `max_positions`."""
     max_positions = len(cluster_names) if max_positions is None else max_positions
     table = np.empty((max_positions, len(cluster_names)), dtype=object)

@@ -14,7 +14,7 @@ from gtm.model.plan import Fallback, Route, SourceKind, SubsetSplit, Target
 from gtm.model.reason import Because, Reason
 from gtm.model.report import ServiceReport
 from gtm.model.rollout import RolloutRecord
-from gtm.routing.eligibility import FallbackRank, RoutingCandidate
+from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.strategies import STRATEGIES, route_source
 from gtm.routing.shares.waterfall import RouteInputs, plain_fallback
@@ -141,7 +141,7 @@ def _candidates_in_rotation(
     return tuple(
         candidate
         for candidate in route_inputs.candidates
-        if candidate.cluster in cluster_names and candidate.rank is FallbackRank.ABLE
+        if candidate.cluster in cluster_names and candidate.rank is FallbackTier.ABLE
     )
 
 

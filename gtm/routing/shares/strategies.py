@@ -16,7 +16,7 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document.global_service import Routing, Strategy
 from gtm.model.plan import Route
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import FallbackRank, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import FallbackTier, RotationPhase, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource, locality_tier
 from gtm.routing.shares import istio_locality
 from gtm.routing.shares.istio_locality import TieredCandidates
@@ -41,7 +41,7 @@ AssignTiers = Callable[
 ]
 
 
-class Fill(Enum):
+class ClusterFillMode(Enum):
     """How the optimizer loads clusters that are below their limits."""
 
     CHEAPEST_FIRST = auto()
@@ -61,7 +61,7 @@ class StrategyRules:
     """Explains a candidate's share, given the name of the first-choice cluster."""
     assign_tiers: AssignTiers | None = None
     """Assigns candidates to locality tiers for one source. None puts all candidates in one tier."""
-    fill: Fill = Fill.CHEAPEST_FIRST
+    fill: ClusterFillMode = ClusterFillMode.CHEAPEST_FIRST
     uses_order: bool = False
     """Whether the optimizer ranks candidates by `routing.order`."""
     uses_weights: bool = False
@@ -98,7 +98,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
                 build_route=_split_by_tier,
                 priority_of=_priority_by_tier,
                 explain_share=_tier_reason,
-                fill=Fill.EVEN,
+                fill=ClusterFillMode.EVEN,
             )
         case Strategy.ZONE:
             return StrategyRules(
@@ -106,7 +106,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
                 priority_of=_priority_by_tier,
                 explain_share=_tier_reason,
                 assign_tiers=_zone_tiers,
-                fill=Fill.EVEN_WITHIN_TIER,
+                fill=ClusterFillMode.EVEN_WITHIN_TIER,
             )
         case Strategy.ISTIO_LOCALITY:
             return StrategyRules(
@@ -114,7 +114,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
                 priority_of=_priority_by_tier,
                 explain_share=_tier_reason,
                 assign_tiers=istio_locality.apply_istio_locality,
-                fill=Fill.EVEN_WITHIN_TIER,
+                fill=ClusterFillMode.EVEN_WITHIN_TIER,
             )
         case _:
             assert_never(strategy)
@@ -123,7 +123,7 @@ def _rules_for(strategy: Strategy) -> StrategyRules:
 def route_source(route_inputs: RouteInputs) -> Route:
     """Return one source's route. Its weights sum to 100, or it has no targets and `outcome` says why."""
     ordered = in_failover_order(route_inputs)
-    in_rotation = [candidate for candidate in ordered if candidate.rank is FallbackRank.ABLE]
+    in_rotation = [candidate for candidate in ordered if candidate.rank is FallbackTier.ABLE]
     rules = STRATEGIES[route_inputs.routing.strategy]
     keeps_split = not in_rotation and (
         rules.uses_order or rules.uses_weights or route_inputs.service_has_targets
@@ -164,7 +164,7 @@ def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCa
     healthy = tuple(
         replace(
             member,
-            rank=FallbackRank.ABLE,
+            rank=FallbackTier.ABLE,
             allowed_share_percent=member.undrained_percent or 100,
             healthy_capacity_percent=100,
             degraded_capacity_percent=0,
@@ -204,7 +204,7 @@ def _split_by_cost(
 ) -> Route:
     if route_inputs.routing.order:
         candidates_in_rotation = [
-            candidate for candidate in route_inputs.candidates if candidate.rank is FallbackRank.ABLE
+            candidate for candidate in route_inputs.candidates if candidate.rank is FallbackTier.ABLE
         ]
     return _split_in_order(route_inputs, ordered_candidates, candidates_in_rotation)
 

@@ -16,13 +16,13 @@ from gtm.model.document import Routing
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import FallbackRank, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import FallbackTier, RotationPhase, RoutingCandidate
 from gtm.routing.envoy_lb import availability, distribute_load
 from gtm.routing.inputs.service import DEFAULT_FACTOR
 from gtm.routing.shares.rounding import apportion
 
-_ABLE = FallbackRank.ABLE
-_NONE = FallbackRank.NONE
+_ABLE = FallbackTier.ABLE
+_NONE = FallbackTier.NONE
 
 
 class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -56,7 +56,7 @@ def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
             and candidate.allowed_share_percent >= 100
             and candidate.because is None
         )
-    return candidate.rank is FallbackRank.NONE
+    return candidate.rank is FallbackTier.NONE
 
 
 def all_fully_eligible(candidates: Iterable[RoutingCandidate]) -> bool:
@@ -73,7 +73,7 @@ def all_fully_eligible(candidates: Iterable[RoutingCandidate]) -> bool:
 def nearest_route(
     source: Source,
     caller_cluster: str | None,
-    candidates: Sequence[RoutingCandidate],
+    candidates_by_cost: Sequence[RoutingCandidate],
     fallback_chain: tuple[Fallback, ...],
     *,
     all_eligible: bool,
@@ -84,16 +84,16 @@ def nearest_route(
     is true.
     """
     if all_eligible:
-        first = candidates[0].cluster
+        first = candidates_by_cost[0].cluster
         reason = Reason.LOCAL if first == caller_cluster else Reason.NEAREST
         return Route(source=source, targets=single_target(first, reason), fallbacks=fallback_chain)
-    names = [candidate.cluster for candidate in candidates if candidate.rank is _ABLE]
+    names = [candidate.cluster for candidate in candidates_by_cost if candidate.rank is _ABLE]
     if not names:
         return None
     first = names[0]
     excluded = (
-        [candidate for candidate in candidates if candidate.rank is _NONE]
-        if len(names) < len(candidates)
+        [candidate for candidate in candidates_by_cost if candidate.rank is _NONE]
+        if len(names) < len(candidates_by_cost)
         else []
     )
     if len(excluded) > 1:
@@ -333,7 +333,7 @@ def route_of(
         key=_fallback_sort_key,
     )
     fallback_count = len(others) if percent_by_cluster else 0
-    while fallback_count and others[fallback_count - 1].rank is FallbackRank.NONE:
+    while fallback_count and others[fallback_count - 1].rank is FallbackTier.NONE:
         fallback_count -= 1
     return Route(
         source=route_inputs.source,
@@ -389,7 +389,7 @@ def _sole_target(because: Because) -> tuple[Target, ...]:
 _by_name = attrgetter("cluster")
 
 
-def _fallback_sort_key(candidate: RoutingCandidate) -> tuple[FallbackRank, bool]:
+def _fallback_sort_key(candidate: RoutingCandidate) -> tuple[FallbackTier, bool]:
     """Order fallbacks. Retries follow this order, so an impaired cluster comes after the healthy ones."""
     return candidate.rank, candidate.because is not None and candidate.because.reason is Reason.IMPAIRED
 

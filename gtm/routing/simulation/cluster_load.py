@@ -44,7 +44,7 @@ class LoadChange(msgspec.Struct, frozen=True, kw_only=True):
     """The highest load that the planner aims for in this cluster, after the change."""
 
 
-class ServiceLoads(msgspec.Struct, frozen=True, kw_only=True):
+class PlannedServiceLoad(msgspec.Struct, frozen=True, kw_only=True):
     """All loads of one service. `unserved` is the requests/s that exceed capacity or have no target."""
 
     demand: RequestsPerSecond
@@ -58,12 +58,12 @@ class PlanWithLoads(NamedTuple):
 
     plan: RoutingPlan
     demand: DemandByCluster
-    loads_by_service: Mapping[str, ServiceLoads]
+    loads_by_service: Mapping[str, PlannedServiceLoad]
 
 
 def plan_loads(
     world: World, plan: RoutingPlan, previous: PlanWithLoads | None = None
-) -> dict[str, ServiceLoads]:
+) -> dict[str, PlannedServiceLoad]:
     """Return the loads of services with known demand and capacity. `plan` must be the plan of `world`.
 
     `previous` is the plan that this one was derived from. The loads of unchanged services are reused.
@@ -86,7 +86,9 @@ def plan_loads(
     return loads_by_service
 
 
-def service_loads(service: ServiceInputs, plan: RoutingPlan, demand: DemandByCluster) -> ServiceLoads | None:
+def service_loads(
+    service: ServiceInputs, plan: RoutingPlan, demand: DemandByCluster
+) -> PlannedServiceLoad | None:
     """Return one service's loads, or None if its demand or capacity is unknown."""
     rates = offered_load(demand, str(service.key))
     if (
@@ -99,7 +101,7 @@ def service_loads(service: ServiceInputs, plan: RoutingPlan, demand: DemandByClu
 
 
 def load_changes(
-    service: str, before: ServiceLoads | None, after: ServiceLoads | None
+    service: str, before: PlannedServiceLoad | None, after: PlannedServiceLoad | None
 ) -> tuple[LoadChange, ...]:
     """Return a service's load in every cluster before and after, including unchanged loads."""
     old_loads = (
@@ -122,7 +124,7 @@ def load_changes(
 
 def _sum_service_loads(
     service: ServiceInputs, plan: RoutingPlan, rps_by_source: Mapping[str, float]
-) -> ServiceLoads:
+) -> PlannedServiceLoad:
     loads: dict[str, float] = dict.fromkeys(service.cluster_names, 0.0)
     unrouted = 0.0
     for route in plan.services[str(service.key)].routes:
@@ -136,7 +138,7 @@ def _sum_service_loads(
         _cluster_load(service, name, load, rates_per_endpoint.get(name, 0.0))
         for name, load in sorted(loads.items())
     )
-    return ServiceLoads(
+    return PlannedServiceLoad(
         demand=round(sum(rps_by_source.values()), 3),
         unserved=round(
             unrouted + sum(max(0.0, cluster_load.load - cluster_load.capacity) for cluster_load in clusters),

@@ -21,7 +21,7 @@ from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of, offered_load
-from gtm.routing.inputs.distance import Regions, TrafficSource, round_trip_ms, traffic_sources
+from gtm.routing.inputs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.simulation.plan_diff import (
     ClusterTotal,
     Comparison,
@@ -30,7 +30,7 @@ from gtm.routing.simulation.plan_diff import (
     comparison_baseline,
 )
 
-Rates = Mapping[tuple[str, str], float]
+RpsByServiceSourcePair = Mapping[tuple[str, str], float]
 """Requests per second by service and source."""
 LIMIT_TOLERANCE = 1.02
 """Shares are whole percentages, so a load may slightly exceed its planned limit."""
@@ -86,7 +86,7 @@ class _TrafficTotals(NamedTuple):
 class _ForecastDemand:
     """Requests per second by source. If no demand is reported, all sources count equally."""
 
-    rps_by_service_and_source: Rates
+    rps_by_service_and_source: RpsByServiceSourcePair
     is_known: bool
     gigabytes_per_request: Mapping[ServiceName, float]
     """By service, for the services that declare a size. Empty if demand is unknown."""
@@ -254,7 +254,7 @@ class _RttAndPriceCache:
 
     def __init__(self, world: World) -> None:
         self.cluster_views = view_fleet(world)
-        self._regions = Regions(world.region_table())
+        self._regions = RegionPairLookup(world.region_table())
         self.sources_by_name = {
             str(origin.source): origin for origin in traffic_sources(world, self.cluster_views)
         }
@@ -273,7 +273,7 @@ class _RttAndPriceCache:
 def _service_totals(
     service: str,
     routes: Sequence[Route],
-    rps_by_service_and_source: Rates,
+    rps_by_service_and_source: RpsByServiceSourcePair,
     rtt_and_price_cache: _RttAndPriceCache,
     gigabytes_per_request: float,
 ) -> _TrafficTotals:
@@ -327,7 +327,7 @@ def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float |
 def _egress_cost(fleet_totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
     return (
         round(fleet_totals.hourly_egress_cost, 2)
-        if demand.gigabytes_per_request and Regions(world.region_table()).has_prices
+        if demand.gigabytes_per_request and RegionPairLookup(world.region_table()).has_prices
         else None
     )
 

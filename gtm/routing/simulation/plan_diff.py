@@ -89,7 +89,9 @@ def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
     outcomes: list[str] = []
     for service in sorted(before.services.keys() | after.services.keys()):
         if before.services.get(service) is (service_plan := after.services.get(service)):
-            outcomes += _outcomes(service, service_plan.routes if service_plan is not None else ())
+            outcomes += _panic_or_outage_messages(
+                service, service_plan.routes if service_plan is not None else ()
+            )
             continue
         old = _routes(before, service)
         new = _routes(after, service)
@@ -106,7 +108,7 @@ def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
                 for cluster in sorted(old_shares.keys() | new_shares.keys())
                 if old_shares.get(cluster, 0) != new_shares.get(cluster, 0)
             ]
-        outcomes += _outcomes(service, new.values())
+        outcomes += _panic_or_outage_messages(service, new.values())
     return Comparison(shares=tuple(shares), outcomes=tuple(outcomes))
 
 
@@ -145,7 +147,7 @@ def compare_with_baseline(
     )
 
 
-def _outcomes(service: str, routes: Iterable[Route]) -> list[str]:
+def _panic_or_outage_messages(service: str, routes: Iterable[Route]) -> list[str]:
     return sorted(f"{service} from {route.source}: {route.outcome}" for route in routes if route.outcome)
 
 

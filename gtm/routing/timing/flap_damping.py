@@ -16,22 +16,22 @@ FORGET_BELOW = 50.0
 MAX_PENALTY = REUSE_BELOW * 2 ** (MAX_SUPPRESS_S / HALF_LIFE_S)
 """The maximum penalty, which takes exactly the longest wait to decay."""
 
-Penalty = tuple[float, float]
+TimestampedFlapPenalty = tuple[float, float]
 """The plan time of the last failure and the penalty at that time."""
 
 
-def decayed_penalty(penalty: Penalty, now: float) -> float:
+def decayed_penalty(penalty: TimestampedFlapPenalty, now: float) -> float:
     failed_at, value = penalty
     age = max(0.0, now - failed_at)
     return value * 0.5 ** (age / HALF_LIFE_S) if math.isfinite(age) else 0.0
 
 
-def penalty_after_failure(penalty: Penalty | None, now: float) -> Penalty:
+def penalty_after_failure(penalty: TimestampedFlapPenalty | None, now: float) -> TimestampedFlapPenalty:
     before = decayed_penalty(penalty, now) if penalty is not None else 0.0
     return (now, round(min(MAX_PENALTY, before + PENALTY_PER_FAILURE), 1))
 
 
-def reuse_at(penalty: Penalty | None) -> float | None:
+def reuse_at(penalty: TimestampedFlapPenalty | None) -> float | None:
     """Return when a suppressed cluster may return, or None if its last failure did not suppress it."""
     if penalty is None or not SUPPRESS_ABOVE < penalty[1] < math.inf:
         return None

@@ -33,7 +33,7 @@ from gtm.store.bulk.stored_format import (
     Write,
 )
 from gtm.store.codec import DeletionApproval
-from gtm.store.protocol import Compare, Delete, DeletePrefix, Entry, Operation, Put, Store
+from gtm.store.protocol import Compare, Delete, DeletePrefix, Entry, Put, Store, WriteOperation
 from gtm.store.ranges import read_entry
 from gtm.waiting import cancel_and_wait
 
@@ -43,7 +43,7 @@ UNDO_CHANGES = 50
 UNDO_BYTES = 32 * 1024 * 1024
 """Rollback data is kept for the latest bulk changes within both limits, and always for the very latest."""
 
-Progress = Callable[[float], None]
+FractionDoneCallback = Callable[[float], None]
 """Receives the fraction of the work that is done, from 0 to 1."""
 
 _log = structlog.get_logger()
@@ -68,8 +68,8 @@ async def stage(
     writes: Sequence[Write],
     previous_entries: Sequence[UndoEntry],
     *,
-    confirm_owner_and_reason: tuple[str, str] | None = None,
-    on_progress: Progress = no_progress,
+    deletion_approver_and_reason: tuple[str, str] | None = None,
+    on_progress: FractionDoneCallback = no_progress,
 ) -> AsyncIterator[StagedChange]:
     """Stage a change, and protect it from garbage collection until the block ends.
 
@@ -82,7 +82,7 @@ async def stage(
         PENDING,
         msgspec.json.encode(
             PendingBulkChange(
-                id=change_id, steps=len(layout.writes_per_step), confirm_as=confirm_owner_and_reason
+                id=change_id, steps=len(layout.writes_per_step), confirm_as=deletion_approver_and_reason
             )
         ),
     )
@@ -130,7 +130,7 @@ async def _keep_lease_alive(store: Store, lease_id: int) -> None:
             await store.keep_alive(lease_id)
 
 
-async def finish(store: Store, on_progress: Progress = no_progress) -> int:
+async def finish(store: Store, on_progress: FractionDoneCallback = no_progress) -> int:
     """Finish the pending change, if there is one. Returns a revision at which it is in effect.
 
     Raises StoreUnavailable.
@@ -143,7 +143,7 @@ async def finish(store: Store, on_progress: Progress = no_progress) -> int:
             return await _copy_pending_steps(store, listing.entries[0], on_progress)
 
 
-async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: Progress) -> int:
+async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: FractionDoneCallback) -> int:
     pending = stored_format.read_json(pending_marker.value, PendingBulkChange)
     revision = pending_marker.mod_revision
     if pending is None:
@@ -161,7 +161,7 @@ async def _copy_pending_steps(store: Store, pending_marker: Entry, on_progress: 
         step = [*_operations(writes), Put(PENDING, msgspec.json.encode(pending))]
         revision = (await store.commit([Compare(PENDING, revision)], step)).revision
         on_progress(pending.steps_done / pending.steps)
-    final_operations: list[Operation] = [
+    final_operations: list[WriteOperation] = [
         Delete(PENDING),
         DeletePrefix(f"{WORK}{pending.id}/"),
         Put(stored_format.end_key(pending.id), str(revision).encode()),
@@ -258,7 +258,7 @@ async def _collect_garbage(
         undo_bytes=manifest.undo_bytes if keep_undo and manifest.committed else 0,
         chunked={key: prefix for key, prefix in chunked if key not in unused},
     )
-    operations: list[Operation]
+    operations: list[WriteOperation]
     if not remaining.undo_bytes and not remaining.chunked:
         operations = [DeletePrefix(f"{area}{change_id}/") for area in (WORK, UNDO, DATA)]
         operations.append(Delete(MANIFESTS + change_id))

@@ -38,7 +38,7 @@ _Record = TypeVar("_Record")
 Write = tuple[str, bytes | None]
 """A key and its new value. None deletes the key."""
 
-OwnerAndReason = tuple[str, str]
+DeletionApproverAndReason = tuple[str, str]
 """The user who confirms a mass deletion, and the reason."""
 ChunkKeyPrefix = str
 """The common prefix of the store keys that hold one resource's chunks."""
@@ -53,7 +53,7 @@ class PendingBulkChange(msgspec.Struct, frozen=True, kw_only=True):
     """The total number of steps in the change."""
     steps_done: int = 0
     keys_done: int = 0
-    confirm_as: OwnerAndReason | None = None
+    confirm_as: DeletionApproverAndReason | None = None
     """The owner and reason that confirm a mass deletion, if the change is one."""
 
     @property
@@ -139,8 +139,10 @@ def lay_out(
         pointer = ChunkedValuePointer(prefix=prefix, sha256=hashlib.sha256(value).hexdigest())
         stored.append((key, msgspec.json.encode(pointer)))
     steps = list(batches(stored))
-    staged += (Put(step_key(change_id, number), _pack(step)) for number, step in enumerate(steps))
-    undo = _pack(previous_entries)
+    staged += (
+        Put(step_key(change_id, number), _pack_and_compress(step)) for number, step in enumerate(steps)
+    )
+    undo = _pack_and_compress(previous_entries)
     staged += [*_chunks(previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
     return BulkChangeLayout(
         staging_puts=staged,
@@ -191,12 +193,12 @@ def read_chunked(pointer: ChunkedValuePointer, chunk_by_key: Mapping[str, bytes]
 
 def read_step(stored_value: bytes) -> list[Write]:
     """The writes of one step. Raises RecordError."""
-    return _unpack(stored_value, list[Write])
+    return _decompress_and_unpack(stored_value, list[Write])
 
 
 def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[UndoEntry]:
     """The previous values that are stored under a prefix. Raises RecordError."""
-    return _unpack(_join(prefix, chunk_by_key), list[UndoEntry])
+    return _decompress_and_unpack(_join(prefix, chunk_by_key), list[UndoEntry])
 
 
 def _chunks(prefix: str, data: bytes) -> list[Put]:
@@ -212,11 +214,11 @@ def _join(prefix: str, chunk_by_key: Mapping[str, bytes]) -> bytes:
     )
 
 
-def _pack(value: object) -> bytes:
+def _pack_and_compress(value: object) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(value), 3)
 
 
-def _unpack(data: bytes, record_type: type[_Record]) -> _Record:
+def _decompress_and_unpack(data: bytes, record_type: type[_Record]) -> _Record:
     try:
         return msgspec.msgpack.decode(_decompress(data), type=record_type)
     except msgspec.DecodeError as error:

@@ -70,7 +70,7 @@ class BulkView:
         return RevisionBatch(tuple(reassembled), batch.revision)
 
     @staticmethod
-    def confirms(batch: RevisionBatch) -> bool:
+    def confirms_mass_deletion(batch: RevisionBatch) -> bool:
         """Whether this batch is the last step of a change that confirms its own mass deletion."""
         marker = next((change.value for change in batch.changes if change.key == PENDING), None)
         pending = stored_format.read_json(marker, PendingBulkChange) if marker is not None else None

@@ -64,7 +64,7 @@ class TlsFiles:
 
 
 @dataclass(frozen=True, slots=True)
-class EtcdOptions:
+class EtcdClientConfig:
     """etcd connection settings. `endpoints` are host:port. Files are reloaded when they change."""
 
     endpoints: tuple[str, ...]
@@ -170,7 +170,7 @@ class EtcdMetrics:
 class EtcdChannelPool:
     """Connections to all endpoints of one etcd cluster, preferring the one that responded last."""
 
-    def __init__(self, options: EtcdOptions, registry: CollectorRegistry) -> None:
+    def __init__(self, options: EtcdClientConfig, registry: CollectorRegistry) -> None:
         if not options.endpoints:
             raise ValueError("etcd: endpoints: at least one endpoint is required")
         self.options = options

@@ -19,7 +19,14 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.error_codes import Compacted, Denied
-from gtm.store.etcd.space import SHORT_HISTORY_S, Compaction, Database, DatabaseUsage, Growth, Retention
+from gtm.store.etcd.space import (
+    SHORT_HISTORY_S,
+    CompactionState,
+    Database,
+    DatabaseGrowth,
+    DatabaseUsage,
+    Retention,
+)
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.etcd.usage import UsageReader
 
@@ -30,7 +37,7 @@ _SUSTAINED_S = 3600.0
 _log = structlog.get_logger()
 
 
-class Maintenance:
+class EtcdMaintenance:
     """Keeps `retention_s` of history, or only monitors if that is None. `step` does one round by `clock`."""
 
     def __init__(
@@ -47,10 +54,10 @@ class Maintenance:
         self._retention_s = retention_s
         self._clock = clock
         self._reader = UsageReader(store.pool)
-        self._growth = Growth()
+        self._growth = DatabaseGrowth()
         self._retention = Retention(retention_s or 0.0)
         self._history_number = store.pool.history.position.history_number
-        self._compaction: Compaction = "off" if retention_s is None else "on"
+        self._compaction: CompactionState = "off" if retention_s is None else "on"
         self._may_compact = False
         self._retry_at_s = float("-inf")
         self._last_step_at_s = clock()

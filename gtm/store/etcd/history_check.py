@@ -22,7 +22,7 @@ class EtcdResponseHeader(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class HistoryPosition:
+class HistoryHighWaterMark:
     """The highest revision and term seen in a linearizable response. Each new history gets a number."""
 
     history_number: int = 0
@@ -39,9 +39,9 @@ class HistoryTracker:
     """
 
     def __init__(self) -> None:
-        self.position = HistoryPosition()
+        self.position = HistoryHighWaterMark()
 
-    def observe(self, header: EtcdResponseHeader, position_at_send: HistoryPosition) -> None:
+    def observe(self, header: EtcdResponseHeader, position_at_send: HistoryHighWaterMark) -> None:
         """Record a response header. `position_at_send` is the position when the request was sent."""
         if position_at_send.history_number != self.position.history_number:
             return  # sent during an earlier history
@@ -57,7 +57,7 @@ class HistoryTracker:
                 revision_before=position_at_send.revision,
                 revision=header.revision,
             )
-            self.position = HistoryPosition(
+            self.position = HistoryHighWaterMark(
                 position_at_send.history_number + 1, header.cluster_id, header.revision, header.raft_term
             )
             return

@@ -32,7 +32,7 @@ MANAGER, DNS, OPERATOR = "manager", "dns", "operator"
 _NO_PASSWORD = b"\x1a\x02\x08\x01"
 
 
-class EtcdAccess(Enum):
+class EtcdPermissionType(Enum):
     """A role's permission on a key range. The values are etcd's."""
 
     READ = auth_pb2.Permission.READ
@@ -45,7 +45,7 @@ class EtcdGrant:
 
     range_start: bytes
     range_end: bytes
-    access: EtcdAccess
+    access: EtcdPermissionType
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,15 +68,15 @@ def desired_roles(
     cluster's reports and witness keys. DNS nodes write the ledger, clock, epoch and their witness keys.
     """
     root_prefix = prefix.rstrip("/") + "/"
-    read = _prefix_grant(root_prefix, EtcdAccess.READ)
-    write = _prefix_grant(root_prefix, EtcdAccess.READ_WRITE)
-    planner_grants = [_prefix_grant(root_prefix + "ledger/", EtcdAccess.READ_WRITE)]
+    read = _prefix_grant(root_prefix, EtcdPermissionType.READ)
+    write = _prefix_grant(root_prefix, EtcdPermissionType.READ_WRITE)
+    planner_grants = [_prefix_grant(root_prefix + "ledger/", EtcdPermissionType.READ_WRITE)]
     planner_grants += [
-        EtcdGrant((root_prefix + key).encode(), b"", EtcdAccess.READ_WRITE)
+        EtcdGrant((root_prefix + key).encode(), b"", EtcdPermissionType.READ_WRITE)
         for key in (keys.CLOCK, keys.EPOCH)
     ]
     planner_grants += [
-        _prefix_grant(f"{root_prefix}witnesses/{name}/", EtcdAccess.READ_WRITE) for name in dns_nodes
+        _prefix_grant(f"{root_prefix}witnesses/{name}/", EtcdPermissionType.READ_WRITE) for name in dns_nodes
     ]
     roles = {
         MANAGER: frozenset({write}),
@@ -85,7 +85,10 @@ def desired_roles(
     }
     for cluster in clusters:
         own_prefixes = (f"{root_prefix}clusters/{cluster}/", f"{root_prefix}witnesses/{cluster}/")
-        grants = {read, *(_prefix_grant(own_prefix, EtcdAccess.READ_WRITE) for own_prefix in own_prefixes)}
+        grants = {
+            read,
+            *(_prefix_grant(own_prefix, EtcdPermissionType.READ_WRITE) for own_prefix in own_prefixes),
+        }
         roles[agent_user(cluster)] = frozenset(grants)
     return roles
 
@@ -152,7 +155,7 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResu
     return BootstrapResult(tuple(changes))
 
 
-def _prefix_grant(prefix: str, access: EtcdAccess) -> EtcdGrant:
+def _prefix_grant(prefix: str, access: EtcdPermissionType) -> EtcdGrant:
     start = prefix.encode()
     return EtcdGrant(start, start[:-1] + bytes([start[-1] + 1]), access)
 
@@ -203,7 +206,7 @@ class _AuthClient:
         if method == "UserAdd":
             request.MergeFromString(_NO_PASSWORD)
         try:
-            return await _call(getattr(self._stub, method), request)
+            return await _call_etcd_with_retries(getattr(self._stub, method), request)
         except _Rejected as error:
             if not tolerated_error or tolerated_error not in error.details:
                 raise
@@ -212,13 +215,13 @@ class _AuthClient:
     async def is_enabled(self) -> bool:
         """Detect this with a password login that cannot succeed, because the 3.4 stubs lack AuthStatus."""
         try:
-            await _call(self._stub.Authenticate, rpc_pb2.AuthenticateRequest(name=ROOT))
+            await _call_etcd_with_retries(self._stub.Authenticate, rpc_pb2.AuthenticateRequest(name=ROOT))
         except _Rejected as error:
             return "authentication is not enabled" not in error.details
         return True
 
     async def enable(self) -> None:
-        await _call(self._stub.AuthEnable, rpc_pb2.AuthEnableRequest())
+        await _call_etcd_with_retries(self._stub.AuthEnable, rpc_pb2.AuthEnableRequest())
 
 
 class _Rejected(ConfigError):
@@ -227,7 +230,7 @@ class _Rejected(ConfigError):
         super().__init__([f"etcd rejected the request: {details}; is the certificate's common name `root`?"])
 
 
-async def _call(stub_method: Callable[..., Awaitable[Any]], request: Message) -> Any:
+async def _call_etcd_with_retries(stub_method: Callable[..., Awaitable[Any]], request: Message) -> Any:
     """Make one call, with a few retries while etcd has no leader or its auth revision changes."""
 
     async def attempt() -> Any:

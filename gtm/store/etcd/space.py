@@ -16,7 +16,7 @@ _QUARTERS = 4
 _EXTRAPOLATION = 120
 """A forecast reaches at most this many times as far ahead as the measurements reach back."""
 
-Compaction = Literal["on", "off", "denied", "missing"]
+CompactionState = Literal["on", "off", "denied", "missing"]
 
 
 class DatabaseUsage(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,12 +37,12 @@ class Database(DatabaseUsage, frozen=True, kw_only=True):
 
     full_in_s: float | None
     """Seconds until the quota is reached at the measured growth; null if no steady growth is measured."""
-    compaction: Compaction
+    compaction: CompactionState
     """`on`: this process compacts. `off`: it does not. `denied`: etcd allows only root to compact. `missing`:
     denied, and nothing else has compacted for three hours."""
 
 
-class Growth:
+class DatabaseGrowth:
     """Measures steady growth over the last day.
 
     Compaction makes the size a sawtooth, and a bulk change makes a step. Neither is growth. So the window is

@@ -18,7 +18,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
-from gtm.store.etcd.channel import EtcdChannelPool, EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig, TlsFiles
 from gtm.store.etcd.error_codes import Compacted, LeaseGone, OutcomeUnknown
 from gtm.store.etcd.history_check import EtcdResponseHeader
 from gtm.store.etcd.pagination import prefix_range, read_pages, subtract_ranges
@@ -32,14 +32,14 @@ from gtm.store.protocol import (
     Entry,
     Listing,
     Member,
-    Operation,
     Put,
     RevisionBatch,
+    WriteOperation,
     reject_conflicting_operations,
 )
 from gtm.waiting import wait_for_event
 
-__all__ = ["EtcdOptions", "EtcdStore", "TlsFiles"]
+__all__ = ["EtcdClientConfig", "EtcdStore", "TlsFiles"]
 
 _COMMIT_ATTEMPTS = 3
 _MAX_WATCH_TIMEOUT_S = 600.0
@@ -49,7 +49,7 @@ _log = structlog.get_logger()
 class EtcdStore:
     """A Store backed by etcd. Use one instance per event loop and per metrics registry."""
 
-    def __init__(self, options: EtcdOptions, registry: CollectorRegistry) -> None:
+    def __init__(self, options: EtcdClientConfig, registry: CollectorRegistry) -> None:
         self._prefix = options.prefix if options.prefix.endswith("/") else f"{options.prefix}/"
         self._pool = EtcdChannelPool(options, registry)
         self._history = self._pool.history
@@ -136,7 +136,7 @@ class EtcdStore:
                 self._rewatch(endpoint_index, "unavailable", str(error))
             await wait_for_event(self._closed, backoff.next_s())
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         reject_conflicting_operations(operations)
         transaction = etcdrpc.TxnRequest(
             compare=[self._compare(compare) for compare in compares],
@@ -208,7 +208,7 @@ class EtcdStore:
         return header
 
     async def _resolve_unknown_outcome(
-        self, operations: Sequence[Operation], revision_before: int
+        self, operations: Sequence[WriteOperation], revision_before: int
     ) -> Committed | None:
         """Resolve an unknown outcome: return the commit if the store has exactly the values that it wrote."""
         puts = [operation for operation in operations if isinstance(operation, Put)]
@@ -257,7 +257,7 @@ class EtcdStore:
             mod_revision=compare.mod_revision,
         )
 
-    def _operation(self, operation: Operation) -> etcdrpc.RequestOp:
+    def _operation(self, operation: WriteOperation) -> etcdrpc.RequestOp:
         match operation:
             case Put(key, value, lease):
                 put = etcdrpc.PutRequest(key=self._absolute_key(key), value=value, lease=lease)

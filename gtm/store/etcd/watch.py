@@ -29,7 +29,7 @@ from gtm.waiting import cancel_and_wait, until_tick_s
 QUIET_S = 3.0
 """Seconds of silence after which a progress request checks that the member is alive."""
 
-_Supervise = Callable[[asyncio.Future[etcdrpc.WatchResponse], float], Awaitable[bool]]
+_WaitForResponse = Callable[[asyncio.Future[etcdrpc.WatchResponse], float], Awaitable[bool]]
 _DELETED = 1  # mvccpb.Event.EventType.DELETE
 
 
@@ -113,7 +113,7 @@ def _raise_for_cancellation(pool: EtcdChannelPool, response: etcdrpc.WatchRespon
 
 
 async def _read_responses(
-    stream: "_EtcdWatchStream", wait_for_response: _Supervise, response_timeout_s: float
+    stream: "_EtcdWatchStream", wait_for_response: _WaitForResponse, response_timeout_s: float
 ) -> AsyncIterator[etcdrpc.WatchResponse]:
     """Yield responses while the member is alive. Raises WatchBroken."""
     while True:

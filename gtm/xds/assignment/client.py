@@ -280,20 +280,20 @@ class AssignmentClient:
     def _deliver_assignment(
         self,
         partial_assignment: PartialAssignment,
-        position_at_connect: Position,
+        manager_position_at_connect: Position,
         on_assignment: Callable[[XdsSnapshot], None],
         min_position: Position | None,
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
-        The marker has the position of the last content change. `position_at_connect` dates from the start of
-        the stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
+        The marker has the position of the last content change. `manager_position_at_connect` dates from the
+        start of the stream. Using the later one keeps reverted content (X, Y, X) from looking stale.
         """
         assignment = partial_assignment.complete()
         if assignment is None:
             self._assignment_results.labels("torn").inc()
             raise _DigestMismatch("the received resources do not match the marker's digest")
-        snapshot = replace(assignment, position=max(assignment.position, position_at_connect))
+        snapshot = replace(assignment, position=max(assignment.position, manager_position_at_connect))
         if min_position is not None and snapshot.position < min_position:
             self._assignment_results.labels("stale").inc()
             raise _Stale(

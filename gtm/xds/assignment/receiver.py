@@ -40,7 +40,7 @@ class _MarkerDigests(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AssignmentMarker:
+class AssignmentEndMarker:
     """Ends an assignment, and gives its position and the digest of its resources."""
 
     position: Position
@@ -54,10 +54,10 @@ class AssignmentMarker:
 _EMPTY_DIGEST = digest_of(())
 
 
-def marker_of(assignment: XdsSnapshot) -> AssignmentMarker:
+def compute_marker(assignment: XdsSnapshot) -> AssignmentEndMarker:
     sidecars_digest = assignment.version(SIDECAR) if assignment.of(SIDECAR) else ""
     imports_digest = assignment.version(IMPORT)
-    return AssignmentMarker(
+    return AssignmentEndMarker(
         position=assignment.position,
         resources_digest=assignment.digest(),
         imports_digest=imports_digest,
@@ -65,7 +65,7 @@ def marker_of(assignment: XdsSnapshot) -> AssignmentMarker:
     )
 
 
-def write_marker(marker: AssignmentMarker) -> Resource:
+def write_marker(marker: AssignmentEndMarker) -> Resource:
     """Serialise a marker. Its version depends only on content, so an unchanged assignment is not resent."""
     version = (
         marker.resources_digest
@@ -82,14 +82,14 @@ def write_marker(marker: AssignmentMarker) -> Resource:
     return Resource(ASSIGNMENT, MARKER, version, wrappers_pb2.BytesValue(value=text).SerializeToString())
 
 
-def read_marker(resource: Resource) -> AssignmentMarker:
+def read_marker(resource: Resource) -> AssignmentEndMarker:
     """Parse a marker. Raises WireError if the resource is not a marker."""
     try:
         body = msgspec.json.decode(
             wrappers_pb2.StringValue.FromString(resource.body).value, type=_MarkerDigests
         )
         position = Position.parse(body.position)
-        return AssignmentMarker(
+        return AssignmentEndMarker(
             position=position,
             resources_digest=body.digest,
             imports_digest=body.imports,

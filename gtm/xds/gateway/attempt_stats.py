@@ -88,7 +88,7 @@ def with_attempt_stats(resource: Resource) -> Resource:
             manager.http_filters[-1].typed_config.CopyFrom(pack(router))
             # Only the request's own log shows a route timeout. Its attempt looks cancelled.
             timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
-            manager.access_log.append(_logger(caller, timed_out, _counter(caller, ERRORS_STAT)))
+            manager.access_log.append(_logger(caller, timed_out, _counter_config(caller, ERRORS_STAT)))
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
@@ -110,17 +110,17 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
     )
     rejected = _any(_status_filter(ComparisonFilter.GE, 400), _grpc_failure_filter(_GRPC_NOT_OK))
     status_tags = {names.STATUS_TAG: "%RESPONSE_CODE%", names.GRPC_STATUS_TAG: "%GRPC_STATUS_NUMBER%"}
-    by_status = _counter(caller, names.STATUS_STAT, status_tags)
-    by_status.MergeFrom(_histogram(caller, names.FAILED_LATENCY_STAT, _HEADERS_MS))
+    by_status = _counter_config(caller, names.STATUS_STAT, status_tags)
+    by_status.MergeFrom(_histogram_config(caller, names.FAILED_LATENCY_STAT, _HEADERS_MS))
     loggers = [
-        ([ended, responded], _histogram(caller, LATENCY_STAT, _HEADERS_MS)),
+        ([ended, responded], _histogram_config(caller, LATENCY_STAT, _HEADERS_MS)),
         # Without these, an endpoint that loses every hedge would not look slow.
-        ([ended, no_response], _histogram(caller, LATENCY_STAT, "%DURATION%")),
-        ([ended, error, _any(responded, _is_recent())], _counter(caller, ERRORS_STAT)),
+        ([ended, no_response], _histogram_config(caller, LATENCY_STAT, "%DURATION%")),
+        ([ended, error, _any(responded, _is_recent())], _counter_config(caller, ERRORS_STAT)),
         ([ended, _any(rejected, _all(reset, responded))], by_status),
         (
             [ended, no_response, _any(reset, waited)],
-            _histogram(caller, names.FAILED_LATENCY_STAT, "%DURATION%"),
+            _histogram_config(caller, names.FAILED_LATENCY_STAT, "%DURATION%"),
         ),
     ]
     for age_ms in WAITED_MS:
@@ -130,7 +130,7 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
             _duration_filter(ComparisonFilter.GE, earliest),
             _duration_filter(ComparisonFilter.LE, latest),
         )
-        counter = _counter(caller, names.UNANSWERED_STAT, {names.WAITED_TAG: str(age_ms)})
+        counter = _counter_config(caller, names.UNANSWERED_STAT, {names.WAITED_TAG: str(age_ms)})
         loggers.append(([in_flight, no_response, *is_due], counter))
     return tuple(_logger(caller, filters, config) for filters, config in loggers)
 
@@ -141,25 +141,27 @@ def _logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_p
     return AccessLog(name=_LOGGER, filter=_all(*filters, *local), typed_config=pack(config))
 
 
-def _histogram(caller: CallerClass, stat_name: str, value_format: str) -> stats_pb2.Config:
+def _histogram_config(caller: CallerClass, stat_name: str, value_format: str) -> stats_pb2.Config:
     config, stat = _stat(caller, stat_name, {})
     config.histograms.add(stat=stat, unit=stats_pb2.Config.Histogram.Milliseconds, value_format=value_format)
     return config
 
 
-def _counter(caller: CallerClass, stat_name: str, tags: Mapping[str, str] | None = None) -> stats_pb2.Config:
-    config, stat = _stat(caller, stat_name, tags or {})
+def _counter_config(
+    caller: CallerClass, stat_name: str, format_by_tag: Mapping[str, str] | None = None
+) -> stats_pb2.Config:
+    config, stat = _stat(caller, stat_name, format_by_tag or {})
     config.counters.add(stat=stat).value_fixed.value = 1
     return config
 
 
 def _stat(
-    caller: CallerClass, stat_name: str, tags: Mapping[str, str]
+    caller: CallerClass, stat_name: str, format_by_tag: Mapping[str, str]
 ) -> tuple[stats_pb2.Config, stats_pb2.Config.Stat]:
     prefix, _, suffix = stat_name.partition(".")
     series_tag = SERIES_TAG if stat_name in {LATENCY_STAT, ERRORS_STAT} else names.DETAIL_SERIES_TAG
     stat = stats_pb2.Config.Stat(name=suffix)
-    for tag, value in {series_tag: f"{caller}:%UPSTREAM_CLUSTER_RAW%", **tags}.items():
+    for tag, value in {series_tag: f"{caller}:%UPSTREAM_CLUSTER_RAW%", **format_by_tag}.items():
         stat.tags.add(name=tag, value_format=value)
     # Newer Envoys deprecate `stat_prefix`, but Envoy 1.37 requires it and lacks its replacement.
     return stats_pb2.Config(stat_prefix=prefix), stat

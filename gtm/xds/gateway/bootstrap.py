@@ -98,7 +98,7 @@ _RUNTIME: Json = {
 
 
 @dataclass(frozen=True, slots=True)
-class SpireAgent:
+class SpireAgentSocket:
     """The SPIRE agent on a gateway's machine, which issues and renews Envoy's identity over SDS."""
 
     socket: PurePath
@@ -111,7 +111,7 @@ def render_bootstrap(
     trust_domain: str,
     locality: Locality,
     agent_address: str,
-    identity_source: PurePath | SpireAgent,
+    identity_source: PurePath | SpireAgentSocket,
     is_kubernetes_secret: bool = False,
     admin_address: str,
     sds_files_directory: PurePath | None = None,
@@ -134,7 +134,7 @@ def render_bootstrap(
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
     """
     spire_clusters: list[Json] = []
-    if isinstance(identity_source, SpireAgent):
+    if isinstance(identity_source, SpireAgentSocket):
         tls_context_fields = _spire_identity(cluster, trust_domain)
         spire_clusters = [_http2_cluster(_SPIRE, f"unix:{identity_source.socket}")]
     elif sds_files_directory is None:

@@ -14,7 +14,7 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats
-from gtm.xds.internal_hops import InternalHops
+from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.names import INTERNAL_LISTENERS
 from gtm.xds.resources.proto import pack
@@ -23,7 +23,7 @@ _LOGGERS = "envoy.access_loggers."
 
 
 def adapt_to_extensions(
-    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_inserter: InternalHops | None = None
+    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_inserter: InternalHopInserter | None = None
 ) -> XdsSnapshot:
     """Return the snapshot for an Envoy with these extensions; unchanged if the Envoy listed none.
 
@@ -34,7 +34,7 @@ def adapt_to_extensions(
         listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
         snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
     return (
-        (hop_inserter or InternalHops()).apply(snapshot)
+        (hop_inserter or InternalHopInserter()).apply(snapshot)
         if INTERNAL_LISTENERS in envoy_extensions
         else snapshot
     )

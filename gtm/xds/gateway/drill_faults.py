@@ -15,10 +15,10 @@ from gtm.xds.resource import RUNTIME, XdsSnapshot, make_resource
 FAULTS = "faults"
 FAULT_LAYER_TTL_S = 30.0
 """The layer's TTL. A gateway that loses its agent for this long stops injecting faults."""
-Settings = Mapping[str, float]
+FaultRuntimeValues = Mapping[str, float]
 
 
-def delay_settings(latency_s: float, request_fraction: float) -> Settings:
+def delay_settings(latency_s: float, request_fraction: float) -> FaultRuntimeValues:
     """Return settings that delay a fraction (0..1) of all requests."""
     return {
         "delay.fixed_delay_percent": _percent(request_fraction),
@@ -26,17 +26,17 @@ def delay_settings(latency_s: float, request_fraction: float) -> Settings:
     }
 
 
-def abort_settings(http_status: int, request_fraction: float) -> Settings:
+def abort_settings(http_status: int, request_fraction: float) -> FaultRuntimeValues:
     """Return settings that abort a fraction (0..1) of all requests with an HTTP status."""
     return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": http_status}
 
 
-def partition_settings(blocked_spiffe_ids: Iterable[str]) -> Settings:
+def partition_settings(blocked_spiffe_ids: Iterable[str]) -> FaultRuntimeValues:
     """Return settings that abort all ingress requests from these SPIFFE IDs, including readiness checks."""
     return {f"{caller}.abort.abort_percent": 100 for caller in blocked_spiffe_ids}
 
 
-def with_faults(snapshot: XdsSnapshot, settings: Settings) -> XdsSnapshot:
+def with_faults(snapshot: XdsSnapshot, settings: FaultRuntimeValues) -> XdsSnapshot:
     """Return the snapshot with the fault layer added. The layer is empty if there are no faults."""
     message = rtds_pb2.Runtime(name=FAULTS)
     message.layer.update({f"fault.http.{name}": value for name, value in settings.items()})

@@ -24,12 +24,12 @@ from gtm.xds.resources.proto import ads_config_source, pack, uint32
 _NAME = "gateways"
 """The name of the route configuration, cluster and load assignment that all hosts share."""
 
-GatewaySockets = Collection[tuple[str, int]]
+GatewayEgressAddresses = Collection[tuple[str, int]]
 
 
 def build_grpc_client_snapshot(
     assignment: XdsSnapshot,
-    egress_addresses: GatewaySockets,
+    egress_addresses: GatewayEgressAddresses,
     domains_known_to_gateways: Collection[str],
     previous: XdsSnapshot | None,
 ) -> XdsSnapshot:

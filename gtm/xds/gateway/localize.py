@@ -17,7 +17,7 @@ from envoy.config.listener.v3 import listener_pb2
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
 from gtm.model.locality import Locality
-from gtm.xds.gateway.unused_filters import skip_unused_filters
+from gtm.xds.gateway.unused_filters import disable_unused_filters
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -114,7 +114,7 @@ class GatewayTlsKeyPairs:
 
 
 @dataclass(frozen=True, slots=True)
-class _Zone:
+class _LocalityEndpoints:
     """The endpoints of one locality. `weight` is the number of healthy endpoints."""
 
     locality: Locality
@@ -343,7 +343,7 @@ def _bind_listener(
         ListenerName.PUBLIC: gateway.public_trusted_hops,
     }
     trust_hops(listener, hops.get(resource.name))
-    skip_unused_filters(listener, allows_drill_faults=gateway.allows_drill_faults)
+    disable_unused_filters(listener, allows_drill_faults=gateway.allows_drill_faults)
     if resource.name == ListenerName.PUBLIC and gateway.public_sds_secret_name:
         secrets.use_external_sds(listener, gateway.public_sds_secret_name)
     if resource.name == ListenerName.PUBLIC and not public_tls:
@@ -384,9 +384,9 @@ def _served_port_listeners(assignment: XdsSnapshot, gateway: LocalGateway) -> It
 
 
 @lru_cache(maxsize=1 << 12)
-def _is_inbound(service_port_listener: Resource) -> bool:
+def _is_inbound(gateway_port_listener: Resource) -> bool:
     return bool(
-        listener_pb2.Listener.FromString(service_port_listener.body).traffic_direction == base_pb2.INBOUND
+        listener_pb2.Listener.FromString(gateway_port_listener.body).traffic_direction == base_pb2.INBOUND
     )
 
 
@@ -406,7 +406,7 @@ def _bind_port(resource: Resource, address: str, port: int) -> Resource:
     return make_resource(LISTENER, resource.name, listener)
 
 
-def _group_by_locality(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
+def _group_by_locality(endpoints: Iterable[LocalEndpoint]) -> tuple[_LocalityEndpoints, ...]:
     """Group the endpoints by locality, sorted and without duplicate addresses.
 
     Weights count healthy endpoints, so that each gets equal traffic. If none is healthy, they count all.
@@ -422,7 +422,7 @@ def _group_by_locality(endpoints: Iterable[LocalEndpoint]) -> tuple[_Zone, ...]:
         grouped[endpoint.locality].append(endpoint)
     any_healthy = _count_healthy(unique.values()) > 0
     return tuple(
-        _Zone(locality, tuple(group), _count_healthy(group) if any_healthy else len(group))
+        _LocalityEndpoints(locality, tuple(group), _count_healthy(group) if any_healthy else len(group))
         for locality, group in sorted(grouped.items())
     )
 
@@ -450,7 +450,8 @@ def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpo
 
 
 def _expand_local_placeholder(
-    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints], local_zones: tuple[_Zone, ...]
+    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints],
+    local_zones: tuple[_LocalityEndpoints, ...],
 ) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
     """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
     splits_local_share = any(_is_placeholder(group) for group in locality_groups) and bool(local_zones)
@@ -472,7 +473,7 @@ def _is_placeholder(locality_group: endpoint_components_pb2.LocalityLbEndpoints)
 
 
 def _zone_group(
-    zone: _Zone, weight_multiplier: int, reason_metadata: base_pb2.Metadata | None = None
+    zone: _LocalityEndpoints, weight_multiplier: int, reason_metadata: base_pb2.Metadata | None = None
 ) -> endpoint_components_pb2.LocalityLbEndpoints:
     # A zone without healthy endpoints stays listed. Its weight has no effect while it is unhealthy.
     return endpoint_components_pb2.LocalityLbEndpoints(

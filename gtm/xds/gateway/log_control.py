@@ -74,7 +74,7 @@ class LogLevelPoll(NamedTuple):
     levels_by_logger: dict[str, str]
 
 
-def read_poll(message: bytes) -> LogLevelPoll:
+def parse_log_level_poll(message: bytes) -> LogLevelPoll:
     """Parse a poll. Raises ValueError if it is malformed."""
     node_id, request, levels = message.decode().split("\n")
     return LogLevelPoll(
@@ -82,7 +82,7 @@ def read_poll(message: bytes) -> LogLevelPoll:
     )
 
 
-def poll_reply(new_query_id: int, level_overrides: Mapping[str, str]) -> bytes:
+def log_level_poll_reply(new_query_id: int, level_overrides: Mapping[str, str]) -> bytes:
     """Build the reply to a poll. A `new_query_id` other than 0 makes the Envoy report its levels."""
     pairs = ",".join(f"{name}:{level}" for name, level in level_overrides.items())
     return f"{new_query_id or ''}\n{pairs}".encode()

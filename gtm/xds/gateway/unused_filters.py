@@ -33,7 +33,7 @@ _UNPATCHED_FILTERS: Sequence[HttpFilter] = (
 """The filters that an EnvoyFilter may change, as gtm builds them."""
 
 
-def skip_unused_filters(listener: Listener, *, allows_drill_faults: bool) -> None:
+def disable_unused_filters(listener: Listener, *, allows_drill_faults: bool) -> None:
     """Disable the filters that act only on the routes that configure them."""
     optional_names = {CORS_FILTER, LIMIT_FILTER, f"{JWT_FILTER}.{listener.name}"}
     if listener.name == ListenerName.INGRESS:

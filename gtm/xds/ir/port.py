@@ -8,11 +8,11 @@ from gtm.model.document.external_service import ExternalEndpoints
 from gtm.model.document.istio.destination_rule import MergedTrafficPolicy
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart, EndpointPolicyPart
 from gtm.model.document.resilience import SAFE_METHODS, AdaptiveConcurrency, ServiceRetryBudget
-from gtm.model.rate_limit import Side
+from gtm.model.rate_limit import RateLimitListener
 from gtm.model.security import ServiceSecurity
 from gtm.model.traffic import ConnectionRule, HostRules
 
-PortProtocol = Literal["http", "tcp", "tls"]
+PortProxyMode = Literal["http", "tcp", "tls"]
 
 
 class ServiceTimeouts(NamedTuple):
@@ -45,7 +45,7 @@ class ServiceTimeouts(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Backend:
+class BackendSettings:
     """How gateways connect to the endpoints of a port. These settings go into its Envoy clusters."""
 
     fail_open: bool = True
@@ -94,18 +94,18 @@ class Security:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Port:
+class ServicePortConfig:
     """One port of a service."""
 
     number: int
     """The port that callers use."""
-    protocol: PortProtocol = "http"
+    protocol: PortProxyMode = "http"
     """Gateways route `http` by authority, `tls` by SNI and `tcp` by `gateway_port`."""
     is_additional: bool = False
     """This is not the service's first port."""
     gateway_port: int = 0
     """The port of a dedicated listener on the gateways, or 0 if there is none."""
-    listeners_without_sni: frozenset[Side] = frozenset()
+    listeners_without_sni: frozenset[RateLimitListener] = frozenset()
     """The listeners on which the service's SNI selects another of its ports."""
     tls_passthrough: bool = False
     """The ingress listener passes workload TLS through to the endpoints."""
@@ -115,7 +115,7 @@ class Port:
     """The ordered TCP and TLS rules. An unmatched connection goes to the service itself."""
     timeouts: ServiceTimeouts = ServiceTimeouts()
     """The timeouts of requests to this port, unless a rule sets its own."""
-    backend: Backend = Backend()
+    backend: BackendSettings = BackendSettings()
     """How gateways connect to the endpoints."""
     security: Security = Security()
     """Which callers may use the port."""

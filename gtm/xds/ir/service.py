@@ -10,19 +10,19 @@ from gtm.model.ids import ClusterName, DnsName, EnvoyClusterName, ServiceKey
 from gtm.model.rate_limit import ServiceLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
-from gtm.model.traffic import Destination, Rule, Session
+from gtm.model.traffic import Destination, HttpRoutingRule, Session
 from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
-from gtm.xds.ir.port import Port, ServiceTimeouts
+from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 
-PortKey = tuple[ServiceKey, int]
-"""A service and the `Port.id` of one of its ports."""
+ServiceAndPortId = tuple[ServiceKey, int]
+"""A service and the `ServicePortConfig.id` of one of its ports."""
 
 PortIdAndTargetPort = tuple[int, int]
-"""A `Port.id`, and the port that gateways connect to."""
+"""A `ServicePortConfig.id`, and the port that gateways connect to."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Hosts:
+class ServiceHostNames:
     """The host names for which gateways use a service's routes."""
 
     domains: tuple[str, ...]
@@ -36,7 +36,7 @@ class Hosts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Callers:
+class CallerIdentification:
     """How gateways identify and count the callers of a service."""
 
     workload_trust: WorkloadTrust | None = None
@@ -59,9 +59,9 @@ class RouteDestinationSettings:
     """The request policies of the services that receive mirrored requests."""
     consistent_hashes: tuple[tuple[EnvoyClusterName, ConsistentHashPart], ...] = ()
     """The consistent hash settings of other services, by Envoy cluster."""
-    timeouts: tuple[tuple[PortKey, ServiceTimeouts], ...] = ()
+    timeouts: tuple[tuple[ServiceAndPortId, ServiceTimeouts], ...] = ()
     """The timeouts of other services' ports, where they differ from this service's."""
-    closed_ports: frozenset[PortKey] = frozenset()
+    closed_ports: frozenset[ServiceAndPortId] = frozenset()
     """The TCP and TLS ports, including this service's own, that deny all local callers."""
 
 
@@ -81,11 +81,11 @@ class Service:
 
     key: ServiceKey
     """The namespace and name."""
-    hosts: Hosts
+    hosts: ServiceHostNames
     """The host names that select the service."""
-    ports: tuple[Port, ...]
+    ports: tuple[ServicePortConfig, ...]
     """At least one port. The first gets the requests that name no other."""
-    callers: Callers = Callers()
+    callers: CallerIdentification = CallerIdentification()
     """How gateways identify and count callers."""
     destinations: RouteDestinationSettings = RouteDestinationSettings()
     """The settings of the services that the routes lead to."""
@@ -98,12 +98,12 @@ class Service:
     longest_route_timeout_s: float | None = None
     """The longest timeout of the rules that route here. 0 is unlimited; None means no rule sets one."""
     wildcard_target_ports: tuple[PortIdAndTargetPort, ...] = ()
-    """For a wildcard host without endpoints: each `Port.id`, and the port that gateways connect to."""
+    """For a wildcard host without endpoints: each port's ID, and the port that gateways connect to."""
     has_multi_port_endpoints: bool = False
     """The endpoints have several ports, so each Envoy cluster tells the agent which one it uses."""
 
     @property
-    def http_rules(self) -> list[Rule]:
+    def http_rules(self) -> list[HttpRoutingRule]:
         """The HTTP rules of all hosts. Every port has the same rules."""
         return [rule for host_rules in self.ports[0].http_routes for rule in host_rules.rules]
 
@@ -122,20 +122,20 @@ class Service:
         """Whether any port accepts callers without a certificate."""
         return any(port.security.accepts_plaintext for port in self.ports)
 
-    def with_ports(self, ports: Iterable[Port]) -> "Service":
+    def with_ports(self, ports: Iterable[ServicePortConfig]) -> "Service":
         return replace(self, ports=tuple(ports))
 
-    def port_label(self, port: Port) -> str:
+    def port_label(self, port: ServicePortConfig) -> str:
         """Return the service's name, with the port number for an additional port."""
         return f"{self.key}:{port.number}" if port.is_additional else str(self.key)
 
-    def is_port_closed(self, port: Port) -> bool:
+    def is_port_closed(self, port: ServicePortConfig) -> bool:
         """Return whether a port requires a workload identity, which its TCP or TLS callers cannot have."""
         trust = self.callers.workload_trust
         is_enforced = trust is not None and trust.enforce
         return is_enforced and port.protocol != "http" and needs_workload_identity(port.security.connections)
 
-    def route_timeouts(self, port: Port, destinations: Iterable[Destination]) -> ServiceTimeouts:
+    def route_timeouts(self, port: ServicePortConfig, destinations: Iterable[Destination]) -> ServiceTimeouts:
         """Return the timeouts of a route from `port` to `destinations`. If they differ, the longest win."""
         if not self.destinations.timeouts:
             return port.timeouts

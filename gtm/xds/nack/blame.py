@@ -34,7 +34,7 @@ _MAX_COMBINED_TRIALS = 256
 """How many combinations of documents to try, after each single document, before reverting all of them."""
 
 
-PartKey = tuple[str, str, str]
+ResourcePartKey = tuple[str, str, str]
 """(type URL, resource name, part). A part is a virtual host, JWT issuer, log file or document; '' = all."""
 
 
@@ -47,10 +47,10 @@ class NackCause:
     changed_documents: tuple[str, ...]
     is_confirmed_cause: bool = True
     """False if other parts changed too. This part is then retried with the rest of its bisection group."""
-    bisection_group: frozenset[PartKey] = frozenset()
+    bisection_group: frozenset[ResourcePartKey] = frozenset()
 
 
-Blames = Mapping[PartKey, NackCause]
+Blames = Mapping[ResourcePartKey, NackCause]
 
 
 def error_for_resource(resource: Resource, nack_message: str) -> str:
@@ -59,7 +59,7 @@ def error_for_resource(resource: Resource, nack_message: str) -> str:
     return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
-def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, NackCause]:
+def bisect_suspects(suspect_parts: Blames) -> dict[ResourcePartKey, NackCause]:
     """Confirm a single suspect, or split several suspects into two halves for bisection."""
     units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
@@ -72,7 +72,7 @@ def bisect_suspects(suspect_parts: Blames) -> dict[PartKey, NackCause]:
 
 def blame_parts_named_in_nack(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, NackCause]]:
+) -> Iterator[tuple[ResourcePartKey, NackCause]]:
     """Blame the log files and JWT issuers that the NACK names, except issuers ACKed in the same form."""
     if resource.type_url != LISTENER and not is_jwt_config(resource):
         return
@@ -98,7 +98,7 @@ def blame_parts_named_in_nack(
 
 def blame_parts(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> dict[PartKey, NackCause]:
+) -> dict[ResourcePartKey, NackCause]:
     """Blame the patched parts that differ from the last ACKed version."""
     if resource.type_url == CLUSTER:
         return {}
@@ -109,7 +109,7 @@ def blame_parts(
 
 def _blame_patches(
     listener: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, NackCause]]:
+) -> Iterator[tuple[ResourcePartKey, NackCause]]:
     hashes = _patch_hashes(LISTENER, listener.body)
     acked_hashes = _patch_hashes(LISTENER, last_acked.body) if last_acked else {}
     # Patches that apply to all services can be reverted only if an earlier listener is known.
@@ -128,7 +128,7 @@ def _blame_patches(
 
 def _blame_hosts(
     resource: Resource, last_acked: Resource | None, nack_message: str
-) -> Iterator[tuple[PartKey, NackCause]]:
+) -> Iterator[tuple[ResourcePartKey, NackCause]]:
     acked_hosts = parse_route_config(last_acked).hosts if last_acked is not None else {}
     for name, host in parse_route_config(resource).hosts.items():
         acked_host = acked_hosts.get(name)
@@ -191,11 +191,11 @@ def blame_whole_resource(
     return {unit: blame} if documents else {}
 
 
-def revert_trials(suspect_parts: Blames, documents_not_to_revert: set[str]) -> list[Blames]:
+def revert_trials(suspect_parts: Blames, widely_applied_documents: set[str]) -> list[Blames]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
-    units_by_document: dict[str, set[PartKey]] = {}
+    units_by_document: dict[str, set[ResourcePartKey]] = {}
     for unit, blame in suspect_parts.items():
-        for document in sorted(set(blame.changed_documents) - documents_not_to_revert):
+        for document in sorted(set(blame.changed_documents) - widely_applied_documents):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
     partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))
@@ -222,7 +222,7 @@ def widely_applied_filters(published: XdsSnapshot) -> set[str]:
     return {document for document in documents if document.startswith(f"EnvoyFilter/{ROOT_NAMESPACE}/")}
 
 
-def content_of(resource: Resource, part_key: PartKey) -> bytes | None:
+def content_of(resource: Resource, part_key: ResourcePartKey) -> bytes | None:
     """Return a part's content in this version of the resource. None or empty means that it is absent."""
     type_url, _, part = part_key
     if type_url != ROUTE and part.startswith(revert_jwt.PART_PREFIX):

@@ -23,7 +23,7 @@ from gtm.xds.nack.blame import (
     MESSAGE_TYPES,
     Blames,
     NackCause,
-    PartKey,
+    ResourcePartKey,
     all_patch_hashes,
     bisect_suspects,
     blame_parts,
@@ -59,7 +59,7 @@ _MAX_CONFIRMED_HOSTS = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RevertSearch:
+class FailClosedSearch:
     """A search for the parts to fail closed in a resource whose previous content is unknown."""
 
     initial_patch_hashes: frozenset[tuple[DocumentName, Digest]]
@@ -73,7 +73,9 @@ class NackRecoveryState:
 
     acked_resources: Mapping[TypeUrl, Mapping[ResourceName, Resource]] = field(default_factory=dict)
     blamed_parts: Blames = field(default_factory=dict)
-    searches_by_resource: Mapping[tuple[TypeUrl, ResourceName], RevertSearch] = field(default_factory=dict)
+    searches_by_resource: Mapping[tuple[TypeUrl, ResourceName], FailClosedSearch] = field(
+        default_factory=dict
+    )
 
 
 def record_acks_and_nacks(
@@ -140,7 +142,7 @@ def _record_ack(
     )
 
 
-def _next_suspects(blamed_parts: Blames) -> list[PartKey]:
+def _next_suspects(blamed_parts: Blames) -> list[ResourcePartKey]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {
         unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
@@ -148,7 +150,7 @@ def _next_suspects(blamed_parts: Blames) -> list[PartKey]:
     confirmed_counts = Counter(
         blame.changed_documents for blame in blamed_parts.values() if blame.is_confirmed_cause
     )
-    halves: dict[frozenset[PartKey], list[PartKey]] = {}
+    halves: dict[frozenset[ResourcePartKey], list[ResourcePartKey]] = {}
     for unit, blame in (whole_listeners or blamed_parts).items():
         if not blame.is_confirmed_cause and confirmed_counts[blame.changed_documents] < _MAX_CONFIRMED_HOSTS:
             halves.setdefault(blame.bisection_group, []).append(unit)
@@ -175,7 +177,7 @@ def _record_nack(
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
-    def unblamed(suspect_parts: Blames) -> dict[PartKey, NackCause]:
+    def unblamed(suspect_parts: Blames) -> dict[ResourcePartKey, NackCause]:
         return {unit: blame for unit, blame in suspect_parts.items() if unit not in state.blamed_parts}
 
     last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
@@ -221,7 +223,7 @@ def _next_trial(
             or search.initial_patch_hashes != all_patch_hashes(resource)
         ):
             trials = revert_trials(suspects, widely_applied_filters(published))
-            search = RevertSearch(
+            search = FailClosedSearch(
                 initial_patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials)
             )
         final_blames = blame_whole_resource(resource, None, nack_message, suspects)
@@ -255,7 +257,7 @@ def revert_rejected(
     if not state.blamed_parts:
         return desired_snapshot, state
     resources = {type_url: dict(desired_snapshot.of(type_url)) for type_url in MESSAGE_TYPES}
-    still_blamed: dict[PartKey, NackCause] = {}
+    still_blamed: dict[ResourcePartKey, NackCause] = {}
     # Revert parts first, because blame on a whole listener refers to its content after those reverts.
     for unit, blame in sorted(state.blamed_parts.items(), key=lambda item: not item[0][2]):
         type_url, name, part = unit
@@ -296,7 +298,7 @@ def _revert_part(resource: Resource, part_name: str, last_acked: Resource | None
     if is_peer_config(resource):
         return (last_acked or resource).with_version(f"{resource.version}.reverted")
     if resource.type_url == EXTENSION_CONFIG and not part_name:
-        revert = revert_jwt.revert_config if is_jwt_config(resource) else revert_module_config
+        revert = revert_jwt.revert_jwt_config if is_jwt_config(resource) else revert_module_config
         return revert(resource, last_acked)
     if part_name.startswith(revert_access_logs.PART_PREFIX):
         return revert_access_logs.remove_log_file(resource, part_name)

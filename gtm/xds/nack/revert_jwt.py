@@ -56,7 +56,7 @@ def revert_issuer_keys(
     return make_resource(LISTENER, listener_or_config.name, message)
 
 
-def revert_config(rejected_config: Resource, last_acked: Resource | None) -> Resource:
+def revert_jwt_config(rejected_config: Resource, last_acked: Resource | None) -> Resource:
     """Return the last ACKed extension config. Without one, every route that needs a token is rejected."""
     return _with_new_version(
         last_acked or write_config(rejected_config.name, JwtAuthentication()), rejected_config

@@ -8,7 +8,7 @@ from functools import partial
 from envoy.config.cluster.v3 import cluster_pb2
 
 from gtm.xds.patches.apply import merge_patch_value, record_applied_patches, try_patch
-from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
+from gtm.xds.patches.patch import Patch, PatchableService, PatchResults
 from gtm.xds.patches.protected_fields import cluster_change_error
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
@@ -19,7 +19,7 @@ ISTIO_NAME = re.compile(r"(outbound|inbound)_?\|(\d*)\|([^|]*)\|([A-Za-z0-9.-]*)
 
 
 def patch_cluster(
-    resource: Resource, target_service: PatchTarget, patches: Iterable[Patch], results: PatchResults
+    resource: Resource, target_service: PatchableService, patches: Iterable[Patch], results: PatchResults
 ) -> Resource:
     matching = [patch for patch in patches if _matches_cluster(patch, resource.name, target_service)]
     if not matching:
@@ -58,7 +58,7 @@ def _merge(cluster: cluster_pb2.Cluster, patch: Patch) -> str:
     return merge_patch_value(cluster, patch)
 
 
-def _matches_cluster(patch: Patch, envoy_cluster_name: str, target_service: PatchTarget) -> bool:
+def _matches_cluster(patch: Patch, envoy_cluster_name: str, target_service: PatchableService) -> bool:
     """Return whether a patch matches an Envoy cluster. Local clusters correspond to Istio's inbound ones."""
     if patch.apply_to != "CLUSTER" or patch.is_addition:
         return False

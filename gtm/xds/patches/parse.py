@@ -26,11 +26,11 @@ from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.xds.patches.clusters import ISTIO_NAME
 from gtm.xds.patches.patch import (
     Patch,
+    PatchableService,
     PatchId,
     PatchResults,
-    PatchTarget,
     index_patches,
-    patch_target_of,
+    patchable_service_of,
     scope_of,
 )
 from gtm.xds.patches.protected_fields import patch_value_error
@@ -46,7 +46,7 @@ class Patches:
     """All parsed patches, in the order in which they are applied."""
 
     ordered_patches: tuple[Patch, ...] = ()
-    targets_by_service: Mapping[ServiceKey, PatchTarget] = field(default_factory=dict)
+    targets_by_service: Mapping[ServiceKey, PatchableService] = field(default_factory=dict)
     by_service: Mapping[ServiceKey, tuple[Patch, ...]] = field(default_factory=dict)
     """The patches that modify each service's own resources."""
     name_precedence: Mapping[DocumentKey, IsOutsideRootNamespaceAndAgeRank] = field(default_factory=dict)
@@ -72,8 +72,10 @@ def read_patches(world: World, memo: Memo) -> Patches:
         return NO_PATCHES
     documents = DocumentsByKind(world, memo)
     services = services_of(documents, memo)
-    targets = memo.map_items(patch_target_of, services)
-    named_hosts = frozenset().union(*memo.map_items(_hosts_named, documents.by_age(EnvoyFilter)).values())
+    targets = memo.map_items(patchable_service_of, services)
+    named_hosts = frozenset().union(
+        *memo.map_items(_hosts_in_cluster_names, documents.by_age(EnvoyFilter)).values()
+    )
     # If several services have the same host, the oldest wins.
     keys = reversed(list(services)) if named_hosts else ()
     hosts = {host: targets[key] for key in keys for host in targets[key].hosts & named_hosts}
@@ -90,12 +92,12 @@ def read_patches(world: World, memo: Memo) -> Patches:
     )
 
 
-def _hosts_named(document: EnvoyFilter) -> frozenset[str]:
+def _hosts_in_cluster_names(document: EnvoyFilter) -> frozenset[str]:
     return frozenset(match[4] for match in ISTIO_NAME.finditer(document.spec.model_dump_json()))
 
 
 def _matching_patches(
-    target_service: PatchTarget, patches_by_target: Index[PatchTarget, Patch]
+    target_service: PatchableService, patches_by_target: Index[PatchableService, Patch]
 ) -> tuple[Patch, ...] | None:
     return patches_by_target.of(target_service) or None
 
@@ -128,7 +130,9 @@ def _listener_patches(
 
 
 def _read_envoy_filters(
-    memo: Memo, envoy_filters_oldest_first: Sequence[EnvoyFilter], targets_by_host: Mapping[str, PatchTarget]
+    memo: Memo,
+    envoy_filters_oldest_first: Sequence[EnvoyFilter],
+    targets_by_host: Mapping[str, PatchableService],
 ) -> Patches:
     """Parse and order the patches, without matching them to services."""
     ranks = {
@@ -152,7 +156,7 @@ def _read_envoy_filters(
 
 
 def _read_envoy_filter(
-    document: EnvoyFilter, targets_by_host: Mapping[str, PatchTarget], results: PatchResults, memo: Memo
+    document: EnvoyFilter, targets_by_host: Mapping[str, PatchableService], results: PatchResults, memo: Memo
 ) -> Iterator[Patch]:
     for index, raw_config in enumerate(document.spec.config_patches):
         missing_host_errors: list[str] = []
@@ -190,7 +194,9 @@ def _parse_patch(
 
 
 def _translate_cluster_names(
-    config_patch: ConfigPatchPart, targets_by_host: Mapping[str, PatchTarget], missing_host_errors: list[str]
+    config_patch: ConfigPatchPart,
+    targets_by_host: Mapping[str, PatchableService],
+    missing_host_errors: list[str],
 ) -> ConfigPatchPart:
     """Replace Istio cluster names such as `outbound|80||web.shop.svc.cluster.local` with gtm's names."""
 

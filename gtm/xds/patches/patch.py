@@ -40,7 +40,7 @@ BUILT_IN_FILTERS = frozenset(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PatchTarget:
+class PatchableService:
     """The matchable attributes of a service."""
 
     key: ServiceKey
@@ -49,16 +49,16 @@ class PatchTarget:
     labels: Mapping[str, str] = field(default_factory=dict)
     extra_ports: frozenset[int] = frozenset()
 
-    def for_port(self, service_port: int) -> "PatchTarget":
+    def for_port(self, service_port: int) -> "PatchableService":
         return replace(self, first_port=service_port, extra_ports=frozenset())
 
 
-def patch_target_of(document: GlobalService) -> PatchTarget:
+def patchable_service_of(document: GlobalService) -> PatchableService:
     key = document.service
     kubernetes_hosts = (
         f"{key.name}.{key.namespace}{suffix}" for suffix in ("", ".svc", ".svc.cluster.local")
     )
-    return PatchTarget(
+    return PatchableService(
         key=key,
         hosts=frozenset({*document.inner_hosts, *document.spec.hosts, *kubernetes_hosts}),
         first_port=document.spec.ports[0].port,
@@ -80,7 +80,7 @@ class PatchScope:
     def selects_all_services(self) -> bool:
         return not self.namespace and not self.selector_labels and self.service_names is None
 
-    def covers(self, target_service: PatchTarget) -> bool:
+    def covers(self, target_service: PatchableService) -> bool:
         return (
             self.namespace in {"", target_service.key.namespace}
             and (self.service_names is None or target_service.key.name in self.service_names)
@@ -200,7 +200,7 @@ class Patch:
             host_names.append(name if port.isdigit() else host.name)
         return [name for name in host_names if name not in {"", "*"}]
 
-    def covers(self, target_service: PatchTarget) -> bool:
+    def covers(self, target_service: PatchableService) -> bool:
         target_names = {str(target_service.key), *target_service.hosts}
         ports = {0, target_service.first_port, *target_service.extra_ports}
         return (
@@ -208,7 +208,7 @@ class Patch:
         )
 
 
-def index_patches(patches: Iterable[Patch]) -> Index[PatchTarget, Patch]:
+def index_patches(patches: Iterable[Patch]) -> Index[PatchableService, Patch]:
     return Index(
         patches,
         alternative_key_sets=_required_index_keys,
@@ -227,7 +227,7 @@ def _required_index_keys(patch: Patch) -> list[IndexKeys]:
     )
 
 
-def _target_index_keys(target_service: PatchTarget) -> IndexKeys:
+def _target_index_keys(target_service: PatchableService) -> IndexKeys:
     names = ("", *target_service.key, str(target_service.key), *target_service.hosts)
     return *names, *target_service.labels.items(), 0, target_service.first_port, *target_service.extra_ports
 

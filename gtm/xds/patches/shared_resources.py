@@ -22,7 +22,7 @@ from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import listeners
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route.client_locality import CountedLocalities
+from gtm.xds.resources.route.client_locality import TaggedClientLocalities
 
 _PROTECTED_FIELDS = (
     "name",
@@ -106,7 +106,7 @@ def _validate_on_listeners(
     results, telemetry = PatchResults(), FleetTelemetry()
     for resource in (
         listeners.build_egress_listener("cluster", jwt_policies, telemetry),
-        listeners.build_public_listener("cluster", CountedLocalities(), public_jwt_policies, telemetry),
+        listeners.build_public_listener("cluster", TaggedClientLocalities(), public_jwt_policies, telemetry),
         listeners.build_ingress_listener(
             "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, accepts_plaintext=True
         ),

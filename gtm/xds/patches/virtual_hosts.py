@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 
 from gtm.model.document.istio.envoy_filter import RouteMatchPart
 from gtm.xds.patches.apply import merge_patch_value, record_applied_patches, try_patch
-from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
+from gtm.xds.patches.patch import Patch, PatchableService, PatchResults
 from gtm.xds.patches.protected_fields import (
     route_change_error,
     virtual_host_change_error,
@@ -31,7 +31,7 @@ _DEFAULT_ROUTE_NAMES = frozenset({"idempotent", "other", "local"})
 
 
 def patch_virtual_hosts(
-    hosts: VirtualHosts, target_service: PatchTarget, patches: Sequence[Patch], results: PatchResults
+    hosts: VirtualHosts, target_service: PatchableService, patches: Sequence[Patch], results: PatchResults
 ) -> VirtualHosts:
     """Return a service's virtual hosts with the matching patches applied. A removed one becomes empty."""
     return replace(
@@ -51,7 +51,7 @@ def patch_virtual_hosts(
 def _patch_virtual_host(
     route_config_fragment: bytes,
     listener_name: ListenerName,
-    target_service: PatchTarget,
+    target_service: PatchableService,
     patches: Sequence[Patch],
     results: PatchResults,
 ) -> bytes:
@@ -139,7 +139,9 @@ def _per_filter_config_holders(
             yield from _per_filter_config_holders(route)
 
 
-def _matches_virtual_host(patch: Patch, listener_name: ListenerName, target_service: PatchTarget) -> bool:
+def _matches_virtual_host(
+    patch: Patch, listener_name: ListenerName, target_service: PatchableService
+) -> bool:
     if patch.apply_to not in {"VIRTUAL_HOST", "HTTP_ROUTE"} or listener_name not in patch.listeners:
         return False
     if patch.apply_to == "VIRTUAL_HOST" and not (patch.is_merge or patch.operation in {"REMOVE", "REPLACE"}):

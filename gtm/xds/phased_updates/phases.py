@@ -14,8 +14,8 @@
 | a removed peer pool                 | when all clusters are ACKed, because their old versions may use it |
 | first snapshot, or no routes yet    | immediately, because the ADS push order protects the gateway       |
 
-The module is pure. The caller keeps one `PhaseState` per gateway and passes the monotonic time in seconds.
-One service never delays another.
+The module is pure. The caller keeps one `XdsUpdateState` per gateway and passes the monotonic time in
+seconds. One service never delays another.
 """
 
 from collections.abc import Collection, Mapping
@@ -58,15 +58,15 @@ PHASE_TIMEOUT_S = 15.0
 _MAX_IN_FLIGHT = 8
 _LISTENER = "listener"
 
-AckedVersions = Mapping[str, Mapping[str, str]]
+AckedResourceVersions = Mapping[str, Mapping[str, str]]
 """ACKed versions by type URL and name. A type is absent if the gateway has not subscribed to it on its
 current stream. If the gateway has subscribed but lacks a resource, only that name is absent."""
 
-SwitchKey = tuple[str, str]
+HostOrListenerKey = tuple[str, str]
 """(route configuration, virtual host) or ("listener", name). An empty host means the whole configuration."""
 
 
-class GatewayRoutePresence(Enum):
+class RouteConfigPresence(Enum):
     """Whether a gateway is known to have a route configuration."""
 
     HOLDS = auto()
@@ -107,7 +107,7 @@ class RouteState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PhaseState:
+class XdsUpdateState:
     """One gateway's rollout state. The default means that nothing has been published yet.
 
     `closing` is ignored. It remains for callers of earlier releases.
@@ -115,18 +115,18 @@ class PhaseState:
 
     published: XdsSnapshot | None = None
     route_states: Mapping[ResourceName, RouteState] = field(default_factory=dict)
-    waiting_since_s: Mapping[SwitchKey, MonotonicTime] = field(default_factory=dict)
+    waiting_since_s: Mapping[HostOrListenerKey, MonotonicTime] = field(default_factory=dict)
     withdrawn_at_s_by_host: Mapping[str, MonotonicTime] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RolloutStep:
+class XdsUpdateStep:
     """The snapshot to publish, the overdue switches, and the time of the next scheduled step."""
 
-    next_state: PhaseState
+    next_state: XdsUpdateState
     snapshot_to_publish: XdsSnapshot
-    overdue_switches: tuple[SwitchKey, ...] = ()
+    overdue_switches: tuple[HostOrListenerKey, ...] = ()
     next_step_at_s: MonotonicTime | None = None
 
 
@@ -138,13 +138,13 @@ class AckedServices:
     public: frozenset[ServiceKey]
 
 
-def advance_rollout(
-    state: PhaseState,
+def advance_xds_update(
+    state: XdsUpdateState,
     desired_snapshot: XdsSnapshot,
-    acked_by_type: AckedVersions,
+    acked_by_type: AckedResourceVersions,
     now_s: float,
     rejected_host_bodies: Collection[bytes] = (),
-) -> RolloutStep:
+) -> XdsUpdateStep:
     """Compute the next rollout step. Call it when the target changes, on each ACK, and at `next_step_at_s`.
 
     `rejected_host_bodies` lists serialised virtual hosts that would cause a NACK. They are removed from the
@@ -153,7 +153,7 @@ def advance_rollout(
     state = _drop_rejected_hosts(state, rejected_host_bodies) if rejected_host_bodies else state
     withdrawn = _withdrawn_hosts(state, desired_snapshot, now_s)
     routes: dict[str, RouteState] = {}
-    waiting: dict[SwitchKey, float] = {}
+    waiting: dict[HostOrListenerKey, float] = {}
     for name, resource in desired_snapshot.of(ROUTE).items():
         retained_hosts = [host for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S]
         routes[name], waiting_switches = _route_step(
@@ -186,13 +186,13 @@ def advance_rollout(
     retained = {host: since for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S}
     deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
     deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in overdue_switches]
-    next_state = PhaseState(
+    next_state = XdsUpdateState(
         published=snapshot_to_publish,
         route_states=routes,
         waiting_since_s=waiting,
         withdrawn_at_s_by_host=withdrawn,
     )
-    return RolloutStep(
+    return XdsUpdateStep(
         next_state=next_state,
         snapshot_to_publish=snapshot_to_publish,
         overdue_switches=overdue_switches,
@@ -200,7 +200,7 @@ def advance_rollout(
     )
 
 
-def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[bytes]) -> PhaseState:
+def _drop_rejected_hosts(state: XdsUpdateState, rejected_host_bodies: Collection[bytes]) -> XdsUpdateState:
     routes = {}
     for name, route_state in state.route_states.items():
         hosts = {
@@ -212,7 +212,7 @@ def _drop_rejected_hosts(state: PhaseState, rejected_host_bodies: Collection[byt
     return replace(state, route_states=routes)
 
 
-def services_served(state: PhaseState, acked_by_type: AckedVersions) -> AckedServices:
+def services_served(state: XdsUpdateState, acked_by_type: AckedResourceVersions) -> AckedServices:
     """Return the services whose virtual host and Envoy clusters have been ACKed."""
     return AckedServices(
         ingress=_acked_services(state, acked_by_type, Side.INGRESS),
@@ -220,7 +220,9 @@ def services_served(state: PhaseState, acked_by_type: AckedVersions) -> AckedSer
     )
 
 
-def _acked_services(state: PhaseState, acked_by_type: AckedVersions, listener: Side) -> frozenset[ServiceKey]:
+def _acked_services(
+    state: XdsUpdateState, acked_by_type: AckedResourceVersions, listener: Side
+) -> frozenset[ServiceKey]:
     routes = state.route_states.get(listener.value)
     if routes is None or routes.acked is None or listener.value not in acked_by_type.get(LISTENER, {}):
         return frozenset()
@@ -233,14 +235,14 @@ def _acked_services(state: PhaseState, acked_by_type: AckedVersions, listener: S
 
 
 def _is_host_ready(
-    host: ParsedVirtualHost, acked_by_type: AckedVersions, published: XdsSnapshot | None
+    host: ParsedVirtualHost, acked_by_type: AckedResourceVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether all clusters of a virtual host have been ACKed."""
     return _clusters_acked(host.clusters, acked_by_type, published)
 
 
 def _clusters_acked(
-    envoy_cluster_names: Collection[str], acked_by_type: AckedVersions, published: XdsSnapshot | None
+    envoy_cluster_names: Collection[str], acked_by_type: AckedResourceVersions, published: XdsSnapshot | None
 ) -> bool:
     """Return whether these Envoy clusters have been ACKed, with their endpoints if they use EDS."""
     load_assignments = published.of(ENDPOINT) if published is not None else {}
@@ -251,7 +253,7 @@ def _clusters_acked(
     )
 
 
-def _withdrawn_hosts(state: PhaseState, desired_snapshot: XdsSnapshot, now_s: float) -> dict[str, float]:
+def _withdrawn_hosts(state: XdsUpdateState, desired_snapshot: XdsSnapshot, now_s: float) -> dict[str, float]:
     """Return the published ingress virtual hosts that the target lacks, each with its removal time."""
     before = state.route_states.get(ListenerName.INGRESS)
     resource = desired_snapshot.of(ROUTE).get(ListenerName.INGRESS)
@@ -268,20 +270,20 @@ def _withdrawn_hosts(state: PhaseState, desired_snapshot: XdsSnapshot, now_s: fl
 
 
 def _route_step(
-    state: PhaseState,
+    state: XdsUpdateState,
     route_config_name: str,
     resource: Resource,
-    acked_by_type: AckedVersions,
+    acked_by_type: AckedResourceVersions,
     removed_hosts_to_keep: list[str],
     now_s: float,
-) -> tuple[RouteState, list[SwitchKey]]:
+) -> tuple[RouteState, list[HostOrListenerKey]]:
     previous_state = state.route_states.get(route_config_name)
     desired_config = _parse_desired_config(previous_state, resource)
     presence = _route_presence(acked_by_type, route_config_name, was_published=previous_state is not None)
     version = acked_by_type.get(ROUTE, {}).get(route_config_name)
     if previous_state is not None:
         previous_state = _record_route_ack(previous_state, presence, version)
-    if previous_state is None or presence is GatewayRoutePresence.EMPTY:
+    if previous_state is None or presence is RouteConfigPresence.EMPTY:
         # Without routes, no traffic is at risk. If the routes are unknown, a partial set could remove some.
         hosts = desired_config.hosts
         waiting_host_names = frozenset[str]()
@@ -314,21 +316,21 @@ def _route_step(
     after = _publish_route_config(
         previous_state, desired_config, with_virtual_hosts(desired_config, hosts), version
     )
-    unacknowledged = [""] if presence is not GatewayRoutePresence.EMPTY and after.in_flight else []
+    unacknowledged = [""] if presence is not RouteConfigPresence.EMPTY and after.in_flight else []
     return after, [(route_config_name, host) for host in (*waiting_host_names, *unacknowledged)]
 
 
 def _route_presence(
-    acked_by_type: AckedVersions, route_config_name: str, *, was_published: bool
-) -> GatewayRoutePresence:
+    acked_by_type: AckedResourceVersions, route_config_name: str, *, was_published: bool
+) -> RouteConfigPresence:
     routes, clusters = acked_by_type.get(ROUTE), acked_by_type.get(CLUSTER)
     if routes is not None:
-        return GatewayRoutePresence.HOLDS if route_config_name in routes else GatewayRoutePresence.EMPTY
+        return RouteConfigPresence.HOLDS if route_config_name in routes else RouteConfigPresence.EMPTY
     # A reconnecting gateway reports its resources one type at a time, starting with clusters.
     return (
-        GatewayRoutePresence.UNKNOWN
+        RouteConfigPresence.UNKNOWN
         if clusters or (clusters is None and was_published)
-        else GatewayRoutePresence.EMPTY
+        else RouteConfigPresence.EMPTY
     )
 
 
@@ -339,10 +341,10 @@ def _parse_desired_config(previous_state: RouteState | None, resource: Resource)
 
 
 def _record_route_ack(
-    route_state: RouteState, presence: GatewayRoutePresence, acked_version: str | None
+    route_state: RouteState, presence: RouteConfigPresence, acked_version: str | None
 ) -> RouteState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
-    if presence is GatewayRoutePresence.EMPTY:
+    if presence is RouteConfigPresence.EMPTY:
         last = InFlightRoutes(
             route_config=route_state.published, referenced_clusters=route_state.published.clusters
         )
@@ -409,11 +411,11 @@ def _publish_route_config(
 
 
 def _snapshot_to_publish(
-    state: PhaseState,
+    state: XdsUpdateState,
     desired_snapshot: XdsSnapshot,
     route_states: Mapping[str, RouteState],
     listeners: Mapping[str, Resource],
-    acked_by_type: AckedVersions,
+    acked_by_type: AckedResourceVersions,
 ) -> XdsSnapshot:
     configs = _extension_configs(state, desired_snapshot, route_states)
     resources: dict[str, Mapping[str, Resource]] = {
@@ -441,7 +443,7 @@ def _snapshot_to_publish(
 
 
 def _extension_configs(
-    state: PhaseState, desired_snapshot: XdsSnapshot, route_states: Mapping[str, RouteState]
+    state: XdsUpdateState, desired_snapshot: XdsSnapshot, route_states: Mapping[str, RouteState]
 ) -> Mapping[str, Resource]:
     """Return the target's extension configs, with the old JWT requirements that routes may still name."""
     before = state.published.of(EXTENSION_CONFIG) if state.published is not None else {}

@@ -17,7 +17,7 @@ from google.rpc import status_pb2
 
 from gtm.model.errors import WireError
 from gtm.model.ids import Position
-from gtm.xds.protocol.subscription import ClientKind, ParsedXdsRequest, Variant, XdsResponse
+from gtm.xds.protocol.subscription import ClientImplementation, ParsedXdsRequest, Variant, XdsResponse
 from gtm.xds.resource import Resource
 
 POSITION_KEY = "gtm.position"
@@ -61,11 +61,12 @@ class NodeInfo:
     extensions: frozenset[str] = frozenset()
 
     @property
-    def client_kind(self) -> ClientKind:
+    def client_kind(self) -> ClientImplementation:
         """The client implementation, according to its user agent."""
-        kinds = {"envoy": ClientKind.ENVOY, "gRPC": ClientKind.GRPC}
+        kinds = {"envoy": ClientImplementation.ENVOY, "gRPC": ClientImplementation.GRPC}
         return next(
-            (kind for name, kind in kinds.items() if self.user_agent.startswith(name)), ClientKind.OTHER
+            (kind for name, kind in kinds.items() if self.user_agent.startswith(name)),
+            ClientImplementation.OTHER,
         )
 
     def understands_ttl(self, variant: Variant) -> bool:

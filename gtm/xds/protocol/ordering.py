@@ -23,7 +23,7 @@ from gtm.xds.protocol.response import build_response
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, eds_resource_name
 from gtm.xds.protocol.subscription import (
     AckResult,
-    ClientKind,
+    ClientImplementation,
     ParsedXdsRequest,
     Variant,
     XdsResponse,
@@ -48,7 +48,7 @@ _REFERRED_TO = frozenset({SECRET, CLUSTER, ENDPOINT})
 
 class XdsStreamState(msgspec.Struct, frozen=True, kw_only=True):
     variant: Variant
-    client_kind: ClientKind = ClientKind.ENVOY
+    client_kind: ClientImplementation = ClientImplementation.ENVOY
     subscriptions_by_type: Mapping[str, XdsSubscription] = msgspec.field(default_factory=dict)
 
     def with_subscription(self, subscription: XdsSubscription) -> "XdsStreamState":

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gtm.xds.protocol.ack_timeout import mark_response_pending
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, TypeIndex
-from gtm.xds.protocol.subscription import ClientKind, Variant, XdsResponse, XdsSubscription
+from gtm.xds.protocol.subscription import ClientImplementation, Variant, XdsResponse, XdsSubscription
 from gtm.xds.resource import ENDPOINT, EXTENSION_CONFIG, Resource, digest_of, make_resource
 
 
@@ -172,6 +172,7 @@ def _is_awaited_orphan(subscription: XdsSubscription, resource_name: str, snapsh
     Other clients need no response (xDS, "Knowing When a Requested Resource Does Not Exist").
     """
     client_waits = (
-        subscription.client_kind is ClientKind.ENVOY or resource_name in subscription.initial_resource_names
+        subscription.client_kind is ClientImplementation.ENVOY
+        or resource_name in subscription.initial_resource_names
     )
     return client_waits and subscription.type_url == ENDPOINT and resource_name not in snapshot.endpoint_names

@@ -26,7 +26,7 @@ FULL_STATE_TYPES = frozenset({CLUSTER, LISTENER})
 ANY = "*"
 
 
-class ClientKind(Enum):
+class ClientImplementation(Enum):
     """The client implementation, which decides what an empty list of resource names means (xDS, "How the
     client specifies what resources to return").
     """
@@ -41,7 +41,9 @@ class ClientKind(Enum):
 
     def is_legacy_wildcard(self, type_url: str) -> bool:
         """Return whether naming no resources of this type is a legacy wildcard subscription."""
-        return self is ClientKind.OTHER or (self is ClientKind.ENVOY and type_url in FULL_STATE_TYPES)
+        return self is ClientImplementation.OTHER or (
+            self is ClientImplementation.ENVOY and type_url in FULL_STATE_TYPES
+        )
 
 
 class Variant(StrEnum):
@@ -104,7 +106,7 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
 
     variant: Variant
     type_url: str
-    client_kind: ClientKind = ClientKind.ENVOY
+    client_kind: ClientImplementation = ClientImplementation.ENVOY
     is_wildcard: bool = False
     subscribed_names: frozenset[str] = frozenset()
     """The resource names that the client subscribes to explicitly."""
@@ -210,7 +212,10 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def apply_request(
-    subscription: XdsSubscription | None, request: ParsedXdsRequest, variant: Variant, client_kind: ClientKind
+    subscription: XdsSubscription | None,
+    request: ParsedXdsRequest,
+    variant: Variant,
+    client_kind: ClientImplementation,
 ) -> tuple[XdsSubscription, AckResult]:
     """Handle one request. `subscription` is None for the first request of a type on the stream."""
     if subscription is None:
@@ -238,7 +243,7 @@ def mark_for_resend(subscription: XdsSubscription, resource_names: Iterable[str]
 
 
 def _open_subscription(
-    request: ParsedXdsRequest, variant: Variant, client_kind: ClientKind
+    request: ParsedXdsRequest, variant: Variant, client_kind: ClientImplementation
 ) -> XdsSubscription:
     names = frozenset(request.resource_names)
     is_legacy_wildcard = not names and client_kind.is_legacy_wildcard(request.type_url)

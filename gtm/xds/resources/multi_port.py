@@ -7,7 +7,7 @@ Settings that differ between ports move from the virtual host to that port's rou
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.http.rbac.v3 import rbac_pb2
 
-from gtm.model.traffic import FieldMatch, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER
 from gtm.xds.resources.proto import pack
@@ -22,7 +22,7 @@ def port_header_matcher(port: int, *, accepts_plaintext: bool) -> route_componen
     subset_prefix = names.subset_header_value("", port)
     subset_or_authority = TextMatch("regex", f"{subset_prefix}.*|{names.PLAINTEXT_MARK}[^:]*:{port}")
     return route_actions.header_matcher(
-        FieldMatch(
+        HeaderOrQueryMatch(
             names.SUBSET_HEADER,
             subset_or_authority if accepts_plaintext else TextMatch("prefix", subset_prefix),
         )

@@ -8,7 +8,7 @@ from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.xds.ir.port import ServiceTimeouts
-from gtm.xds.ir.service import PortKey, RouteDestinationSettings, Service
+from gtm.xds.ir.service import RouteDestinationSettings, Service, ServiceAndPortId
 from gtm.xds.resources import names
 
 _NO_SECURITY = ServiceSecurity()
@@ -73,14 +73,14 @@ def _consistent_hashes(destination_services: Iterable[Service]) -> Iterator[tupl
 
 def _differing_timeouts(
     service: Service, destinations: Iterable[Service]
-) -> Iterator[tuple[PortKey, ServiceTimeouts]]:
+) -> Iterator[tuple[ServiceAndPortId, ServiceTimeouts]]:
     for destination in destinations:
         for port in destination.ports:
             if any(port.timeouts != own_port.timeouts for own_port in service.ports):
                 yield (destination.key, port.id), port.timeouts
 
 
-def _closed_ports(service: Service, all_services: Mapping[ServiceKey, Service]) -> Iterator[PortKey]:
+def _closed_ports(service: Service, all_services: Mapping[ServiceKey, Service]) -> Iterator[ServiceAndPortId]:
     """Yield the ports of the service, and of its TCP and TLS destinations, that deny all local callers."""
     if service.callers.workload_trust is None or service.is_http_only:
         return

@@ -26,7 +26,7 @@ def set_external_endpoints(
     subset_labels: Mapping[str, str],
     default_sni: str,
     tls: ClientTlsPart | None,
-    alpn_protocols: transport_socket.Protocols,
+    alpn_protocols: transport_socket.AlpnProtocols,
 ) -> None:
     """Replace EDS with the endpoints that match `subset_labels`.
 

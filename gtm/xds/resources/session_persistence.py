@@ -23,7 +23,7 @@ from envoy.config.route.v3 import route_components_pb2 as parts
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Route
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Reason
-from gtm.model.traffic import FieldMatch, Session, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, Session, TextMatch
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
 from gtm.xds.resources import names
@@ -74,11 +74,13 @@ def _pinned_route_variants(
             value = TextMatch("exact", cluster)
             if cookie:
                 value = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(cookie)}={cluster}\s*(?:[;,].*)?")
-            yield _pinned_route(route, FieldMatch(header, value), cluster)
+            yield _pinned_route(route, HeaderOrQueryMatch(header, value), cluster)
     yield route
 
 
-def _pinned_route(original: parts.Route, session_match: FieldMatch, cluster: ClusterName) -> parts.Route:
+def _pinned_route(
+    original: parts.Route, session_match: HeaderOrQueryMatch, cluster: ClusterName
+) -> parts.Route:
     def pinned(envoy_cluster_name: str) -> str:
         is_external = names.is_service_entry_host(names.service_of(envoy_cluster_name))
         return envoy_cluster_name if is_external else names.pinned_cluster(envoy_cluster_name, cluster)

@@ -22,11 +22,11 @@ from envoy.extensions.filters.network.sni_dynamic_forward_proxy.v3 import sni_dy
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import Destination, FieldMatch, PortChoice, Rule, TextMatch
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import Destination, DestinationPort, HeaderOrQueryMatch, HttpRoutingRule, TextMatch
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources import names
-from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import HostContext, HttpFeature, SharedChainContext
 from gtm.xds.resources.proto import pack, uint32
 from gtm.xds.resources.route import route_actions
 
@@ -40,7 +40,7 @@ def is_wildcard(host_service_key: ServiceKey | None) -> bool:
 
 
 def restrict_destination(
-    destination: Destination, service: Service, port: Port, *, is_egress: bool = True
+    destination: Destination, service: Service, port: ServicePortConfig, *, is_egress: bool = True
 ) -> Destination:
     """Replace a wildcard destination, unless it is the wildcard's own route on the egress listener.
 
@@ -54,11 +54,13 @@ def restrict_destination(
         return destination
     is_below = any(domain.endswith(destination.service.name[1:]) for domain in service.hosts.domains)
     if is_below and (is_egress or not is_wildcard(service.key)):
-        return replace(destination, service=service.key, subset="", port=PortChoice(port.id))
+        return replace(destination, service=service.key, subset="", port=DestinationPort(port.id))
     return replace(destination, service=None)
 
 
-def restrict_rule(rule: Rule, service: Service, port: Port, *, is_egress: bool) -> Rule:
+def restrict_rule(
+    rule: HttpRoutingRule, service: Service, port: ServicePortConfig, *, is_egress: bool
+) -> HttpRoutingRule:
     """Restrict a rule's destinations, and remove its mirrors to wildcards."""
     destinations = rule.destinations
     if not destinations and not is_egress and is_wildcard(service.key):
@@ -98,7 +100,10 @@ def make_forward_proxy(cluster: cluster_pb2.Cluster) -> None:
 
 
 def use_authority_as_sni(
-    options: http_protocol_options_pb2.HttpProtocolOptions, service: Service, port: Port, subset: str
+    options: http_protocol_options_pb2.HttpProtocolOptions,
+    service: Service,
+    port: ServicePortConfig,
+    subset: str,
 ) -> None:
     """Use the request's authority as SNI and require it in the certificate, unless the rule names others."""
     tls = port.backend.endpoint_policy(subset).tls
@@ -114,7 +119,9 @@ def configure_virtual_host(host: route_components_pb2.VirtualHost, context: Host
     if not is_wildcard(service.key):
         return
     name_pattern = r"(?:[a-z0-9_-]+[.])+" + service.key.name.removeprefix("*.").replace(".", "[.]")
-    authority_match = FieldMatch(":authority", TextMatch("regex", f"(?i:{name_pattern})(?::{port.number})?"))
+    authority_match = HeaderOrQueryMatch(
+        ":authority", TextMatch("regex", f"(?i:{name_pattern})(?::{port.number})?")
+    )
     ports = {
         names.egress_cluster(service.key, subset, port_id): target_port
         for port_id, target_port in service.wildcard_target_ports
@@ -150,7 +157,7 @@ def _set_target() -> set_filter_state_pb2.Config:
     return config
 
 
-def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+def _build_filters(_context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
     """Build the filters that routes enable. They always exist, as adding them would drain the listener."""
     configs = {_READ_FILTER: header_to_metadata_pb2.Config(), _SET_FILTER: set_filter_state_pb2.Config()}
     return [
@@ -160,7 +167,7 @@ def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
 
 
 def build_sni_resolver(
-    service: Service, port: Port, destinations: Iterable[Destination]
+    service: Service, port: ServicePortConfig, destinations: Iterable[Destination]
 ) -> sni_dynamic_forward_proxy_pb2.FilterConfig | None:
     """Return the filter that resolves a connection's SNI, if the connection goes to the wildcard itself."""
     ports = dict(service.wildcard_target_ports)

@@ -29,7 +29,7 @@ DUMPED = frozenset({CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ResourceStatus:
+class XdsResourceSyncStatus:
     """The sync state of one resource on one client."""
 
     type_url: str
@@ -60,7 +60,7 @@ class DumpedResource:
 
 def resource_statuses(
     state: XdsStreamState, latest_snapshot: IndexedSnapshot | None
-) -> Iterator[ResourceStatus]:
+) -> Iterator[XdsResourceSyncStatus]:
     """Yield the status of each resource that the stream requested or was sent, sorted by type and name."""
     for type_url, subscription in sorted(state.subscriptions_by_type.items()):
         index = latest_snapshot.of(type_url) if latest_snapshot else TypeIndex()
@@ -70,8 +70,8 @@ def resource_statuses(
 
 
 def mark_rejected_statuses(
-    statuses: Iterable[ResourceStatus], nack_by_type_and_name: Mapping[tuple[str, str], str]
-) -> Iterator[ResourceStatus]:
+    statuses: Iterable[XdsResourceSyncStatus], nack_by_type_and_name: Mapping[tuple[str, str], str]
+) -> Iterator[XdsResourceSyncStatus]:
     """Mark the rows with a NACK message as errors, even though the client has ACKed a reverted version."""
     for status in statuses:
         nack_message = nack_by_type_and_name.get((status.type_url, status.name))
@@ -84,7 +84,7 @@ def mark_rejected_statuses(
 
 def _resource_status(
     subscription: XdsSubscription, resource_name: str, latest_resource: Resource | None
-) -> ResourceStatus:
+) -> XdsResourceSyncStatus:
     sent, accepted = (
         subscription.sent_resources.get(resource_name),
         subscription.acked_resources.get(resource_name),
@@ -109,7 +109,7 @@ def _resource_status(
             and accepted.version == sent.version
         )
         state = SYNCED if synced else STALE
-    return ResourceStatus(
+    return XdsResourceSyncStatus(
         type_url=subscription.type_url,
         name=resource_name,
         sync_state=state,
@@ -174,7 +174,7 @@ def _addresses(locality_lb_endpoints: Iterable[_Json]) -> Iterator[tuple[int, st
             yield locality.get("priority", 0), internal.get("endpoint_id", text)
 
 
-def describe_difference(status: ResourceStatus, dumped: DumpedResource | None) -> str:
+def describe_difference(status: XdsResourceSyncStatus, dumped: DumpedResource | None) -> str:
     """Describe how the client's resource differs from the desired one. Return "" if they match."""
     if dumped is None:
         return "" if status.sync_state == ABSENT or not status.latest_version else "is missing"
@@ -191,7 +191,7 @@ def describe_difference(status: ResourceStatus, dumped: DumpedResource | None) -
     return f"has version {dumped.version or 'none'}, expected {status.latest_version}"
 
 
-def _is_wanted_listener(status: ResourceStatus, dumped: DumpedResource) -> bool:
+def _is_wanted_listener(status: XdsResourceSyncStatus, dumped: DumpedResource) -> bool:
     """Compare a listener by content. When only its filter chains change, Envoy updates it in place and keeps
     the old version (`ListenerImpl::newListenerWithFilterChain`). The caller has imported the dump's types."""
     if (
@@ -216,7 +216,7 @@ def _content_hash(version: str) -> str:
     return version.partition(".")[0]
 
 
-def _endpoints_difference(status: ResourceStatus, dumped: DumpedResource) -> str:
+def _endpoints_difference(status: XdsResourceSyncStatus, dumped: DumpedResource) -> str:
     assignment = endpoint_pb2.ClusterLoadAssignment.FromString(status.sent_body or b"")
     sent = {
         (locality.priority, real_address(endpoint))

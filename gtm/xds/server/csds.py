@@ -16,7 +16,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials, peer_spiffe_ids_from_grpc
 from gtm.model.errors import GtmError
 from gtm.xds.protocol.messages import PeerIdentity
-from gtm.xds.server.config_dump import ABSENT, ERROR, NOT_SENT, STALE, SYNCED, ResourceStatus
+from gtm.xds.server.config_dump import ABSENT, ERROR, NOT_SENT, STALE, SYNCED, XdsResourceSyncStatus
 
 _AGENT_NAME = "agent.gtm.internal"
 _REQUEST_TIMEOUT_S = 10.0
@@ -50,7 +50,7 @@ class ClientStatusService:
     def __init__(
         self,
         *,
-        list_clients: Callable[[], Iterable[tuple[str, Iterable[ResourceStatus]]]],
+        list_clients: Callable[[], Iterable[tuple[str, Iterable[XdsResourceSyncStatus]]]],
         is_authorized: Callable[[PeerIdentity], bool],
     ) -> None:
         self._list_clients = list_clients
@@ -104,7 +104,9 @@ def _node_id_predicate(node_matcher: _Untyped) -> Callable[[str], bool]:
     return lambda node_id: bool(test(fold(node_id), text))
 
 
-def _client_config(node_id: str, statuses: Iterable[ResourceStatus], *, omit_contents: bool) -> _Untyped:
+def _client_config(
+    node_id: str, statuses: Iterable[XdsResourceSyncStatus], *, omit_contents: bool
+) -> _Untyped:
     config = csds_pb2.ClientConfig()
     config.node.id = node_id
     for status in statuses:
@@ -123,13 +125,13 @@ def _client_config(node_id: str, statuses: Iterable[ResourceStatus], *, omit_con
     return config
 
 
-def read_resource_statuses(client_config: _Untyped) -> Iterator[ResourceStatus]:
+def read_resource_statuses(client_config: _Untyped) -> Iterator[XdsResourceSyncStatus]:
     """Convert a ClientConfig back to rows. This is the inverse of `_client_config`."""
     states = {status: state for state, status in _CONFIG_STATUS.items() if state != ABSENT}
     for entry in client_config.generic_xds_configs:
         absent = entry.client_status == config_dump_shared_pb2.DOES_NOT_EXIST
         has_error = entry.HasField("error_state")
-        yield ResourceStatus(
+        yield XdsResourceSyncStatus(
             type_url=entry.type_url,
             name=entry.name,
             sync_state=ABSENT if absent else states.get(entry.config_status, STALE),
@@ -142,7 +144,7 @@ def read_resource_statuses(client_config: _Untyped) -> Iterator[ResourceStatus]:
 
 async def fetch_resource_statuses(
     agent_address: str, identity: IdentityFiles, node_id: str
-) -> list[ResourceStatus] | None:
+) -> list[XdsResourceSyncStatus] | None:
     """Fetch a gateway's status from the agent at `host:port` or `unix:/path`; None if it is not connected.
 
     Raises StatusUnreachable, with the agent's error message if any, or ConfigError for an invalid identity.

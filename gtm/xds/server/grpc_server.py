@@ -28,7 +28,7 @@ from gtm.xds.protocol.subscription import Variant, XdsNack, XdsResponse
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, PUSH_ORDER, ROUTE, RUNTIME, SECRET
 from gtm.xds.server.assignment_stream import AssignmentStream
-from gtm.xds.server.config_dump import ResourceStatus, resource_statuses
+from gtm.xds.server.config_dump import XdsResourceSyncStatus, resource_statuses
 from gtm.xds.server.response_cache import XdsResponseCache
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.server.stream import XdsStream
@@ -65,7 +65,7 @@ _STOP_TIMEOUT_S = 5.0
 # The handlers for ADS and the per-type services send pre-serialised responses. REST polling is not supported.
 
 
-Serve = Callable[[Any, Variant, str], Awaitable[None]]
+XdsStreamHandler = Callable[[Any, Variant, str], Awaitable[None]]
 """Serves one stream, given its context, protocol variant and type URL ("" for ADS)."""
 
 _AGGREGATED = "envoy.service.discovery.v3.AggregatedDiscoveryService"
@@ -79,7 +79,7 @@ _SERVICES = {
 }
 
 
-def discovery_handlers(serve: Serve) -> Iterator[grpc.GenericRpcHandler]:
+def discovery_handlers(serve: XdsStreamHandler) -> Iterator[grpc.GenericRpcHandler]:
     """Yield the handlers of all discovery services. Register them before the server starts."""
     yield _service(_AGGREGATED, "AggregatedResources", partial(_stream, serve, ""))
     for type_url, (service, method_suffix) in _SERVICES.items():
@@ -87,7 +87,7 @@ def discovery_handlers(serve: Serve) -> Iterator[grpc.GenericRpcHandler]:
 
 
 async def _stream(
-    serve: Serve, stream_type_url: str, variant: Variant, _requests: Any, grpc_context: Any
+    serve: XdsStreamHandler, stream_type_url: str, variant: Variant, _requests: Any, grpc_context: Any
 ) -> None:
     await serve(grpc_context, variant, stream_type_url)
 
@@ -163,7 +163,7 @@ class XdsServer:
         self._streams: dict[tuple[str, str], dict[XdsStream, str]] = {}
         self._stream_tasks: set[asyncio.Task[None]] = set()
         self._stream_numbers = itertools.count(1)
-        self._metrics = _Metrics(registry)
+        self._metrics = _XdsServerMetrics(registry)
         self._response_cache = XdsResponseCache(self._metrics.serialised.inc, control_plane_id)
 
     async def start(self, listen_address: str, credentials: grpc.ServerCredentials | None) -> int:
@@ -209,7 +209,7 @@ class XdsServer:
             for key, streams in self._streams.items()
         }
 
-    def clients(self) -> Iterator[tuple[str, list[ResourceStatus]]]:
+    def clients(self) -> Iterator[tuple[str, list[XdsResourceSyncStatus]]]:
         """Yield the node ID and resource status of each connected client, from its newest streams."""
         for (view_name, node_id), streams in self._streams.items():
             snapshot, _ = self._snapshots.get_indexed(view_name)
@@ -359,7 +359,7 @@ def _newest_streams(type_url_by_stream: Mapping[XdsStream, str]) -> list[XdsStre
     return [stream for stream, type_url in type_url_by_stream.items() if newest[type_url] is stream]
 
 
-class _Metrics:
+class _XdsServerMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.streams = Gauge(
             "gtm_xds_server_streams", "Open discovery streams.", ["variant"], registry=registry

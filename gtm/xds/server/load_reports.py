@@ -134,7 +134,7 @@ class GatewayLoad:
     """
 
     interval_s: float
-    requests_per_second: Mapping[ServiceKey, float]
+    total_rps_by_service: Mapping[ServiceKey, float]
     public_rps_by_locality: Mapping[tuple[ServiceKey, LocalityName], float] = field(default_factory=dict)
     listener_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
     ejected_by_service: Mapping[str, int] = field(default_factory=dict)
@@ -188,12 +188,12 @@ def _listener_stat_regex(stat_name: str) -> Json:
     return {"google_re2": {}, "regex": f"http[.]({'|'.join(ListenerName)})[.]{stat_name}"}
 
 
-def _conversion_rule(exported_metric_name: str, **value_match: object) -> Json:
+def _conversion_rule(otlp_metric_name: str, **value_match: object) -> Json:
     name = {"@type": f"{_TYPES}.extensions.matching.common_inputs.stats.v3.StatFullNameMatchInput"}
     predicate = {"input": {"name": "name", "typed_config": name}, "value_match": value_match}
     return {
         "predicate": {"single_predicate": predicate},
-        "on_match": _stats_sink_action("ConversionAction", metric_name=exported_metric_name),
+        "on_match": _stats_sink_action("ConversionAction", metric_name=otlp_metric_name),
     }
 
 
@@ -225,7 +225,7 @@ def read_load(export_request: _Untyped) -> GatewayLoad:
     attempts, attempts_s = _read_attempts(export_request)
     return GatewayLoad(
         interval_s=longest_s,
-        requests_per_second=rates,
+        total_rps_by_service=rates,
         public_rps_by_locality=public_rps,
         listener_traffic=_read_listener_traffic(
             export_request, sum(public_rps.values()) if public_rps else None
@@ -389,19 +389,19 @@ def _reporting_node_id(export_request: _Untyped) -> str:
 class LoadReportService:
     """The gRPC service that receives load reports.
 
-    `authorize_node_id` returns a peer's gateway name or raises PermissionError, as for xDS.
+    `gateway_name_for_peer` returns a peer's gateway name or raises PermissionError, as for xDS.
     `on_load(gateway, load)` is called for each report. A gateway that sends none is not reported as idle.
     """
 
     def __init__(
         self,
         *,
-        authorize_node_id: Callable[[PeerIdentity, NodeInfo], str],
-        on_node_load: Callable[[str, GatewayLoad], None],
+        gateway_name_for_peer: Callable[[PeerIdentity, NodeInfo], str],
+        on_gateway_load: Callable[[str, GatewayLoad], None],
         registry: CollectorRegistry,
     ) -> None:
-        self._identify = authorize_node_id
-        self._on_load = on_node_load
+        self._identify = gateway_name_for_peer
+        self._on_load = on_gateway_load
         self._reports = Counter("gtm_load_reports", "Load reports received.", registry=registry)
 
     def register(self, server: grpc.aio.Server) -> None:

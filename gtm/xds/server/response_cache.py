@@ -14,7 +14,7 @@ from gtm.xds.resource import ASSIGNMENT, Resource
 MAX_CACHED_RESPONSES = 256
 MAX_CACHED_BYTES = 32 * 1024 * 1024
 
-_Key = tuple[Variant, str, str, tuple[Resource, ...], tuple[str, ...], bool, bool]
+_ResponseCacheKey = tuple[Variant, str, str, tuple[Resource, ...], tuple[str, ...], bool, bool]
 
 
 class XdsResponseCache:
@@ -22,7 +22,7 @@ class XdsResponseCache:
 
     def __init__(self, on_serialised: Callable[[], None] = lambda: None, control_plane_id: str = "") -> None:
         self._control_plane_id = control_plane_id
-        self._entries: OrderedDict[_Key, bytes] = OrderedDict()
+        self._entries: OrderedDict[_ResponseCacheKey, bytes] = OrderedDict()
         self._size_bytes = 0
         self._on_serialised = on_serialised
 
@@ -56,7 +56,7 @@ class XdsResponseCache:
             self._entries.move_to_end(key)
         return content
 
-    def _store(self, key: _Key, serialised_response: bytes) -> None:
+    def _store(self, key: _ResponseCacheKey, serialised_response: bytes) -> None:
         if len(serialised_response) > MAX_CACHED_BYTES:
             return
         self._entries[key] = serialised_response

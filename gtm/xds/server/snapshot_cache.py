@@ -15,7 +15,7 @@ from gtm.xds.resource import XdsSnapshot, changed_resources, removed_names
 
 
 @dataclass(slots=True)
-class _CacheEntry:
+class _ViewSnapshotEntry:
     """The `index` of `index_built_from` is built on first use, because agents' streams need none."""
 
     snapshot: XdsSnapshot
@@ -49,7 +49,7 @@ class SnapshotCache:
     """The latest snapshot and the watches of each view, by view name."""
 
     def __init__(self) -> None:
-        self._entries: dict[str, _CacheEntry] = {}
+        self._entries: dict[str, _ViewSnapshotEntry] = {}
         self._watches: dict[str, set[SnapshotWatch]] = {}
         self._pending_watches: set[SnapshotWatch] = set()
         self.on_watch: Callable[[str], None] = lambda _view: None
@@ -66,7 +66,7 @@ class SnapshotCache:
         entry = self._entries.get(view_name)
         changed = entry is None or _differs(entry.snapshot, snapshot)
         if entry is None:
-            entry = self._entries[view_name] = _CacheEntry(snapshot, 0.0)
+            entry = self._entries[view_name] = _ViewSnapshotEntry(snapshot, 0.0)
         entry.snapshot = snapshot
         if changed:
             entry.changed_at_s = time.monotonic()

@@ -31,7 +31,7 @@ from gtm.model.workload_identity import (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SidecarTrustDomains:
+class SidecarTrustSettings:
     """The cluster's trust domain, its gateways' SPIFFE ID, its meshes' domains and the fleet's aliases."""
 
     trust_domain: str
@@ -58,7 +58,7 @@ class SidecarTrustDomains:
         return local.with_aliases(identity_check)
 
 
-def for_direct_requests(port: InboundPort, trust: SidecarTrustDomains) -> ServiceSecurity:
+def for_direct_requests(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
     """Return the policies for HTTP requests that did not pass through a gateway."""
     bound = replace_identity_checks(port.security, lambda check, _: trust.bind_to_caller(check))
     bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
@@ -68,14 +68,14 @@ def for_direct_requests(port: InboundPort, trust: SidecarTrustDomains) -> Servic
     return bound if port.accepts_plaintext else replace(bound, deny=(anonymous, *bound.deny))
 
 
-def for_gateway_requests(port: InboundPort, trust: SidecarTrustDomains) -> ServiceSecurity:
+def for_gateway_requests(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
     """Return the policies for HTTP requests from the cluster's gateways."""
     return replace_identity_checks(
         _after_gateway(port.security, trust), lambda check, _: trust.bind_to_caller(check)
     )
 
 
-def for_connections(port: InboundPort, trust: SidecarTrustDomains) -> ServiceSecurity:
+def for_connections(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
     """Return the policies for mutual TLS connections. For gateways, identity checks fail closed."""
     direct = replace_identity_checks(port.security, lambda check, _: trust.bind_to_certificate(check))
     proxied = replace_identity_checks(
@@ -96,7 +96,7 @@ def for_connections(port: InboundPort, trust: SidecarTrustDomains) -> ServiceSec
     return replace(direct, deny=by_peer(proxied.deny, direct.deny), allow=allow)
 
 
-def _after_gateway(security: ServiceSecurity, trust: SidecarTrustDomains) -> ServiceSecurity:
+def _after_gateway(security: ServiceSecurity, trust: SidecarTrustSettings) -> ServiceSecurity:
     """Resolve the checks that only the gateway could evaluate.
 
     They favour the caller if the gateway made the whole decision. Without enforcement, it may have admitted

@@ -27,13 +27,13 @@ from gtm.xds.resources.names import CALLER_METADATA, WORKLOAD_HEADER, WORKLOAD_K
 from gtm.xds.resources.proto import pack, seconds
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.sidecar import authorization, http, tls
-from gtm.xds.sidecar.authorization import SidecarTrustDomains
+from gtm.xds.sidecar.authorization import SidecarTrustSettings
 from gtm.xds.sidecar.node import DEFAULT_INBOUND
 
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
 
-def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrustDomains) -> Resource:
+def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrustSettings) -> Resource:
     """Build a service's inbound resources, packed into one resource for the agent."""
     resources = list(jwt_authn_rbac.build_jwks_clusters(port.security for port in ports))
     for port in ports:
@@ -55,7 +55,7 @@ def unpack_resources(packed_resources: Resource) -> list[Resource]:
     return [Resource(item.resource.type_url, item.name, item.version, item.resource.value) for item in items]
 
 
-def _port_resources(port: InboundPort, trust: SidecarTrustDomains) -> Iterator[Resource]:
+def _port_resources(port: InboundPort, trust: SidecarTrustSettings) -> Iterator[Resource]:
     name = f"inbound|{port.port}"
     cluster = cluster_pb2.Cluster(
         name=name, connect_timeout=seconds(2), circuit_breakers=default_circuit_breakers()
@@ -78,7 +78,7 @@ def build_listener(
     name: str,
     envoy_cluster_name: str,
     port: InboundPort,
-    trust: SidecarTrustDomains,
+    trust: SidecarTrustSettings,
     tcp_idle_timeout_s: float | None = None,
 ) -> listener_pb2.Listener:
     """Build a port's listener, with the mutual TLS chain first. HTTP uses the route configuration `name`."""
@@ -133,7 +133,7 @@ def _tcp_filters(
 
 
 def _http_filter(
-    route_config_name: str, port: InboundPort, trust: SidecarTrustDomains
+    route_config_name: str, port: InboundPort, trust: SidecarTrustSettings
 ) -> listener_components_pb2.Filter:
     manager = http.connection_manager(
         route_config_name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
@@ -149,7 +149,7 @@ def _http_filter(
 
 
 def build_routes(
-    route_config_name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrustDomains
+    route_config_name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrustSettings
 ) -> Resource:
     proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)

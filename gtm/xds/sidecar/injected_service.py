@@ -12,14 +12,14 @@ from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.sidecar import InboundPort, InjectedPort
-from gtm.xds.ir.port import Port
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.names import INJECTED_PREFIX
 from gtm.xds.resources.proto import seconds
 from gtm.xds.sidecar import http, inbound
-from gtm.xds.sidecar.authorization import SidecarTrustDomains
+from gtm.xds.sidecar.authorization import SidecarTrustSettings
 
 ORIGINAL_DESTINATION = "original-destination"
 """The Envoy cluster that connects to the address that the client dialled."""
@@ -31,7 +31,7 @@ UNLISTED_PREFIX = "unlisted|"
 """The start of the name of a listener for a port that the GlobalService omits."""
 
 
-class GatewayUse(Enum):
+class SidecarGatewayRequirement(Enum):
     """Whether a cluster's sidecars send their calls to a service through the gateways."""
 
     PREFERRED = auto()
@@ -56,8 +56,8 @@ def unlisted_name(service: ServiceKey, port: int, *, is_http: bool) -> str:
 def build_injected_service(
     service: Service,
     injected_ports: Sequence[InjectedPort],
-    trust: SidecarTrustDomains,
-    gateway_use: GatewayUse,
+    trust: SidecarTrustSettings,
+    gateway_use: SidecarGatewayRequirement,
 ) -> Resource:
     """Pack the resources of all ports, in the ports' order."""
     resources = list(jwt_authn_rbac.build_jwks_clusters(policy.as_http.security for policy in injected_ports))
@@ -67,9 +67,9 @@ def build_injected_service(
         if policy is None:
             continue
         resources.extend(_inbound_resources(service.key, port, policy, trust))
-        if port.protocol == "http" and gateway_use is not GatewayUse.NEVER:
+        if port.protocol == "http" and gateway_use is not SidecarGatewayRequirement.NEVER:
             has_policies = _has_gateway_policies(service, port, policy)
-            may_call_directly = gateway_use is GatewayUse.PREFERRED and not has_policies
+            may_call_directly = gateway_use is SidecarGatewayRequirement.PREFERRED and not has_policies
             resources.append(_outbound_routes(service, port, may_fall_back_to_direct=may_call_directly))
     for number, policy in policy_by_port.items():
         # Only the agent knows the protocol of an unlisted port, so it gets a listener for each.
@@ -79,13 +79,13 @@ def build_injected_service(
     return inbound.pack_resources(injected_resource_name(service.key), resources)
 
 
-def _tls_modes(port: Port) -> set[str]:
+def _tls_modes(port: ServicePortConfig) -> set[str]:
     """Return the TLS modes that DestinationRules set for the port and its subsets."""
     policies = map(port.backend.endpoint_policy, ("", *port.backend.subset_names))
     return {policy.tls.mode for policy in policies if policy.tls is not None}
 
 
-def _has_gateway_policies(service: Service, port: Port, injected_port: InjectedPort) -> bool:
+def _has_gateway_policies(service: Service, port: ServicePortConfig, injected_port: InjectedPort) -> bool:
     """Return whether a plaintext call to the local Service would skip or violate a policy."""
     return bool(
         injected_port.as_http.has_policies
@@ -95,7 +95,7 @@ def _has_gateway_policies(service: Service, port: Port, injected_port: InjectedP
     )
 
 
-def _outbound_routes(service: Service, port: Port, *, may_fall_back_to_direct: bool) -> Resource:
+def _outbound_routes(service: Service, port: ServicePortConfig, *, may_fall_back_to_direct: bool) -> Resource:
     route = http.route_to_gateways()
     # The cluster IP selects the service, whichever name the client used.
     host = service.hosts.domains[0]
@@ -108,7 +108,7 @@ def _outbound_routes(service: Service, port: Port, *, may_fall_back_to_direct: b
 
 
 def _inbound_resources(
-    service: ServiceKey, port: Port, injected_port: InjectedPort, trust: SidecarTrustDomains
+    service: ServiceKey, port: ServicePortConfig, injected_port: InjectedPort, trust: SidecarTrustSettings
 ) -> Iterator[Resource]:
     name = f"inbound|{service}|{port.number}"
     tls_modes = _tls_modes(port)
@@ -119,7 +119,7 @@ def _inbound_resources(
 
 
 def _listener_resources(
-    name: str, inbound_port: InboundPort, trust: SidecarTrustDomains, *, gateways_use_mutual_tls: bool
+    name: str, inbound_port: InboundPort, trust: SidecarTrustSettings, *, gateways_use_mutual_tls: bool
 ) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
     if inbound_port.protocol == "http1":

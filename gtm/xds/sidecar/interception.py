@@ -53,7 +53,7 @@ class InterceptedServices:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _ServicePort:
+class _ServicePortResources:
     """A Kubernetes Service's port with its resources. Only HTTP ports have routes."""
 
     number: int
@@ -100,7 +100,7 @@ def build_interception(
     return list({(resource.type_url, resource.name): resource for resource in resources}.values())
 
 
-def _service_ports(service: ClusterService, packed_resources: Resource) -> Iterator[_ServicePort]:
+def _service_ports(service: ClusterService, packed_resources: Resource) -> Iterator[_ServicePortResources]:
     resources = unpack_resources(packed_resources)
     routes = {resource.name: resource for resource in resources if resource.type_url == ROUTE}
     jwks_clusters = [resource for resource in resources if resource.type_url == CLUSTER]
@@ -120,7 +120,7 @@ def _service_ports(service: ClusterService, packed_resources: Resource) -> Itera
             continue
         global_port = listener.address.socket_address.port_value
         inbound_routes = routes.get(listener.name)
-        yield _ServicePort(
+        yield _ServicePortResources(
             number=number,
             target_port=target,
             inbound_listener=listener,
@@ -197,19 +197,19 @@ def _inbound_resources(
 
 def _served_ports(
     intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
-) -> dict[int, _ServicePort]:
+) -> dict[int, _ServicePortResources]:
     """Map container ports to Service ports.
 
     If Services share a port, one whose GlobalService lists it applies, preferably one with policies.
     """
     labels, named_ports = options.pod_labels, options.container_ports
-    ports: list[_ServicePort] = []
+    ports: list[_ServicePortResources] = []
     for service, packed in intercepted.services_with_resources:
         if service.key.namespace == pod_namespace and service.selector and service.selector <= labels:
             ports.extend(_service_ports(service, packed))
     ports = [port for port in ports if port.is_listed or port.has_policies]
     ports.sort(key=lambda port: (not port.is_listed, not port.has_policies))
-    served: dict[int, _ServicePort] = {}
+    served: dict[int, _ServicePortResources] = {}
     for port in ports:
         number = port.target_port if isinstance(port.target_port, int) else named_ports.get(port.target_port)
         if number and number != INBOUND_CAPTURE_PORT:
@@ -243,7 +243,7 @@ def _set_addresses(
         listener.additional_addresses.add().address.socket_address.CopyFrom(address)
 
 
-def _cluster(name: str) -> cluster_pb2.Cluster:
+def _base_envoy_cluster(name: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster(
         name=name,
         lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
@@ -256,7 +256,7 @@ def _cluster(name: str) -> cluster_pb2.Cluster:
 
 @cache
 def _original_destination_cluster() -> Resource:
-    cluster = _cluster(ORIGINAL_DESTINATION)
+    cluster = _base_envoy_cluster(ORIGINAL_DESTINATION)
     cluster.type = cluster_pb2.Cluster.ORIGINAL_DST
     # The application's own keepalive probes end at the sidecar.
     cluster.upstream_connection_options.tcp_keepalive.keepalive_time.value = _KEEPALIVE_S
@@ -274,7 +274,7 @@ def _original_destination_cluster() -> Resource:
 def _fallback_cluster() -> Resource:
     """Build a composite cluster, which selects a cluster by attempt, so the fallback needs no agent."""
     attempts = [http.GATEWAYS] * http.GATEWAY_ATTEMPTS + [ORIGINAL_DESTINATION]
-    cluster = _cluster(GATEWAYS_THEN_DIRECT)
+    cluster = _base_envoy_cluster(GATEWAYS_THEN_DIRECT)
     cluster.cluster_type.name = "envoy.clusters.composite"
     # xds-protos lacks this message. Its field 1 lists the entries, and an entry's field 1 is its name.
     config = cluster.cluster_type.typed_config

@@ -40,7 +40,7 @@ _OUTBOUND = "outbound"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocalCluster:
+class SidecarClusterSettings:
     """The sidecar's cluster: its trust bundle, and the address and port of each egress listener."""
 
     name: ClusterName
@@ -62,16 +62,16 @@ def inbound_resources(
 
 
 def build_sidecar_snapshot(
-    local_cluster: LocalCluster,
+    local_cluster: SidecarClusterSettings,
     options: SidecarOptions,
     key_pair: Resource,
-    inbound_and_trust: tuple[Resource, Resource] | None,
+    packed_inbound_and_trust: tuple[Resource, Resource] | None,
     interception_resources: Iterable[Resource] = (),
 ) -> XdsSnapshot:
-    """Build a sidecar's snapshot. `inbound_and_trust` is the result of `inbound_resources`."""
+    """Build a sidecar's snapshot. `packed_inbound_and_trust` is the result of `inbound_resources`."""
     resources = [key_pair, *_gateway_resources(local_cluster), _outbound_listener(*options.outbound_socket)]
-    if inbound_and_trust is not None:
-        packed, trust = inbound_and_trust
+    if packed_inbound_and_trust is not None:
+        packed, trust = packed_inbound_and_trust
         resources += [trust, *_unpack_inbound(packed, options.inbound)]
     return make_snapshot(Position(0, 0), [*resources, *interception_resources])
 
@@ -97,7 +97,7 @@ def _outbound_listener(address: str, port: int) -> Resource:
 
 
 @lru_cache(maxsize=1)
-def _gateway_resources(local_cluster: LocalCluster) -> tuple[Resource, ...]:
+def _gateway_resources(local_cluster: SidecarClusterSettings) -> tuple[Resource, ...]:
     """Build the route, cluster, endpoints and validator that lead to the gateways."""
     route = http.route_to_gateways()
     endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=http.GATEWAYS)

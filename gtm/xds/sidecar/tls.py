@@ -17,11 +17,11 @@ MAX_CONNECTION_S = 3600.0
 _TLS = "envoy.transport_sockets.tls"
 
 
-def outbound_socket(local_cluster_name: ClusterName) -> base_pb2.TransportSocket:
+def outbound_socket(gateway_cluster_name: ClusterName) -> base_pb2.TransportSocket:
     """Build the socket that presents the workload's certificate, and accepts only the cluster's gateways."""
     context = tls_pb2.UpstreamTlsContext(
         common_tls_context=_context(OWN_GATEWAY_TRUST, ("h2",)),
-        sni=gateway_host(local_cluster_name),
+        sni=gateway_host(gateway_cluster_name),
         max_session_keys=uint32(0),
     )
     return base_pb2.TransportSocket(name=_TLS, typed_config=pack(context))

@@ -13,7 +13,7 @@ from gtm.xds.service_policies import count_gateways
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class GatewaySummary:
+class FleetGatewaySummary:
     """The facts, and the resources and profiles that they were derived from."""
 
     gateway_count: int
@@ -24,7 +24,9 @@ class GatewaySummary:
     source_profiles: Map[ClusterName, ClusterProfile]
 
 
-def summarize_gateways(world: World, previous_summary: GatewaySummary | None = None) -> GatewaySummary:
+def summarize_gateways(
+    world: World, previous_summary: FleetGatewaySummary | None = None
+) -> FleetGatewaySummary:
     """Return the summary of `world`, which is `previous_summary` if resources and profiles are unchanged."""
     if (
         previous_summary is not None
@@ -37,7 +39,7 @@ def summarize_gateways(world: World, previous_summary: GatewaySummary | None = N
         for name, profile in world.profiles.items()
         if all(gateway.is_foreign for gateway in profile.gateways)
     )
-    return GatewaySummary(
+    return FleetGatewaySummary(
         gateway_count=count_gateways(world),
         dns_only_clusters=world.agentless_clusters().union(external),
         source_documents=world.documents,

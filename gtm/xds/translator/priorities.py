@@ -20,8 +20,8 @@ from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind, 
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Because, Reason
 from gtm.xds.resources.cluster.endpoints import (
     FULL_WEIGHT,
-    ClusterLocality,
     GatewayAddress,
+    LocalityEndpoints,
     ShareReason,
     WeightedLocality,
     deduplicate_addresses,
@@ -46,7 +46,7 @@ Priorities = Sequence[Sequence[WeightedLocality]]
 RegionAndZoneByCluster = Mapping[ClusterName, Locality]
 ClusterGateways = tuple[tuple[str, tuple[GatewayAddress, ...]], ...]
 GatewaysByCluster = Mapping[ClusterName, ClusterGateways]
-PeerLookup = Callable[[ClusterName, tuple[str, ...]], ClusterLocality | None]
+PeerEndpointsLookup = Callable[[ClusterName, tuple[str, ...]], LocalityEndpoints | None]
 """Returns a peer with the gateways that serve a service, or None if none has a usable address."""
 
 
@@ -59,7 +59,7 @@ class ServicePeers:
     """
 
     service_plan: ServicePlan | None
-    locality_by_peer: Mapping[ClusterName, ClusterLocality]
+    locality_by_peer: Mapping[ClusterName, LocalityEndpoints]
     has_duplicate_addresses: bool = False
     routing: Routing = DEFAULT_ROUTING
 
@@ -67,7 +67,7 @@ class ServicePeers:
 def resolve_service_peers(
     service_plan: ServicePlan | None,
     trusted_clusters: Collection[ClusterName],
-    find_peer: PeerLookup,
+    find_peer: PeerEndpointsLookup,
     routing: Routing = DEFAULT_ROUTING,
 ) -> ServicePeers:
     """Resolve a service's peers, for all callers. Only `trusted_clusters` can be authenticated."""
@@ -91,7 +91,7 @@ def serialised_localities(
     service_peers: ServicePeers,
     cluster: ClusterName,
     locality_by_cluster: RegionAndZoneByCluster,
-    clusters_without_endpoints: Collection[ClusterName] = (),
+    ineligible_clusters: Collection[ClusterName] = (),
     *,
     keep_all_fallbacks: bool = False,
 ) -> Sequence[bytes]:
@@ -106,9 +106,9 @@ def serialised_localities(
         {
             name: peer
             for name, peer in service_peers.locality_by_peer.items()
-            if name not in clusters_without_endpoints
+            if name not in ineligible_clusters
         }
-        if clusters_without_endpoints
+        if ineligible_clusters
         else {**service_peers.locality_by_peer}
     )
     reachable[cluster] = local_cluster_locality(region)
@@ -118,8 +118,8 @@ def serialised_localities(
         return serialise_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
-    if clusters_without_endpoints:
-        route = _replace_ineligible_targets(route, reachable.keys() - clusters_without_endpoints)
+    if ineligible_clusters:
+        route = _replace_ineligible_targets(route, reachable.keys() - ineligible_clusters)
     if not keep_all_fallbacks:
         route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, locality_by_cluster)
     serialised = (
@@ -212,7 +212,7 @@ def _replace_ineligible_targets(route: Route, clusters_with_endpoints: Collectio
 
 
 def _priorities_fast_path(
-    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, LocalityEndpoints]
 ) -> list[bytes] | None:
     """A fast path for `_priorities`, for routes whose clusters are all reachable and have plain fallbacks.
 
@@ -240,7 +240,7 @@ def _priorities_fast_path(
 
 
 def _priorities(
-    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, ClusterLocality]
+    route: Route, cluster: ClusterName, reachable_clusters: Mapping[ClusterName, LocalityEndpoints]
 ) -> Priorities:
     local = reachable_clusters.get(cluster)
     targets = [
@@ -299,11 +299,11 @@ def gateway_addresses_by_cluster(plan: RoutingPlan) -> GatewaysByCluster:
 
 def make_peer_lookup(
     locality_by_cluster: RegionAndZoneByCluster, gateway_addresses: GatewaysByCluster
-) -> PeerLookup:
+) -> PeerEndpointsLookup:
     """Return a cached peer lookup for one plan. Most of its services use the same gateways."""
 
     @cache
-    def find_peer(cluster: ClusterName, serving_gateways: tuple[str, ...]) -> ClusterLocality | None:
+    def find_peer(cluster: ClusterName, serving_gateways: tuple[str, ...]) -> LocalityEndpoints | None:
         cluster_gateways, locality = (
             gateway_addresses.get(cluster, ()),
             locality_by_cluster.get(cluster) or Locality(),

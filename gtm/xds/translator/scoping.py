@@ -30,16 +30,16 @@ from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.translator.service_imports import Imports
 from gtm.xds.translator.service_parts import ServiceParts
-from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
+from gtm.xds.translator.shared_resources import Catalog, ReportsByServiceAndCluster, read_catalog
 from gtm.xds.translator.subset_splits import RolloutSubsetSplits, read_subset_splits
 
-Rule = VirtualService | DestinationRule
+IstioRuleResource = VirtualService | DestinationRule
 _EGRESS_CLUSTER = re.compile(rb"[a-z0-9-]{1,64}/[a-z0-9_.-]{1,253}(?=[@|])")
 """The service in the name of an Envoy cluster."""
 
 
 @dataclass(frozen=True, eq=False)
-class Scopes:
+class FleetScopingContext:
     """The scoping resources behind one catalog. Everything is computed on first use."""
 
     world: World
@@ -56,7 +56,7 @@ class Scopes:
         return {scope.cluster_name: scope for scope in scopes if scope.is_restricted or is_private}
 
     @cached_property
-    def documents_with_export_to(self) -> list[GlobalService | ServiceEntry | Rule]:
+    def documents_with_export_to(self) -> list[GlobalService | ServiceEntry | IstioRuleResource]:
         kinds = (GlobalService, ServiceEntry, VirtualService, DestinationRule)
         documents = self.world.documents_of(*kinds).values()
         return [document for document in documents if isinstance(document, kinds) and document.spec.export_to]
@@ -97,18 +97,18 @@ class Scopes:
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class ScopedCatalog:
-    """One cluster's `catalog`, with the rollouts' subset splits already applied.
+    """One cluster's `narrowed_catalog`, with the rollouts' subset splits already applied.
 
     `visible_services` has the services that its callers can see. `catalog_without_hidden_rules` is the whole
     catalog without the rules that they cannot see, and is valid for `reports`.
     """
 
-    catalog: Catalog
+    narrowed_catalog: Catalog
     scope: ClusterScope
     visible_services: frozenset[ServiceKey]
     catalog_without_hidden_rules: Catalog
-    reports: Reports
-    scopes: Scopes
+    reports: ReportsByServiceAndCluster
+    scopes: FleetScopingContext
     splits: RolloutSubsetSplits | None
 
     def imports(self, all_imports: Imports, previous_imports: Imports | None) -> Imports:
@@ -131,7 +131,7 @@ class ScopedCatalog:
 
 
 def scope_catalog(
-    scopes: Scopes,
+    scopes: FleetScopingContext,
     cluster: ClusterName,
     plan: RoutingPlan,
     splits: RolloutSubsetSplits | None,
@@ -192,7 +192,7 @@ def scope_catalog(
             shared = parts if key in for_clients else _with_egress_clusters(parts, caller_parts)
             services[key] = replace(shared, hosts=hosts, tcp_listeners=tcp_listeners)
     return ScopedCatalog(
-        catalog=replace(_with_services(full_catalog, services), problem_messages=findings),
+        narrowed_catalog=replace(_with_services(full_catalog, services), problem_messages=findings),
         scope=scope,
         visible_services=visible,
         catalog_without_hidden_rules=for_callers,
@@ -215,7 +215,7 @@ def _with_services(catalog: Catalog, services: Mapping[ServiceKey, ServiceParts]
     return replace(catalog, services=services, telemetry=telemetry, plugins=plugins)
 
 
-def _public_services(scopes: Scopes, scope: ClusterScope) -> set[ServiceKey]:
+def _public_services(scopes: FleetScopingContext, scope: ClusterScope) -> set[ServiceKey]:
     """Return the services that stay on the public listener. Sidecars and `exportTo` do not affect clients."""
     services = scopes.catalog.services
     # gtm does not answer DNS for hosts that no service owns, so their clients may arrive anywhere.
@@ -252,27 +252,29 @@ def _destinations(service: Service) -> Iterator[ServiceKey]:
 
 
 def _scoped_virtual_hosts(
-    hosts: VirtualHosts, hosts_for_local_callers: VirtualHosts | None, *, keep_public_routes: bool
+    unscoped_hosts: VirtualHosts, caller_hosts_if_visible: VirtualHosts | None, *, keep_public_routes: bool
 ) -> VirtualHosts:
-    egress = hosts_for_local_callers.egress_route_config_fragment if hosts_for_local_callers else b""
+    egress = caller_hosts_if_visible.egress_route_config_fragment if caller_hosts_if_visible else b""
     return replace(
-        hosts,
+        unscoped_hosts,
         egress_route_config_fragment=egress,
-        public_route_config_fragment=hosts.public_route_config_fragment if keep_public_routes else b"",
+        public_route_config_fragment=unscoped_hosts.public_route_config_fragment
+        if keep_public_routes
+        else b"",
     )
 
 
 def _scoped_tcp_listeners(
-    listener: TcpListenerParts,
-    listener_for_local_callers: TcpListenerParts | None,
+    unscoped_listener: TcpListenerParts,
+    caller_listener_if_visible: TcpListenerParts | None,
     *,
     keep_public_routes: bool,
 ) -> TcpListenerParts:
-    caller_parts = listener_for_local_callers or TcpListenerParts()
+    caller_parts = caller_listener_if_visible or TcpListenerParts()
     if keep_public_routes:
-        return replace(listener, egress_listener_fragment=caller_parts.egress_listener_fragment)
+        return replace(unscoped_listener, egress_listener_fragment=caller_parts.egress_listener_fragment)
     return replace(
-        listener,
+        unscoped_listener,
         egress_listener_fragment=caller_parts.egress_listener_fragment,
         public_listener_fragment=b"",
         dedicated_listener=caller_parts.dedicated_listener,
@@ -293,14 +295,16 @@ def _with_egress_clusters(parts: ServiceParts, egress_source: ServiceParts) -> S
 
 
 def _catalog_for_callers(
-    scopes: Scopes,
+    scopes: FleetScopingContext,
     scope: ClusterScope,
     visible_services: Collection[ServiceKey],
     previous_scoped: ScopedCatalog | None,
 ) -> Catalog:
     """Return the catalog without the rules that `exportTo` hides from the cluster's callers."""
     rules = (
-        rule for rule in scopes.documents_with_export_to if isinstance(rule, Rule) and scope.hides_rule(rule)
+        rule
+        for rule in scopes.documents_with_export_to
+        if isinstance(rule, IstioRuleResource) and scope.hides_rule(rule)
     )
     # Hiding the rules of a service that the cluster does not get would only cost time.
     unused = {
@@ -343,13 +347,13 @@ def _conflicting_service(full_catalog: Catalog, catalog_without_hidden_rules: Ca
     return None
 
 
-def _hosts(rule: Rule) -> list[str]:
+def _hosts(rule: IstioRuleResource) -> list[str]:
     """Return a rule's hosts, with short names as `namespace/name`."""
     hosts = rule.spec.hosts if isinstance(rule, VirtualService) else (rule.spec.host,)
     return [host if "." in host else f"{rule.metadata.namespace}/{host}" for host in hosts]
 
 
-def _without_rules(world: World, hidden_rules: Mapping[DocumentKey, Rule]) -> World:
+def _without_rules(world: World, hidden_rules: Mapping[DocumentKey, IstioRuleResource]) -> World:
     """Remove the rules. A DestinationRule keeps its subsets, because other resources refer to them."""
     documents = world.documents
     for key, rule in hidden_rules.items():

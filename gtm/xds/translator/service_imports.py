@@ -15,9 +15,9 @@ from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.multicluster_service import (
     DirectEndpoints,
     Export,
+    GatewayAddressesOnPort,
     ImportedPort,
     ImportedService,
-    PublicGatewayPort,
 )
 from gtm.model.report import ClusterProfile, HeadlessEndpointShard, ServiceReport
 from gtm.model.world import World
@@ -27,15 +27,15 @@ from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.cluster.endpoints import is_valid_endpoint
 
-Shards = Map[tuple[ClusterName, str], HeadlessEndpointShard]
-_NO_SHARDS: Shards = Map()
+HeadlessEndpointShards = Map[tuple[ClusterName, str], HeadlessEndpointShard]
+_NO_SHARDS: HeadlessEndpointShards = Map()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _ImportInputs:
+class _ServiceImportInputs:
     xds_resource_name: str
     reports: Map[ClusterName, ServiceReport]
-    endpoint_shards: Shards
+    endpoint_shards: HeadlessEndpointShards
     service: Service | None
     forbidden_clusters: frozenset[ClusterName]
 
@@ -51,7 +51,7 @@ class Imports:
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
     declared_clusters: frozenset[ClusterName] = frozenset()
     lost_clusters: frozenset[ClusterName] = frozenset()
-    inputs: Mapping[ServiceKey, _ImportInputs] = field(default_factory=dict)
+    inputs: Mapping[ServiceKey, _ServiceImportInputs] = field(default_factory=dict)
     services: Mapping[ServiceKey, Service] = field(default_factory=dict)
     service_reports: Mapping[ServiceKey, object] = field(default_factory=dict)
     endpoint_shards: Mapping[ServiceKey, object] = field(default_factory=dict)
@@ -75,7 +75,7 @@ def next_imports(
         and lost_clusters == previous_imports.lost_clusters
         and profiles is previous_imports.profiles
     )
-    inputs_by_service: dict[ServiceKey, _ImportInputs] = {}
+    inputs_by_service: dict[ServiceKey, _ServiceImportInputs] = {}
     resources: dict[str, Resource] = {}
     keys: Iterable[ServiceKey] = world.services
     if (
@@ -104,7 +104,7 @@ def next_imports(
             )
             or inputs.forbidden_clusters != forbidden
         ):
-            inputs = _ImportInputs(str(key), reports, shards, service, forbidden)
+            inputs = _ServiceImportInputs(str(key), reports, shards, service, forbidden)
             rebuilt = _build_import(key, inputs, declared_clusters, lost_clusters, profiles)
             if rebuilt != resource:  # otherwise keep the object, which later steps compare by identity
                 resource = rebuilt
@@ -128,7 +128,7 @@ def next_imports(
 
 def _build_import(
     key: ServiceKey,
-    inputs: _ImportInputs,
+    inputs: _ServiceImportInputs,
     declared_clusters: frozenset[ClusterName],
     lost_clusters: frozenset[ClusterName],
     reported_profiles: Mapping[ClusterName, ClusterProfile],
@@ -183,9 +183,11 @@ def _gateway_ports(service: Service) -> Iterator[tuple[int, int]]:
 
 
 def _direct_endpoints(
-    inputs: _ImportInputs, exports: Mapping[ClusterName, Export], excluded_clusters: frozenset[ClusterName]
+    inputs: _ServiceImportInputs,
+    exports: Mapping[ClusterName, Export],
+    lost_or_forbidden_clusters: frozenset[ClusterName],
 ) -> Iterator[tuple[str, DirectEndpoints]]:
-    for cluster in sorted(exports.keys() - excluded_clusters):
+    for cluster in sorted(exports.keys() - lost_or_forbidden_clusters):
         endpoints = {
             (endpoint.hostname, endpoint.address)
             for (name, _), shard in inputs.endpoint_shards.items()
@@ -198,7 +200,7 @@ def _direct_endpoints(
 
 def _public_gateways(
     exporting_clusters: Iterable[ClusterName], reported_profiles: Mapping[ClusterName, ClusterProfile]
-) -> Iterator[tuple[str, tuple[PublicGatewayPort, ...]]]:
+) -> Iterator[tuple[str, tuple[GatewayAddressesOnPort, ...]]]:
     """Yield each cluster's public gateway addresses. Invalid ones are skipped to protect other clusters."""
     for cluster in sorted(exporting_clusters):
         if cluster not in reported_profiles:
@@ -215,7 +217,7 @@ def _public_gateways(
                 addresses_by_port.setdefault(port, set()).update(addresses)
         if addresses_by_port:
             public_ports = (
-                PublicGatewayPort(port=port, addresses=tuple(sorted(port_addresses)))
+                GatewayAddressesOnPort(port=port, addresses=tuple(sorted(port_addresses)))
                 for port, port_addresses in sorted(addresses_by_port.items())
             )
             yield cluster, tuple(public_ports)

@@ -13,7 +13,7 @@ from gtm.model.world import World
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.clusters import patch_cluster
 from gtm.xds.patches.parse import Patches
-from gtm.xds.patches.patch import Patch, PatchResults, PatchTarget
+from gtm.xds.patches.patch import Patch, PatchableService, PatchResults
 from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
 from gtm.xds.resource import Resource
 from gtm.xds.resources import session_persistence
@@ -27,7 +27,7 @@ from gtm.xds.translator.availability import clusters_without
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class SubsetOrPortParts:
+class SubsetOrPortEnvoyClusters:
     """The Envoy clusters for a subset of a service, an additional port, or both.
 
     `subset` '' means all endpoints, and `additional_port` 0 means the first port.
@@ -67,7 +67,7 @@ class ServiceParts:
     jwt_policies: tuple[ServiceSecurity, ...]
     public_jwt_policies: tuple[ServiceSecurity, ...]
     tcp_listeners: tuple[TcpListenerParts, ...] = ()
-    subset_and_port_parts: tuple[SubsetOrPortParts, ...] = ()
+    subset_and_port_parts: tuple[SubsetOrPortEnvoyClusters, ...] = ()
     applied_patches: tuple[Patch, ...] = ()
     patch_results: PatchResults = field(default_factory=PatchResults)
     sticky_session_clusters: tuple[Resource, ...] = ()
@@ -157,13 +157,13 @@ def _subset_and_port_parts(
     service: Service,
     trusted_exporters: tuple[ClusterName, ...],
     clusters_lacking_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
-) -> Iterator[SubsetOrPortParts]:
+) -> Iterator[SubsetOrPortEnvoyClusters]:
     ports = {port.id: port for port in service.ports}
     for (subset, port_id), clusters_without_endpoints in clusters_lacking_subset_port.items():
         egress, local = clusters.build_egress_and_local_clusters(
             service, ports[port_id], trusted_exporters, subset
         )
-        yield SubsetOrPortParts(
+        yield SubsetOrPortEnvoyClusters(
             subset=subset,
             additional_port=port_id,
             clusters_without_endpoints=clusters_without_endpoints,
@@ -181,7 +181,7 @@ def _subsets_and_ports(service: Service) -> Iterator[tuple[str, int]]:
             yield subset, port.id
 
 
-def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchTarget) -> ServiceParts:
+def _apply_patches(parts: ServiceParts, patches: tuple[Patch, ...], target: PatchableService) -> ServiceParts:
     results = PatchResults()
 
     def patched_cluster(resource: Resource, additional_port: int = 0) -> Resource:

@@ -28,23 +28,23 @@ from gtm.xds.resources import names
 from gtm.xds.resources.federation import Partner, partner_validators, read_partners
 from gtm.xds.resources.route.client_locality import (
     ClientAddressRanges,
-    CountedLocalities,
+    TaggedClientLocalities,
     read_client_localities,
 )
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
-from gtm.xds.translator.gateway_summary import GatewaySummary, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewaySummary, summarize_gateways
 from gtm.xds.translator.service_parts import (
     ServiceParts,
     build_service_parts,
     has_several_ports,
 )
-from gtm.xds.translator.sidecars import FleetSidecars, read_sidecars
+from gtm.xds.translator.sidecars import FleetSidecarPolicies, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
 
-Reports = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
+ReportsByServiceAndCluster = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -54,8 +54,8 @@ class Catalog:
     - `trust_secrets`: the TLS validation contexts, by name.
     - `gateway_spiffe_ids`: the identities that an ingress accepts. `partners`: the trusted federation
       partners.
-    - `problem_messages`: problems in documents. `unserved_findings`: subsets and ports that no cluster
-      serves.
+    - `problem_messages`: problems in documents. `missing_endpoint_findings`: subsets and ports that no
+      cluster serves.
     - `client_localities`: the client localities that public listeners distinguish.
     - `shared_patches`: the EnvoyFilter patches that apply to all services.
     - `patch_problems`: the skipped patches.
@@ -71,15 +71,15 @@ class Catalog:
     gateway_spiffe_ids: tuple[str, ...]
     partners: tuple[Partner, ...]
     problem_messages: tuple[str, ...]
-    client_localities: CountedLocalities
-    unserved_findings: tuple[str, ...]
+    client_localities: TaggedClientLocalities
+    missing_endpoint_findings: tuple[str, ...]
     shared_patches: SharedPatches
     patch_problems: tuple[PatchProblem, ...]
     telemetry: FleetTelemetry
-    inputs: "CatalogInputs"
+    inputs: "CatalogConfigInputs"
     memo: Memo
     mesh_identity_settings: WorkloadIdentity | None = None
-    sidecars: FleetSidecars | None = None
+    sidecars: FleetSidecarPolicies | None = None
     plugins: WasmPlugins = WasmPlugins()
     routing_settings: Mapping[ServiceKey, Routing] = field(default_factory=dict)
 
@@ -92,7 +92,7 @@ class Catalog:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class CatalogInputs:
+class CatalogConfigInputs:
     """The inputs of a catalog. The maps from the state are compared by identity, and the rest by value.
 
     `bundle_json_by_domain` omits the time at which each bundle was last confirmed, which does not affect the
@@ -110,9 +110,9 @@ class CatalogInputs:
 def read_catalog(
     world: World,
     previous_catalog: Catalog | None = None,
-    previous_reports: Reports | None = None,
+    previous_reports: ReportsByServiceAndCluster | None = None,
     client_ranges: ClientAddressRanges | None = None,
-    gateways: GatewaySummary | None = None,
+    gateways: FleetGatewaySummary | None = None,
 ) -> Catalog:
     """Build the catalog for `world`. Return `previous_catalog` itself if nothing in it has changed.
 
@@ -120,7 +120,7 @@ def read_catalog(
     map.
     """
     gateways = gateways or summarize_gateways(world)
-    inputs = CatalogInputs(
+    inputs = CatalogConfigInputs(
         documents=world.documents,
         creation_revisions=world.created,
         bundle_json_by_cluster=world.bundles,
@@ -147,14 +147,14 @@ def read_catalog(
     return replace(
         previous_catalog,
         services=services,
-        unserved_findings=_unserved_findings(services),
+        missing_endpoint_findings=_unserved_findings(services),
         patch_problems=_patch_problems(previous_catalog.shared_patches, services),
     )
 
 
 def _rebuild_catalog(
     world: World,
-    inputs: CatalogInputs,
+    inputs: CatalogConfigInputs,
     client_ranges: ClientAddressRanges | None,
     previous_catalog: Catalog | None,
     changed_services: set[ServiceKey],
@@ -205,7 +205,7 @@ def _rebuild_catalog(
             *([client_localities.disabled_reason] if client_localities.disabled_reason else []),
         ),
         client_localities=client_localities,
-        unserved_findings=_unserved_findings(services),
+        missing_endpoint_findings=_unserved_findings(services),
         shared_patches=shared_patches,
         patch_problems=_patch_problems(shared_patches, services),
         telemetry=_read_telemetry(world, ir_services),
@@ -265,7 +265,7 @@ def _patch_problems(
 
 
 def _same_inputs(
-    previous_catalog: Catalog, current_inputs: CatalogInputs, client_ranges: ClientAddressRanges | None
+    previous_catalog: Catalog, current_inputs: CatalogConfigInputs, client_ranges: ClientAddressRanges | None
 ) -> bool:
     """Return whether documents, bundles and the gateway count are unchanged. Exporters are not compared."""
     old = previous_catalog.inputs
@@ -303,7 +303,9 @@ def _unserved_messages(parts: ServiceParts) -> Iterator[str]:
 
 
 def _services_with_changed_exports(
-    previous_catalog: Catalog, previous_reports: Reports, current_reports: Reports
+    previous_catalog: Catalog,
+    previous_reports: ReportsByServiceAndCluster,
+    current_reports: ReportsByServiceAndCluster,
 ) -> Iterator[ServiceKey]:
     """Yield the known services whose exporters, subsets or ports have changed."""
     candidates = (

@@ -23,13 +23,13 @@ from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.names import gateway_id
-from gtm.xds.sidecar.authorization import SidecarTrustDomains
+from gtm.xds.sidecar.authorization import SidecarTrustSettings
 from gtm.xds.sidecar.inbound import build_inbound
-from gtm.xds.sidecar.injected_service import GatewayUse, build_injected_service
+from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement, build_injected_service
 
 
 @dataclass(frozen=True, slots=True)
-class FleetSidecars:
+class FleetSidecarPolicies:
     """The inbound ports of all services that have any, and the fleet's identity settings."""
 
     inbound_ports: Mapping[ServiceKey, tuple[InboundPort, ...]]
@@ -41,11 +41,11 @@ class FleetSidecars:
         self,
         cluster: ClusterName,
         trust_domain: str,
-        exported_services: Iterable[tuple[Service, GatewayUse]],
+        exported_services: Iterable[tuple[Service, SidecarGatewayRequirement]],
         memo: Memo,
     ) -> dict[str, Resource]:
         """Build the sidecar resources of a cluster's exported services, by name."""
-        trust = SidecarTrustDomains(
+        trust = SidecarTrustSettings(
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
             local_mesh_trust_domains=tuple(
@@ -64,7 +64,7 @@ class FleetSidecars:
         return {resource.name: resource for resource in resources}
 
 
-def read_sidecars(world: World, memo: Memo) -> FleetSidecars | None:
+def read_sidecars(world: World, memo: Memo) -> FleetSidecarPolicies | None:
     """Return the fleet's inbound ports, or None without a WorkloadIdentity."""
     identity, documents = world.workload_identity(), DocumentsByKind(world, memo)
     trust = read_workload_trust(identity, world.clusters().values())
@@ -79,7 +79,7 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecars | None:
         documents.of(RequestAuthentication),
         documents.of(PeerAuthentication),
     )
-    return FleetSidecars(ports, identity, trust, _read_injected_ports(documents, memo))
+    return FleetSidecarPolicies(ports, identity, trust, _read_injected_ports(documents, memo))
 
 
 def _read_injected_ports(

@@ -12,8 +12,8 @@ from operator import attrgetter
 
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan, SubsetSplit
-from gtm.model.traffic import Destination, HostRules, PortChoice, Rule
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import Destination, DestinationPort, HostRules, HttpRoutingRule
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.patch import PatchResults
 from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
@@ -24,7 +24,7 @@ from gtm.xds.translator.shared_resources import Catalog
 _MAX_TOTAL_WEIGHT = (1 << 32) - 1
 """Envoy's limit for the sum of a route's weights."""
 
-Weights = tuple[tuple[ServiceKey, str, str, int], ...]
+SubsetSplitPercents = tuple[tuple[ServiceKey, str, str, int], ...]
 """For each split service: its key, the old subset, the new subset and the new subset's percentage."""
 
 
@@ -38,7 +38,7 @@ class RolloutSubsetSplits:
     catalog: Catalog
     splits: Mapping[ServiceKey, SubsetSplit]
     split_destinations_by_service: Mapping[ServiceKey, tuple[ServiceKey, ...]]
-    _hosts_cache: dict[tuple[ServiceKey, Weights], VirtualHosts] = field(default_factory=dict)
+    _hosts_cache: dict[tuple[ServiceKey, SubsetSplitPercents], VirtualHosts] = field(default_factory=dict)
 
     def virtual_hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
@@ -98,7 +98,9 @@ def _destinations(service: Service) -> set[ServiceKey]:
     return {service.key, *(destination.service for destination in destinations if destination.service)}
 
 
-def _build_split_hosts(catalog: Catalog, parts: ServiceParts, subset_splits: Weights) -> VirtualHosts:
+def _build_split_hosts(
+    catalog: Catalog, parts: ServiceParts, subset_splits: SubsetSplitPercents
+) -> VirtualHosts:
     service = parts.service
     hosts = build_virtual_hosts(
         service.with_ports(_split_port(service, port, subset_splits) for port in service.ports)
@@ -111,9 +113,14 @@ def _build_split_hosts(catalog: Catalog, parts: ServiceParts, subset_splits: Wei
     return patch_virtual_hosts(hosts, first_port, patches, PatchResults())
 
 
-def _split_port(service: Service, port: Port, subset_splits: Weights) -> Port:
+def _split_port(
+    service: Service, port: ServicePortConfig, subset_splits: SubsetSplitPercents
+) -> ServicePortConfig:
     """Return the port with split rules. The last group stands for the default route."""
-    groups = (*port.http_routes, HostRules(hosts=frozenset(service.hosts.domains), rules=(Rule(name=""),)))
+    groups = (
+        *port.http_routes,
+        HostRules(hosts=frozenset(service.hosts.domains), rules=(HttpRoutingRule(name=""),)),
+    )
     http_routes = tuple(
         replace(group, rules=tuple(_split_rule(rule, service, port, subset_splits) for rule in group.rules))
         for group in groups
@@ -121,10 +128,12 @@ def _split_port(service: Service, port: Port, subset_splits: Weights) -> Port:
     return replace(port, http_routes=http_routes)
 
 
-def _split_rule(rule: Rule, service: Service, port: Port, subset_splits: Weights) -> Rule:
+def _split_rule(
+    rule: HttpRoutingRule, service: Service, port: ServicePortConfig, subset_splits: SubsetSplitPercents
+) -> HttpRoutingRule:
     if rule.redirect is not None or rule.direct_response is not None:
         return rule
-    original = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
+    original = rule.destinations or (Destination(service=service.key, port=DestinationPort(port.id)),)
     split = [share for destination in original for share in _split_destination(destination, subset_splits)]
     if [share.subset for share in split] == [share.subset for share in original]:
         return rule
@@ -134,7 +143,7 @@ def _split_rule(rule: Rule, service: Service, port: Port, subset_splits: Weights
     )
 
 
-def _split_destination(destination: Destination, subset_splits: Weights) -> Iterator[Destination]:
+def _split_destination(destination: Destination, subset_splits: SubsetSplitPercents) -> Iterator[Destination]:
     """Yield the destination's parts, whose weights sum to 100 times its own."""
     percents = {destination.subset: 100}
     for service, old, new, percent in subset_splits:

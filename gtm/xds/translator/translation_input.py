@@ -11,7 +11,7 @@ from gtm.model.world import World
 from gtm.xds.resource import Resource
 from gtm.xds.resources.route.client_locality import ClientAddressRanges
 from gtm.xds.translator.drained_clusters import fully_drained_clusters
-from gtm.xds.translator.gateway_summary import GatewaySummary, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewaySummary, summarize_gateways
 from gtm.xds.translator.priorities import (
     DEFAULT_ROUTING,
     GatewaysByCluster,
@@ -20,9 +20,9 @@ from gtm.xds.translator.priorities import (
     make_peer_lookup,
     resolve_service_peers,
 )
-from gtm.xds.translator.scoping import Scopes
+from gtm.xds.translator.scoping import FleetScopingContext
 from gtm.xds.translator.service_imports import Imports, next_imports
-from gtm.xds.translator.shared_resources import Catalog, Reports, read_catalog
+from gtm.xds.translator.shared_resources import Catalog, ReportsByServiceAndCluster, read_catalog
 from gtm.xds.translator.subset_splits import RolloutSubsetSplits, read_subset_splits
 
 
@@ -35,15 +35,15 @@ class TranslationInput:
     """
 
     catalog: Catalog
-    reports: Reports
+    reports: ReportsByServiceAndCluster
     plan: RoutingPlan
     gateway_addresses: GatewaysByCluster
     service_peers: Mapping[ServiceKey, ServicePeers]
     drained_clusters: frozenset[ClusterName]
     import_resources: Imports
     splits: RolloutSubsetSplits | None = None
-    scopes: Scopes | None = None
-    gateway_summary: GatewaySummary | None = None
+    scopes: FleetScopingContext | None = None
+    gateway_summary: FleetGatewaySummary | None = None
     cache_key: object = field(default_factory=object, init=False)
     """Identifies this input without keeping its plan alive."""
     assignments_by_route: dict[Hashable, tuple[Resource, ...]] = field(default_factory=dict, init=False)
@@ -132,7 +132,7 @@ def prepare_translation(
         splits=read_subset_splits(catalog, plan, previous_input.splits if previous_input else None),
         scopes=previous_input.scopes
         if previous_input and previous_input.catalog is catalog
-        else Scopes(world, catalog),
+        else FleetScopingContext(world, catalog),
         import_resources=next_imports(
             world,
             previous_input.import_resources.services

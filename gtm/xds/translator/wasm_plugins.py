@@ -40,8 +40,8 @@ from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route.virtual_hosts import clusters_of
 
 _PHASES = ("AUTHN", "AUTHZ", "STATS", "UNSPECIFIED_PHASE")
-_Plugins = frozenset[PluginSettings]
-_NONE: _Plugins = frozenset()
+_PluginSet = frozenset[PluginSettings]
+_NONE: _PluginSet = frozenset()
 
 PluginPhase = str
 """The `phase` of a WasmPlugin, which places it among the HTTP filters."""
@@ -55,8 +55,8 @@ class WasmPlugins:
     """
 
     ordered_with_phase: tuple[tuple[PluginPhase, PluginSettings], ...] = ()
-    by_service: Mapping[ServiceKey, _Plugins] = field(default_factory=dict)
-    public_listener_plugins: _Plugins = _NONE
+    by_service: Mapping[ServiceKey, _PluginSet] = field(default_factory=dict)
+    public_listener_plugins: _PluginSet = _NONE
 
     def add_to_listener(self, listener: Resource, memo: Memo) -> Resource:
         """Return the listener with the plugins' filters."""
@@ -85,7 +85,7 @@ class WasmPlugins:
             for port in service.ports
         )
 
-    def of_cluster(self, envoy_cluster_name: str) -> _Plugins:
+    def of_cluster(self, envoy_cluster_name: str) -> _PluginSet:
         """Return the plugins of the service that an Envoy cluster belongs to."""
         try:
             return self.by_service.get(names.service_of(envoy_cluster_name), _NONE)
@@ -163,7 +163,7 @@ def _settings(document: WasmPlugin) -> PluginSettings:
     )
 
 
-def _fail_closed_plugins(plugins: Iterable[PluginSettings]) -> _Plugins:
+def _fail_closed_plugins(plugins: Iterable[PluginSettings]) -> _PluginSet:
     return frozenset(plugin for plugin in plugins if not plugin.fails_open)
 
 
@@ -203,7 +203,7 @@ def _end_of_phase(connection_manager: HttpConnectionManager, plugin_phase: str) 
 
 
 def _enable_in_part(
-    plugins: WasmPlugins, always_enabled: _Plugins, serialised_route_config_chunk: bytes
+    plugins: WasmPlugins, always_enabled: _PluginSet, serialised_route_config_chunk: bytes
 ) -> bytes:
     message = route_pb2.RouteConfiguration.FromString(serialised_route_config_chunk)
     changed = [_enable_in_host(host, plugins, always_enabled) for host in message.virtual_hosts]
@@ -214,7 +214,7 @@ def _enable_in_part(
     )
 
 
-def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Plugins) -> bool:
+def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _PluginSet) -> bool:
     """Enable each destination's plugins, except those in `always_enabled`.
 
     Return whether it has any.
@@ -247,14 +247,16 @@ def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _Pl
     return True
 
 
-def _route_targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteTarget]]:
+def _route_targets(route: Route) -> list[tuple[str, rbac_rewrites.RouteOrWeightedCluster]]:
     """Return a route's weighted clusters, or else the route itself, each with its Envoy cluster or ''."""
     weighted = route.route.weighted_clusters.clusters
     return [(cluster.name, cluster) for cluster in weighted] or [(route.route.cluster, route)]
 
 
 def _set_filter_configs(
-    target: VirtualHost | rbac_rewrites.RouteTarget, enabled_plugins: _Plugins, skipped_plugins: _Plugins
+    target: VirtualHost | rbac_rewrites.RouteOrWeightedCluster,
+    enabled_plugins: _PluginSet,
+    skipped_plugins: _PluginSet,
 ) -> None:
     for plugin in enabled_plugins:
         target.typed_per_filter_config[plugin.name].CopyFrom(pack(FilterConfig(config={})))

@@ -22,11 +22,11 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.codec import encode
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Put
-from gtm.xds.gateway.bootstrap import SpireAgent, render_bootstrap, render_file_secrets
+from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
@@ -48,7 +48,7 @@ class SmallManager:
 
     def __init__(self, etcd: EtcdCluster, pki: LabPki) -> None:
         registry = CollectorRegistry()
-        self.store = EtcdStore(EtcdOptions(etcd.endpoints), registry)
+        self.store = EtcdStore(EtcdClientConfig(etcd.endpoints), registry)
         self._follower = Follower(self.store, registry=registry)
         self._board = SnapshotCache()
         self._server = XdsServer(
@@ -208,7 +208,12 @@ class Stage:
 
     @asynccontextmanager
     async def envoy(
-        self, replica: str = "", spire: SpireAgent | None = None, gateway: str = GATEWAY, *, old: bool = False
+        self,
+        replica: str = "",
+        spire: SpireAgentSocket | None = None,
+        gateway: str = GATEWAY,
+        *,
+        old: bool = False,
     ) -> AsyncIterator[Envoy]:
         """The gateway's Envoy, or a further one that shares its ports; its identity comes from files unless
         `spire` gives it. With `old`, its bootstrap lacks log control."""

@@ -14,20 +14,20 @@ from prometheus_client import CollectorRegistry, Gauge, generate_latest
 
 from gtm.federation.ca.authority import Authority
 from gtm.federation.spiffe_id import SpiffeId
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Served
 from gtm_agent.health.summary import evaluate_endpoints, summarize
-from gtm_agent.probes.prometheus import Prometheus
+from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler
 from gtm_agent.services import (
     Bounds,
-    DesiredEndpoint,
-    DesiredService,
-    EndpointKey,
+    DiscoveredEndpoint,
+    DiscoveredService,
     EndpointProbeStatus,
     ProbeKind,
     ProbeSpec,
+    ServiceEndpointKey,
 )
 from gtm_agent.settings import PrometheusSettings
 from tests.support.ports import free_port
@@ -98,17 +98,17 @@ async def exported(registry: CollectorRegistry) -> AsyncIterator[int]:
         await runner.cleanup()
 
 
-def asked(query: str) -> DesiredService:
+def asked(query: str) -> DiscoveredService:
     spec = ProbeSpec(
         kind=ProbeKind.PROMETHEUS,
         path_service_or_query=query,
         query_bounds=Bounds(at_most=0.05),
         interval_s=0.1,
         timeout_s=5.0,
-        thresholds=Thresholds(rise=2, fall=2),
+        thresholds=RiseFallThresholds(rise=2, fall=2),
     )
-    endpoints = tuple(DesiredEndpoint(address=f"10.0.0.{n}", port=80) for n in range(3))
-    return DesiredService(key=WEB, ports=(), endpoints=endpoints, probe=spec)
+    endpoints = tuple(DiscoveredEndpoint(address=f"10.0.0.{n}", port=80) for n in range(3))
+    return DiscoveredService(key=WEB, ports=(), endpoints=endpoints, probe=spec)
 
 
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="no Prometheus (.ci/setup servers)")
@@ -118,11 +118,11 @@ async def test_a_query_decides_for_all_endpoints_and_is_held_while_nobody_answer
     service = asked("error_rate")
     async with (
         exported(registry) as port,
-        ProbeScheduler(lambda _: None, registry, Prometheus(server.settings)) as board,
+        ProbeScheduler(lambda _: None, registry, AgentPrometheusClient(server.settings)) as board,
     ):
 
         def verdict() -> EndpointProbeStatus:
-            return board.status(EndpointKey(WEB, "10.0.0.1", 80)) or EndpointProbeStatus(None)
+            return board.status(ServiceEndpointKey(WEB, "10.0.0.1", 80)) or EndpointProbeStatus(None)
 
         def healthy() -> int:
             return summarize(service, evaluate_endpoints(service, board.status) or (), Served()).healthy
@@ -166,7 +166,7 @@ async def test_the_token_goes_to_the_server_of_the_settings_alone(tmp_path: Path
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     (tmp_path / "token").write_text("first")
     url = f"http://127.0.0.1:{runner.addresses[0][1]}/prom"
-    prometheus = Prometheus(PrometheusSettings(url=url, token_file=tmp_path / "token"))
+    prometheus = AgentPrometheusClient(PrometheusSettings(url=url, token_file=tmp_path / "token"))
     try:
         assert (await prometheus.query("1", 5.0))[0] == 302, "led nowhere else"
         (tmp_path / "token").write_text("second\n")

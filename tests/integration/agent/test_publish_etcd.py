@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm_agent.reporting.etcd_writer import ReportPublisher
@@ -24,7 +24,7 @@ PREFIX = "clusters/eu/"
 @asynccontextmanager
 async def publishing(etcd: EtcdCluster) -> AsyncIterator[tuple[ReportPublisher, HeartbeatLease]]:
     registry = CollectorRegistry()
-    store = EtcdStore(EtcdOptions(etcd.endpoints, request_timeout_s=1.0), registry)
+    store = EtcdStore(EtcdClientConfig(etcd.endpoints, request_timeout_s=1.0), registry)
     tenure = HeartbeatLease("eu", store, 15, registry)
     publisher = ReportPublisher("eu", store, tenure, registry)
     task = asyncio.create_task(publisher.run())
@@ -38,7 +38,7 @@ async def publishing(etcd: EtcdCluster) -> AsyncIterator[tuple[ReportPublisher, 
 
 
 async def holds(etcd: EtcdCluster, wanted: dict[str, bytes]) -> bool:
-    store = EtcdStore(EtcdOptions(etcd.endpoints, request_timeout_s=1.0), CollectorRegistry())
+    store = EtcdStore(EtcdClientConfig(etcd.endpoints, request_timeout_s=1.0), CollectorRegistry())
     try:
         found = {entry.key: entry.value for entry in (await store.list(PREFIX)).entries}
     except StoreUnavailable:

@@ -19,12 +19,12 @@ from gtm.federation.key_files import replace_files_atomically
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import DocumentKey
-from gtm.renewal.agent_request import exchange_key
+from gtm.renewal.agent_request import certificate_exchange_key
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.connections import open_etcd
 from gtm.renewal.identity_secret import IdentitySecret
 from gtm.store import keys
-from gtm.store.etcd.channel import EtcdOptions
+from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.rbac import bootstrap_etcd
 from gtm.store.protocol import Put
 from tests.support.command import Ran, finish
@@ -146,7 +146,7 @@ async def test_the_jobs_renew_every_secret_and_etcd_accepts_the_results(
         client_key=root.key_path,
     )
     async with EtcdCluster(tls=tls) as etcd:
-        options = EtcdOptions(etcd.endpoints, request_timeout_s=60)
+        options = EtcdClientConfig(etcd.endpoints, request_timeout_s=60)
         async with grpc.aio.secure_channel(etcd.endpoints[0], grpc_channel_credentials(root)) as channel:
             await bootstrap_etcd(channel, clusters=["eu", "ap"])
         async with open_etcd(options, before["gtm-operator-identity"]) as store:
@@ -164,9 +164,9 @@ async def test_the_jobs_renew_every_secret_and_etcd_accepts_the_results(
         new_leaf = after["gtm-etcd-identity"].chain[0].public_bytes(Encoding.DER)
         assert await served_certificate(etcd.endpoints[0], root) == new_leaf
         async with open_etcd(options, after["edge-control"]) as store:
-            await store.commit([], [Put(exchange_key("ap"), b"{}")])
+            await store.commit([], [Put(certificate_exchange_key("ap"), b"{}")])
             with pytest.raises(StoreUnavailable, match="permission denied"):
-                await store.commit([], [Put(exchange_key("eu"), b"{}")])
+                await store.commit([], [Put(certificate_exchange_key("eu"), b"{}")])
 
         result = await run_job([*agent_job, "--ca-secret=gtm-ca"], expected_code=1)
         assert "Secret gtm-ca: HTTP 403" in result.err

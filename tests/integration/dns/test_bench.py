@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.dns.supervisor.standalone import WorkerPool
-from gtm.dns.tools.bench import BenchOptions, run_bench
+from gtm.dns.tools.bench import DnsBenchOptions, run_bench
 from gtm.dns.tools.client import QueryFailed
 from gtm.model.errors import ConfigError
 from tests.support.dns import table
@@ -32,7 +32,7 @@ async def server(tmp_path: Path) -> AsyncIterator[tuple[str, int]]:
 @pytest.mark.parametrize("transport", ["udp", "tcp"])
 @pytest.mark.parametrize("subnets", [0, 100])
 async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: int) -> None:
-    plan = BenchOptions(
+    plan = DnsBenchOptions(
         server=server, questions=QUESTIONS, transport=transport, duration_s=0.5, subnet_count=subnets
     )
     found = await asyncio.to_thread(run_bench, plan)
@@ -50,7 +50,7 @@ async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: i
 
 
 async def test_the_rate_is_kept(server: tuple[str, int]) -> None:
-    plan = BenchOptions(
+    plan = DnsBenchOptions(
         server=server, questions=QUESTIONS, duration_s=1.0, max_rate_per_s=200, max_outstanding=256
     )
     found = await asyncio.to_thread(run_bench, plan)
@@ -60,7 +60,7 @@ async def test_the_rate_is_kept(server: tuple[str, int]) -> None:
 async def test_silence_is_counted_as_lost() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
-        plan = BenchOptions(
+        plan = DnsBenchOptions(
             server=silent.getsockname(),
             questions=QUESTIONS,
             duration_s=0.3,
@@ -75,11 +75,11 @@ async def test_silence_is_counted_as_lost() -> None:
 
 def test_no_server_over_tcp_is_an_error() -> None:
     with pytest.raises(QueryFailed, match="refused"):
-        run_bench(BenchOptions(server=("127.0.0.1", free_port()), questions=QUESTIONS, transport="tcp"))
+        run_bench(DnsBenchOptions(server=("127.0.0.1", free_port()), questions=QUESTIONS, transport="tcp"))
 
 
 def test_a_plan_out_of_bounds_is_refused_with_every_fault() -> None:
-    plan = BenchOptions(
+    plan = DnsBenchOptions(
         server=("127.0.0.1", 1), questions=(), duration_s=1e6, client_count=0, transport="sctp"
     )
     with pytest.raises(ConfigError) as caught:

@@ -9,7 +9,7 @@ import dns.message
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import DnssecOptions, ServerOptions
+from gtm.dns.config import OnlineSigningOptions, ServerOptions
 from gtm.dns.dnssec.key_dir import write_keys
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import compile_table
@@ -41,7 +41,7 @@ async def test_unbound_validates_cnames_mixed_answers_and_wildcards(tmp_path):
     )
     table = compile_table(signed([parse_zone(ZONE, "shop.corp")], [pair], now), decided, CLIENT_MAP)
     anchor = next((tmp_path / "keys").glob("*.key")).read_text().splitlines()[-1]
-    options = ServerOptions(dnssec=DnssecOptions(keys=str(tmp_path / "keys")))
+    options = ServerOptions(dnssec=OnlineSigningOptions(keys=str(tmp_path / "keys")))
     async with WorkerPool(
         [("127.0.0.1", port)], 1, tmp_path / "state", CollectorRegistry(), options=options
     ) as pool:

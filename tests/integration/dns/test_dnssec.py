@@ -20,11 +20,11 @@ import dns.rdatatype
 import pytest
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.config import DnssecOptions, ServerOptions
+from gtm.dns.config import OnlineSigningOptions, ServerOptions
 from gtm.dns.dnssec.key_dir import KeyDirectory, write_keys
 from gtm.dns.dnssec.key_rollover import RolloverStage, rollover_state
 from gtm.dns.dnssec.key_timing import KeyTimes, key_sets
-from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, with_times
+from gtm.dns.dnssec.keyfile import ZoneKeyPair, generate_key_pair, with_times
 from gtm.dns.dnssec.records import Algorithm
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.supervisor.standalone import serve_zones
@@ -71,7 +71,7 @@ class World:
     def keys(self) -> Path:
         return self.folder / "keys"
 
-    def pairs(self, zone: str) -> list[KeyPair]:
+    def pairs(self, zone: str) -> list[ZoneKeyPair]:
         owner = name_from_text(zone + ".")
         return [pair for pair in KeyDirectory(self.keys).read().key_pairs if pair.key.zone == owner]
 
@@ -149,7 +149,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
             1,
             state_dir=tmp_path / "state",
             on_ready=ready.set_result,
-            options=ServerOptions(dnssec=DnssecOptions(keys=str(found.keys))),
+            options=ServerOptions(dnssec=OnlineSigningOptions(keys=str(found.keys))),
         )
     )
     await asyncio.wait((serving, ready), return_when=asyncio.FIRST_COMPLETED)

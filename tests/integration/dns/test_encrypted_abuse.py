@@ -24,10 +24,10 @@ from h2.events import DataReceived
 from h2.settings import SettingCodes
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import ServerOptions, TcpLimits, TlsOptions
+from gtm.dns.config import EncryptedDnsOptions, ServerOptions, TcpLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.transport.tcp import ConnectionLimiter, TcpConnections
-from gtm.dns.transport.tls import Certificate
+from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.dns.transport.udp import bind_shared_socket
 from tests.support.bundle_server import WebPki, make_web_pki
 from tests.support.dns import addresses, table
@@ -49,7 +49,7 @@ class Server:
 
     def __init__(self, pki: WebPki) -> None:
         self.plain, self.tls, self.https = free_port(), free_port(), free_port()
-        listen = TlsOptions(
+        listen = EncryptedDnsOptions(
             listen=(("127.0.0.1", self.tls),),
             https=(("127.0.0.1", self.https),),
             certificate=str(pki.certificate),
@@ -85,7 +85,7 @@ def reset(port: int) -> None:
 def test_a_client_that_is_gone_before_tls_begins_costs_nothing(pki: WebPki) -> None:
     listener = bind_shared_socket("127.0.0.1", 0, socket.SOCK_STREAM)
     listener.listen(8)
-    certificate = Certificate(str(pki.certificate), str(pki.key))
+    certificate = ReloadingCertificate(str(pki.certificate), str(pki.key))
     connections = TcpConnections(select.epoll(), lambda *_: None, TcpLimits(per_client=1))
     reset(listener.getsockname()[1])
     connections.accept(listener, 0.0, certificate)

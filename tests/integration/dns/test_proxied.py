@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import ProxiedOptions, ServerOptions, TcpLimits
+from gtm.dns.config import ProxyProtocolOptions, ServerOptions, TcpLimits
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import read_proxy_header
 from gtm.dns.responder.response_rate_limit import RateLimits
@@ -40,7 +40,7 @@ def header(client: str, *, command: int = 0x21) -> bytes:
 async def port(tmp_path: Path) -> AsyncIterator[int]:
     """A worker that believes 127.0.0.1 there."""
     found = free_port()
-    proxied = ProxiedOptions(listen=(("127.0.0.1", found),), trusted=("127.0.0.1/32",))
+    proxied = ProxyProtocolOptions(listen=(("127.0.0.1", found),), trusted=("127.0.0.1/32",))
     plain, registry = [("127.0.0.1", free_port())], CollectorRegistry()
     options = ServerOptions(
         proxied=proxied, tcp=TcpLimits(per_client=2), rates=RateLimits(nodata_per_s=1, slip=1, window_s=1)

@@ -24,7 +24,7 @@ from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.events import ConnectionTerminated, QuicEvent
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import ServerOptions, TcpLimits, TlsOptions
+from gtm.dns.config import EncryptedDnsOptions, ServerOptions, TcpLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.model.errors import ConfigError
 from tests.support.bundle_server import WebPki, make_web_pki
@@ -46,7 +46,9 @@ def pki(tmp_path: Path) -> WebPki:
 async def port(pki: WebPki, tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[int]:
     """One worker listens there for TLS. The parameter, if any, is its idle timeout."""
     found = free_port()
-    tls = TlsOptions(listen=(("127.0.0.1", found),), certificate=str(pki.certificate), key=str(pki.key))
+    tls = EncryptedDnsOptions(
+        listen=(("127.0.0.1", found),), certificate=str(pki.certificate), key=str(pki.key)
+    )
     options = ServerOptions(tls=tls, tcp=TcpLimits(idle_s=getattr(request, "param", 45.0)))
     plain = [("127.0.0.1", free_port())]
     async with WorkerPool(plain, 1, tmp_path / "state", CollectorRegistry(), options=options) as pool:
@@ -174,7 +176,9 @@ async def test_who_says_nothing_or_no_tls_is_let_go(port: int) -> None:
 
 async def test_a_bad_certificate_ends_the_start(pki: WebPki, tmp_path: Path) -> None:
     pki.key.write_text("nothing")
-    tls = TlsOptions(listen=(("127.0.0.1", free_port()),), certificate=str(pki.certificate), key=str(pki.key))
+    tls = EncryptedDnsOptions(
+        listen=(("127.0.0.1", free_port()),), certificate=str(pki.certificate), key=str(pki.key)
+    )
     options, plain = ServerOptions(tls=tls), [("127.0.0.1", free_port())]
     with pytest.raises(ConfigError, match=r"web\.key"):
         await WorkerPool(plain, 1, tmp_path / "state", CollectorRegistry(), options=options).start()
@@ -184,7 +188,7 @@ async def test_a_bad_certificate_ends_the_start(pki: WebPki, tmp_path: Path) -> 
 async def quic_port(pki: WebPki, tmp_path: Path) -> AsyncIterator[int]:
     """Two workers listen there for QUIC and HTTPS."""
     found = free_port()
-    tls = TlsOptions(
+    tls = EncryptedDnsOptions(
         quic=(("127.0.0.1", found),),
         https=(("127.0.0.1", found),),
         certificate=str(pki.certificate),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import aiohttp
 
-from gtm.lab.backend import Backend
+from gtm.lab.backend import LabBackendServer
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources.names import internal_host
 from tests.integration.gateways.mesh import running_mesh
@@ -30,7 +30,7 @@ class Result:
     latency_s: float
 
 
-class Endpoint(Backend):
+class Endpoint(LabBackendServer):
     """A lab backend that a Site can list."""
 
     async def listen(self, name, address):

@@ -29,7 +29,7 @@ from gtm.model.report import Gateway, GatewayPorts
 from gtm.policy.load import load_documents
 from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 from gtm.xds.gateway.capabilities import adapt_to_extensions
-from gtm.xds.gateway.drill_faults import Settings, with_faults
+from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.gateway.localize import (
     EndpointHealth,
     GatewayTlsKeyPairs,
@@ -39,20 +39,20 @@ from gtm.xds.gateway.localize import (
     build_gateway_snapshot,
 )
 from gtm.xds.gateway.unreachable_peers import avoid_unreachable_peers
-from gtm.xds.internal_hops import InternalHops
+from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
     record_acks_and_nacks,
     rejected_virtual_hosts,
     revert_rejected,
 )
-from gtm.xds.phased_updates.phases import AckedServices, PhaseState, advance_rollout, services_served
+from gtm.xds.phased_updates.phases import AckedServices, XdsUpdateState, advance_xds_update, services_served
 from gtm.xds.protocol.messages import NodeInfo
 from gtm.xds.server.grpc_server import ClientStatus, XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot, check_snapshot
-from gtm_agent.wasm.modules import WasmModules
+from gtm_agent.wasm.modules import WasmModuleProvider
 from tests.support.envoy import REPORTS_LOAD, Backend, Envoy, eventually, write_file
 from tests.support.gateway_world import Fleet
 from tests.support.pki import LabPki, cluster_trust_domain
@@ -80,12 +80,12 @@ class Site:
     unhealthy: set[str] = field(default_factory=set)
     labels: dict[str, dict[str, str]] = field(default_factory=dict)
     further: dict[str, dict[int, int]] = field(default_factory=dict)
-    state: PhaseState = field(default_factory=PhaseState)
+    state: XdsUpdateState = field(default_factory=XdsUpdateState)
     memory: NackRecoveryState = field(default_factory=NackRecoveryState)
     status: ClientStatus = field(default_factory=lambda: ClientStatus(connected=False))
     refusals: list[str] = field(default_factory=list)
     extensions: frozenset[str] = frozenset()
-    hops: InternalHops = field(default_factory=InternalHops)
+    hops: InternalHopInserter = field(default_factory=InternalHopInserter)
     unreachable_gateways: frozenset = frozenset()
     old_bootstrap: bool = False
     memory_limit_bytes: int = 0
@@ -96,9 +96,9 @@ class Site:
     anchors: Path | None = None
     identity: IdentityFiles | None = None
     allows_drill_faults: bool = False
-    faults: Settings = field(default_factory=dict)
+    faults: FaultRuntimeValues = field(default_factory=dict)
     loads: list[GatewayLoad] = field(default_factory=list)
-    modules: WasmModules | None = None
+    modules: WasmModuleProvider | None = None
     bind_address: str = ""
 
     def __post_init__(self) -> None:
@@ -119,8 +119,8 @@ class Site:
 
     def _new_server(self) -> XdsServer:
         reports = LoadReportService(
-            authorize_node_id=lambda *_: self.name,
-            on_node_load=lambda _, load: self.loads.append(load),
+            gateway_name_for_peer=lambda *_: self.name,
+            on_gateway_load=lambda _, load: self.loads.append(load),
             registry=CollectorRegistry(),
         )
         return XdsServer(
@@ -198,7 +198,7 @@ class Site:
 
     def _step(self) -> None:
         target, self.memory = revert_rejected(self.target, self.memory)
-        done = advance_rollout(
+        done = advance_xds_update(
             self.state,
             target,
             self.status.acked_by_type,

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from gtm.xds.nack.recovery import blamed_documents
 from gtm.xds.resource import EXTENSION_CONFIG
-from gtm_agent.wasm.modules import WasmModules
+from gtm_agent.wasm.modules import WasmModuleProvider
 from gtm_agent.wasm_settings import WasmSettings
 from tests.integration.gateways.mesh import apply, ask, running_mesh
 from tests.support.envoy import eventually
@@ -109,7 +109,7 @@ async def running(tmp_path_factory, pki):
     async with running_mesh(root, pki, ["eu", "us"], services, routes, backends=1) as mesh:
         tasks = []
         for site in mesh.sites.values():
-            site.modules = WasmModules(WasmSettings(modules_dir=root), ["127.0.0.0/8"], site.folder)
+            site.modules = WasmModuleProvider(WasmSettings(modules_dir=root), ["127.0.0.0/8"], site.folder)
             tasks.append(asyncio.create_task(site.modules.run(site.refresh)))
         yield Gateways(mesh, root)
         for task in tasks:

@@ -9,7 +9,7 @@ import pytest
 from immutables import Map
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.publish.lease import NodeIdentity
+from gtm.dns.publish.lease import PublisherIdentity
 from gtm.dns.publish.provider import ChangeRejected
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput, open_target
 from gtm.manager.planning.cycle import Cycle
@@ -63,7 +63,7 @@ async def running(document, cluster, name="a", process="1", others=()):
     store, registry = MemoryStore(), CollectorRegistry()
     election = Election(store, ROLE, "local", leading_gauge(registry), lease_s=600)
     node = Node(
-        PublicationOutput(election, registry, publisher_identity=NodeIdentity(name, process)),
+        PublicationOutput(election, registry, publisher_identity=PublisherIdentity(name, process)),
         document,
         *others,
     )

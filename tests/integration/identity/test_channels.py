@@ -25,7 +25,7 @@ from gtm.manager.app import ManagerApp
 from gtm.manager.settings import ManagerSettings
 from gtm.settings.load import load_settings
 from gtm.store import codec, keys
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Compare, Put
 from gtm.witness.http_probe import ReadyConnection
@@ -62,7 +62,9 @@ class Channel:
 
 def store_of(etcd: TlsEtcd, files: IdentityFiles) -> EtcdStore:
     tls = TlsFiles(files.bundle_path, files.svid_path, files.key_path)
-    return EtcdStore(EtcdOptions(etcd.cluster.endpoints, tls=tls, request_timeout_s=30), CollectorRegistry())
+    return EtcdStore(
+        EtcdClientConfig(etcd.cluster.endpoints, tls=tls, request_timeout_s=30), CollectorRegistry()
+    )
 
 
 async def shown_at(address: str, asking: IdentityFiles) -> int:

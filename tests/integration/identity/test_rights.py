@@ -17,7 +17,7 @@ from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.etcd.channel import EtcdOptions, TlsFiles
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Delete, Put
@@ -55,7 +55,7 @@ def foreign_keys() -> set[str]:
 @asynccontextmanager
 async def store_as(etcd: TlsEtcd, files: IdentityFiles) -> AsyncIterator[EtcdStore]:
     tls = TlsFiles(files.bundle_path, files.svid_path, files.key_path)
-    store = EtcdStore(EtcdOptions((etcd.endpoint,), tls=tls, request_timeout_s=5.0), CollectorRegistry())
+    store = EtcdStore(EtcdClientConfig((etcd.endpoint,), tls=tls, request_timeout_s=5.0), CollectorRegistry())
     try:
         yield store
     finally:

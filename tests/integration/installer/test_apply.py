@@ -13,11 +13,11 @@ import yaml
 from cryptography import x509
 from msgspec.structs import replace
 
-from gtm.cli.commands.traffic.drain_wait import DrainProgress
+from gtm.cli.commands.traffic.drain_wait import ClusterDrainTracker
 from gtm.installer.cluster import InstallError, cluster_clients
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import load_fleet_file
-from gtm.installer.installation import ApplyOptions, Stage, inspect_fleet
+from gtm.installer.installation import FleetApplyOptions, FleetApplyStage, inspect_fleet
 from gtm.installer.releases import AGENT, install_release, parse_set_flag, read_release
 from gtm.installer.stages import run_stages
 from gtm.installer.values import agent_values
@@ -84,7 +84,7 @@ async def _install_with_an_interruption_after_each_stage(fleet, test_fleet):
     control_plane = {"gtm-etcd", "gtm-manager", "gtm-dns"}
     expected = [set(), set(), control_plane, {*control_plane, "edge-agent"}, {*control_plane, "edge-agent"}]
     secrets = {}
-    for stage, workloads in zip(Stage, expected, strict=True):
+    for stage, workloads in zip(FleetApplyStage, expected, strict=True):
         await fleet.apply(["eu"], stop_after=stage)
         stateful_sets = await test_fleet.objects("eu", "statefulsets")
         assert set(stateful_sets) == workloads
@@ -171,7 +171,7 @@ class _LiveFleet:
             timeout_s=api_timeout_s,
             incident_free_s=0,
         )
-        options = ApplyOptions(timeout_s=120, stop_after=stop_after)
+        options = FleetApplyOptions(timeout_s=120, stop_after=stop_after)
         await run_stages(await inspect_fleet(fleet, options, self.api, print))
         await self.stage.settled(self.node)
 
@@ -192,7 +192,7 @@ class _LiveFleet:
     def _track_drain(self, client, name):
         drained = self.drained
 
-        class RecordedDrain(DrainProgress):
+        class RecordedDrain(ClusterDrainTracker):
             async def wait_until_drained(self):
                 await super().wait_until_drained()
                 drained.extend(override["cluster"] for override in await client.get("overrides"))

@@ -16,7 +16,7 @@ from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.protocol import Put
-from gtm_agent.kubernetes.leader_election import Lease
+from gtm_agent.kubernetes.leader_election import KubeLease
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
 from tests.support.etcd import patient_store
 from tests.support.gateway_world import cluster_document
@@ -93,7 +93,7 @@ class Pair:
 
     async def speaker(self) -> str:
         lease = await self._cluster.api.get(
-            "/apis/coordination.k8s.io/v1/namespaces/shop/leases/gtm-agent", Lease
+            "/apis/coordination.k8s.io/v1/namespaces/shop/leases/gtm-agent", KubeLease
         )
         return (lease.spec.holder_identity or "").partition("_")[0]
 

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.kubernetes.client import KubernetesApi
-from gtm_agent.services import Services
+from gtm_agent.services import DiscoveredServices
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
 from tests.support.waiting import until, until_answered
@@ -68,7 +68,7 @@ OBJECTS = (
 
 
 async def test_each_is_told_what_is_wrong_and_harms_no_other(cluster: Cluster) -> None:
-    registry, told = CollectorRegistry(), list[Services]()
+    registry, told = CollectorRegistry(), list[DiscoveredServices]()
     api = KubernetesApi(cluster.plane.kubeconfig(AGENT))
     running = asyncio.create_task(KubernetesSource(api, registry, ["ingress"]).run(told.append))
 

@@ -21,7 +21,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.model.document import DnsZone, Document, GlobalService
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm_agent.services import DesiredService, LoadBalancerAddress, Services
+from gtm_agent.services import DiscoveredService, DiscoveredServices, LoadBalancerAddress
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.gateway_api import GROUP, definition
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
@@ -62,10 +62,10 @@ async def publish(cluster: Cluster, name: str, *places: dict[str, str]) -> None:
 
 
 @asynccontextmanager
-async def following(cluster: Cluster, *hosts: str) -> AsyncIterator[list[Services]]:
+async def following(cluster: Cluster, *hosts: str) -> AsyncIterator[list[DiscoveredServices]]:
     """What a source tells, with the agent's role alone."""
     api = KubernetesApi(cluster.plane.kubeconfig(AGENT))
-    history: list[Services] = []
+    history: list[DiscoveredServices] = []
     running = asyncio.create_task(KubernetesSource(api, CollectorRegistry(), hosts).run(history.append))
     try:
         yield history
@@ -76,7 +76,7 @@ async def following(cluster: Cluster, *hosts: str) -> AsyncIterator[list[Service
         await api.close()
 
 
-def last(history: list[Services], name: str) -> DesiredService | None:
+def last(history: list[DiscoveredServices], name: str) -> DiscoveredService | None:
     """One service, as it was told last."""
     return next((one for key, one in history[-1].items() if key.name == name), None) if history else None
 
@@ -169,7 +169,7 @@ async def annotate(cluster: Cluster, path: str, address: str | None) -> None:
     await cluster.patch(path, {"metadata": {"annotations": {"gtm.internal/address": address}}})
 
 
-async def until_published(history: list[Services], name: str, *wanted: LoadBalancerAddress) -> None:
+async def until_published(history: list[DiscoveredServices], name: str, *wanted: LoadBalancerAddress) -> None:
     await until(lambda: (one := last(history, name)) is not None and one.load_balancers == wanted)
 
 

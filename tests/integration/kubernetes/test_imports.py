@@ -18,7 +18,7 @@ from gtm.kubernetes.informer import InformerMetrics
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
 from gtm.model.ids import Position, ServiceKey
-from gtm.model.multicluster_service import Export, ExportedPort, PublicGatewayPort
+from gtm.model.multicluster_service import Export, ExportedPort, GatewayAddressesOnPort
 from gtm.model.report import (
     ClusterProfile,
     EndpointAddress,
@@ -46,7 +46,7 @@ pytestmark = [
 HTTP, UDP = ExportedPort(name="http", port=80), ExportedPort(name="voice", port=5060, transport="UDP")
 SQL = ExportedPort(name="tcp", port=5432)
 OLD, NEW = "2026-01-01T00:00:00Z", "2026-02-01T00:00:00Z"
-GATEWAY = PublicGatewayPort(port=9080, addresses=("10.244.8.1", "10.244.8.2"))
+GATEWAY = GatewayAddressesOnPort(port=9080, addresses=("10.244.8.1", "10.244.8.2"))
 Tree = dict[str, object]
 
 
@@ -94,7 +94,7 @@ class Consumer:
         self._cluster = cluster
         self._registry = registry
         self.importer = importer
-        self.doors: tuple[PublicGatewayPort, ...] | None = (GATEWAY,)
+        self.doors: tuple[GatewayAddressesOnPort, ...] | None = (GATEWAY,)
 
     def metric(self, name: str, label: str) -> float:
         """A metric with one label, by its value."""
@@ -264,7 +264,7 @@ async def test_callers_reach_an_import_by_one_address_that_leads_to_their_gatewa
         assert ports["http"] == GATEWAY.port
         assert ports["tcp"] >= 20000, "a port of its own"
 
-        eu.doors = (PublicGatewayPort(port=9080, addresses=("10.244.8.3",)),)
+        eu.doors = (GatewayAddressesOnPort(port=9080, addresses=("10.244.8.3",)),)
         await eu.until("endpointslices", "gtm-db-us-ipv4-0", {"endpoints": [{"addresses": ["10.244.8.3"]}]})
         eu.doors = ()
         eu.importer.set_assignment(assignment(2, {"us": export, "eu": Export(since=NEW, ports=(HTTP,))}))

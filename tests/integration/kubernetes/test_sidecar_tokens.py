@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.kubernetes.client import KubernetesApi
-from gtm_agent.sidecars.tokens import AUDIENCE, TokenVerifier, Workload
+from gtm_agent.sidecars.tokens import AUDIENCE, TokenVerifier, WorkloadServiceAccount
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, ROOT
 
 pytestmark = [
@@ -25,7 +25,7 @@ async def test_only_a_token_for_the_sidecar_audience_names_a_workload(cluster):
 
     async with KubernetesApi(cluster.plane.kubeconfig(AGENT)) as api:
         verifier, valid = TokenVerifier((), api), await token("--audience", AUDIENCE)
-        assert await verifier.verify(valid) == Workload("shop", "orders")
+        assert await verifier.verify(valid) == WorkloadServiceAccount("shop", "orders")
         for invalid in (await token(), await token("--audience", "vault"), valid[:-8] + "A" * 8):
             with pytest.raises(PermissionError, match="not a valid service account token"):
                 await verifier.verify(invalid)

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.ids import ServiceKey
-from gtm_agent.services import DesiredService, Services
+from gtm_agent.services import DiscoveredService, DiscoveredServices
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
 from tests.support.waiting import until
@@ -30,10 +30,10 @@ class Told:
     """What a source has told."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self.history: list[Services] = []
+        self.history: list[DiscoveredServices] = []
         self._registry = registry
 
-    def web(self) -> DesiredService | None:
+    def web(self) -> DiscoveredService | None:
         return self.history[-1].get(WEB) if self.history else None
 
     def ready(self) -> dict[str, str]:

@@ -60,7 +60,7 @@ async def test_an_agent_moves_to_a_new_manager_and_the_next_ranked_one_takes_ove
 
 async def test_an_agent_finds_its_manager_behind_a_load_balancer(stage):
     owner, second = manager(stage, OWNER), manager(stage, SECOND)
-    view = xds.assignment_view("us")
+    view = xds.assignment_view_name("us")
     async with (
         running(second) as other,
         TcpProxy(second.xds, owner.xds) as balancer,

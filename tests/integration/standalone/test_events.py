@@ -9,7 +9,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from gtm.api.http.responses import error_middleware
-from gtm.standalone.discovery import StandaloneInstance, announce
+from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from tests.support.checked_servers import OK, Site
 from tests.support.command import Command
 from tests.support.standalone import Standalone, zone
@@ -75,7 +75,7 @@ async def test_a_manager_without_the_route_is_called_too_old(tmp_path):
     state_dir = str(tmp_path.resolve())
     async with TestServer(web.Application(middlewares=[error_middleware])) as older:
         api = f"127.0.0.1:{older.port}"
-        async with await announce(
+        async with await serve_instance_discovery(
             StandaloneInstance(file="", state_dir=state_dir, api=api, dns=(), token="unused")
         ):
             result = await Command(tmp_path, GTM_STATE_DIR=state_dir)("events")

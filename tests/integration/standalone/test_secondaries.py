@@ -15,7 +15,7 @@ import pytest
 import yaml
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import DnssecOptions, ServerOptions
+from gtm.dns.config import OnlineSigningOptions, ServerOptions
 from gtm.dns.dnssec.apex import SignedZones
 from gtm.dns.dnssec.key_dir import KeyDirectory
 from gtm.dns.supervisor.pool import WorkerPool
@@ -135,7 +135,7 @@ async def test_secondaries_always_validate_and_follow(tmp_path):
             await stack.enter_async_context(site.running(address, scene.check_port))
         gtm = Standalone(tmp_path).gtm
         assert (await gtm("dns", "keys", "generate", ORIGIN, "--keys", str(scene.keys))).code == 0
-        options = ServerOptions(dnssec=DnssecOptions(keys=str(scene.keys)))
+        options = ServerOptions(dnssec=OnlineSigningOptions(keys=str(scene.keys)))
         state = tmp_path / "old-state"
         async with WorkerPool(
             [(NODE_A, scene.port)], 1, state / "dns", CollectorRegistry(), options=options

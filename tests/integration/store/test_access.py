@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
-from gtm.store.etcd.store import EtcdOptions, EtcdStore, TlsFiles
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore, TlsFiles
 from gtm.store.protocol import Compare, Listing, Put, RevisionBatch
 from tests.support.etcd import EtcdCluster, EtcdTls
 from tests.support.pki import make_pki
@@ -40,7 +40,7 @@ async def _with_passwords() -> AsyncIterator[EtcdCluster]:
 
 
 def _with_user(etcd: EtcdCluster, password_file: Path, prefix: str = "/gtm/v1/") -> EtcdStore:
-    options = EtcdOptions(etcd.endpoints, prefix, username="manager", password_file=password_file)
+    options = EtcdClientConfig(etcd.endpoints, prefix, username="manager", password_file=password_file)
     return EtcdStore(options, CollectorRegistry())
 
 
@@ -81,7 +81,7 @@ async def test_a_wrong_password_and_a_foreign_prefix_are_refused_with_their_reme
         foreign = _with_user(etcd, password, prefix="/other/")
         with pytest.raises(StoreUnavailable, match="grant this user's role"):
             await foreign.list()
-        nobody = EtcdStore(EtcdOptions(etcd.endpoints), CollectorRegistry())
+        nobody = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry())
         with pytest.raises(StoreUnavailable, match="etcd requires authentication"):
             await nobody.list()
         for opened in (store, foreign, nobody):
@@ -115,7 +115,7 @@ async def test_client_certificates_open_etcd_and_their_replacement_is_noticed(tm
     mine.mkdir()
     _replace(mine, stranger.manager().directory)
     async with EtcdCluster(tls=EtcdTls.of(pki.etcd().directory, pki.operator().directory)) as etcd:
-        options = EtcdOptions(etcd.endpoints, tls=_tls(mine))
+        options = EtcdClientConfig(etcd.endpoints, tls=_tls(mine))
         store = EtcdStore(options, CollectorRegistry())
         with pytest.raises(StoreUnavailable):
             await store.list()
@@ -129,7 +129,7 @@ async def test_client_certificates_open_etcd_and_their_replacement_is_noticed(tm
             made = [await store.commit([], [Put("a", b"%d" % i)]) for i in range(5)]
             assert [(await anext(items)).revision for _ in made] == [commit.revision for commit in made]
         bare = EtcdStore(
-            EtcdOptions(etcd.endpoints, tls=TlsFiles(mine / "bundle.pem"), request_timeout_s=1.0),
+            EtcdClientConfig(etcd.endpoints, tls=TlsFiles(mine / "bundle.pem"), request_timeout_s=1.0),
             CollectorRegistry(),
         )
         with pytest.raises(StoreUnavailable):
@@ -139,7 +139,7 @@ async def test_client_certificates_open_etcd_and_their_replacement_is_noticed(tm
 
 
 async def test_missing_certificates_are_named() -> None:
-    options = EtcdOptions(("127.0.0.1:1",), tls=TlsFiles(Path("/nowhere/bundle.pem")))
+    options = EtcdClientConfig(("127.0.0.1:1",), tls=TlsFiles(Path("/nowhere/bundle.pem")))
     store = EtcdStore(options, CollectorRegistry())
     with pytest.raises(StoreUnavailable, match=r"/nowhere/bundle\.pem"):
         await store.list()
@@ -149,7 +149,7 @@ async def test_missing_certificates_are_named() -> None:
 async def test_a_dead_first_endpoint_is_passed_over() -> None:
     async with EtcdCluster() as etcd:
         dead = f"127.0.0.1:{free_port()}"
-        store = EtcdStore(EtcdOptions((dead, *etcd.endpoints)), CollectorRegistry())
+        store = EtcdStore(EtcdClientConfig((dead, *etcd.endpoints)), CollectorRegistry())
         async with asyncio.timeout(90), aclosing(store.follow()) as items:
             assert isinstance(await anext(items), Listing)
             made = await store.commit([], [Put("a", b"1")])
@@ -161,7 +161,7 @@ async def test_a_dead_first_endpoint_is_passed_over() -> None:
 
 async def test_no_endpoint_at_all_is_said_within_the_time_out() -> None:
     registry = CollectorRegistry()
-    store = EtcdStore(EtcdOptions((f"127.0.0.1:{free_port()}",), request_timeout_s=0.5), registry)
+    store = EtcdStore(EtcdClientConfig((f"127.0.0.1:{free_port()}",), request_timeout_s=0.5), registry)
     with pytest.raises(StoreUnavailable, match="no endpoint responded"):
         await store.list()
     assert registry.get_sample_value("gtm_store_reachable") == 0
@@ -170,7 +170,7 @@ async def test_no_endpoint_at_all_is_said_within_the_time_out() -> None:
 
 async def test_many_keys_are_listed_in_pages_at_one_revision() -> None:
     async with EtcdCluster() as etcd:
-        store = EtcdStore(EtcdOptions(etcd.endpoints), CollectorRegistry())
+        store = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry())
         for i in range(25):
             made = await store.commit([], [Put(f"k{i:02}{j:03}", b"x") for j in range(100)])
         stop = asyncio.Event()

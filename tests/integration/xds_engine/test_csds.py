@@ -19,7 +19,7 @@ from gtm.xds.server.config_dump import (
     ERROR,
     STALE,
     SYNCED,
-    ResourceStatus,
+    XdsResourceSyncStatus,
     describe_difference,
     parse_config_dump,
 )
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.integration
 def with_status(harness: Harness, *, may_ask: bool = True) -> XdsServer:
     """The harness' server, with the service beside it."""
 
-    def clients() -> Iterable[tuple[str, Iterable[ResourceStatus]]]:
+    def clients() -> Iterable[tuple[str, Iterable[XdsResourceSyncStatus]]]:
         return harness.server.clients()
 
     service = ClientStatusService(list_clients=clients, is_authorized=lambda _peer: may_ask)

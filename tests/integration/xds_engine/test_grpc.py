@@ -19,7 +19,7 @@ from envoy.config.listener.v3 import api_listener_pb2, listener_pb2
 from google.protobuf import any_pb2, json_format
 
 from gtm.xds.gateway.grpc_clients import build_grpc_client_snapshot
-from gtm.xds.protocol.subscription import ClientKind
+from gtm.xds.protocol.subscription import ClientImplementation
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, Resource, make_resource
 from tests.integration.xds_engine import grpc_client
 from tests.integration.xds_engine.config import cluster, endpoints, route, snapshot
@@ -164,7 +164,7 @@ async def test_a_grpc_client_calls_follows_endpoint_changes_and_nacks_invalid_re
                 lambda status: {t: set(named) for t, named in status.acked_by_type.items()} == held,
             )
             node = harness.seen[0][1]
-            assert node.client_kind is ClientKind.GRPC
+            assert node.client_kind is ClientImplementation.GRPC
 
             harness.board.publish(VIEW, snapshot(2, *front, *others, cluster("c1"), endpoints("c1", two)))
             assert set(await client.until("two")) <= {"one"}

@@ -18,7 +18,7 @@ from google.protobuf.json_format import MessageToDict
 from opentelemetry.proto.collector.metrics.v1 import metrics_service_pb2
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.manager.outputs.xds import ClientMapCache
 from gtm.model.document import ClientMap
 from gtm.model.report import SideTraffic
@@ -53,7 +53,7 @@ class Counted:
         assert load.interval_s < 20 * INTERVAL_S
         self.reports += 1
         self.sides = load.listener_traffic
-        for service, rate in load.requests_per_second.items():
+        for service, rate in load.total_rps_by_service.items():
             # Rates are over Envoy's own measured interval, which differs by microseconds between services.
             self.offered[service.name] += round(rate * load.interval_s)
         for (service, locality), rate in load.public_rps_by_locality.items():
@@ -70,7 +70,7 @@ def identify(_peer: PeerIdentity, node: NodeInfo) -> str:
 async def agent(counted: Counted) -> AsyncIterator[int]:
     """A discovery server that takes load reports beside; yields its port."""
     registry = CollectorRegistry()
-    loads = LoadReportService(authorize_node_id=identify, on_node_load=counted.take, registry=registry)
+    loads = LoadReportService(gateway_name_for_peer=identify, on_gateway_load=counted.take, registry=registry)
     server = XdsServer(
         SnapshotCache(),
         view_for_peer=identify,
@@ -158,7 +158,7 @@ def _listener(side: str, port: int, hosts: list[Json], filters: list[Json]) -> J
     }
 
 
-def _near_by_file(folder: Path) -> client_locality.CountedLocalities:
+def _near_by_file(folder: Path) -> client_locality.TaggedClientLocalities:
     """Who is near is known by a MaxMind file alone."""
     path = folder / "places.mmdb"
     write_mmdb(path, {"127.0.0.2/32": {"country": {"iso_code": "DE"}}})
@@ -169,12 +169,16 @@ def _near_by_file(folder: Path) -> client_locality.CountedLocalities:
     spec = {"localities": localities, "default": "rest", "maxmind": str(path)}
     document = ClientMap.model_validate({"metadata": {"name": "clients"}, "spec": spec})
     return client_locality.read_client_localities(
-        document, ClientMapCache(GeographyFile()).read(document.spec)
+        document, ClientMapCache(GeographyCache()).read(document.spec)
     )
 
 
 def _bootstrap(
-    agent_port: int, admin: int, ports: Mapping[str, int], clusters: list[Json], tags: client_locality.Tags
+    agent_port: int,
+    admin: int,
+    ports: Mapping[str, int],
+    clusters: list[Json],
+    tags: client_locality.NetworksByLocality,
 ) -> str:
     tagging = any_pb2.Any()
     tagging.Pack(client_locality.build_ip_tagging(tags))

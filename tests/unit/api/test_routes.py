@@ -12,7 +12,7 @@ from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import ApiRoute, add_routes
 from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.routes import ROUTES
-from gtm.manager.break_glass import FixedCallerGate
+from gtm.manager.break_glass import FixedCallerAuthenticator
 from tests.unit.api.test_reference import Nobody
 
 
@@ -46,7 +46,7 @@ async def write(request):
 
 async def test_the_declared_role_is_enforced_and_an_undeclared_route_needs_admin():
     operator = Caller(name="o", role=Role.OPERATOR, auth_method=AuthMethod.BEARER)
-    application = web.Application(middlewares=[error_middleware, FixedCallerGate(operator).admit])
+    application = web.Application(middlewares=[error_middleware, FixedCallerAuthenticator(operator).admit])
     routes = [ApiRoute("POST", role.value, write, role, str) for role in (Role.OPERATOR, Role.ADMIN)]
     add_routes(application.router, routes, [])
     application.router.add_post("/api/v1/undeclared", write)

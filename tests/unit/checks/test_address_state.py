@@ -3,7 +3,7 @@
 
 from gtm.checks.address_state import AddressState, apply_group_result
 from gtm.checks.target import AddressHealth
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 
 
 def history(checks, *, start=True):
@@ -12,7 +12,9 @@ def history(checks, *, start=True):
     healthy = []
     for now, check in enumerate(checks):
         failure = "timeout" if check.isupper() else None
-        apply_group_result(group[check.lower()], failure, Thresholds(rise=2, fall=3), group.values(), now)
+        apply_group_result(
+            group[check.lower()], failure, RiseFallThresholds(rise=2, fall=3), group.values(), now
+        )
         healthy.append("".join(name for name, state in group.items() if state.health.healthy))
     return healthy
 

@@ -12,7 +12,7 @@ import dns.rcode
 import dns.rdataclass
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import empty_table
 from tests.support.dns import CLIENT, ask, table
 
@@ -201,7 +201,7 @@ def test_case_is_preserved_rfc4343() -> None:
 def test_nsid_rfc5001() -> None:
     """RFC 5001 section 2.1: asked with no data, answered with the name of the server."""
     asked = raw(counts=(1, 0, 0, 1), body=NAME + b"\0\6\0\1" + opt(options=b"\0\3\0\0"))
-    known = Secrets(nsid=b"node-1")
+    known = ResponderSettings(nsid=b"node-1")
     assert b"node-1" in reply_to(asked, secrets=known)
     assert b"node-1" not in reply_to(raw(), secrets=known)
     data = raw(counts=(1, 0, 0, 1), body=NAME + b"\0\6\0\1" + opt(options=b"\0\3\0\1x"))

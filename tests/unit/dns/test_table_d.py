@@ -14,7 +14,7 @@ import dns.message
 import dns.rcode
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import empty_table
 from gtm.dns.protocol.cookies import CookieSecrets, make_cookie
 from gtm.dns.table import compile_table
@@ -25,8 +25,8 @@ TABLE = table()
 NAME = b"\x07example\x03com\x00"
 NOW = 1_700_000_000
 KNOWN = CookieSecrets((bytes.fromhex("e5e973e5a6b2a43f48e7dc849e37bfcf"),))
-SECRETS = Secrets(nsid=b"node-1", cookies=KNOWN)
-STRICT = Secrets(cookies=KNOWN, require_cookie=True)
+SECRETS = ResponderSettings(nsid=b"node-1", cookies=KNOWN)
+STRICT = ResponderSettings(cookies=KNOWN, require_cookie=True)
 CLIENT_COOKIE = bytes(range(8))
 GOOD = CLIENT_COOKIE + make_cookie(CLIENT_COOKIE, CLIENT.packed, NOW, KNOWN)
 
@@ -37,7 +37,7 @@ def with_cookie(cookie: bytes, name: str = "www.example.com", rtype: str = "A", 
 
 
 def told(
-    query: bytes, secrets: Secrets = SECRETS, *, transport: str = "udp", now: float = NOW
+    query: bytes, secrets: ResponderSettings = SECRETS, *, transport: str = "udp", now: float = NOW
 ) -> dns.message.Message:
     wire = answer(query, CLIENT, TABLE, transport=transport, now=now, secrets=secrets)
     assert wire is not None
@@ -94,7 +94,7 @@ def test_tcp_answers_what_udp_truncates_rfc7766_5() -> None:
 def test_keepalive_rfc7828() -> None:
     """RFC 7828 sections 3.2.1 and 3.3.2: told over TCP to who asks; data in it is FORMERR; never over UDP."""
     asked = bare((1, 0, 0, 1), NAME + b"\0\6\0\1" + opt(b"\0\x0b\0\0"))
-    patient = Secrets(keepalive_s=12.5)
+    patient = ResponderSettings(keepalive_s=12.5)
     assert b"\0\x0b\0\2\0\x7d" in (answer(asked, CLIENT, TABLE, transport="tcp", secrets=patient) or b"")
     assert b"\0\x0b\0\2" not in (answer(asked, CLIENT, TABLE, secrets=patient) or b"")
     data = bare((1, 0, 0, 1), NAME + b"\0\6\0\1" + opt(b"\0\x0b\0\2\0\1"))
@@ -120,7 +120,7 @@ def test_a_valid_cookie_is_echoed_rfc9018_4_3() -> None:
 
 @pytest.mark.parametrize("length", [0, 1, 7, 9, 15, 41, 100])
 @pytest.mark.parametrize("secrets", [SECRETS, STRICT], ids=["lax", "strict"])
-def test_illegal_lengths_are_format_errors_rfc7873_5_2_2(length: int, secrets: Secrets) -> None:
+def test_illegal_lengths_are_format_errors_rfc7873_5_2_2(length: int, secrets: ResponderSettings) -> None:
     """RFC 7873 section 5.2.2: 8, or 16 to 40 octets; else FORMERR."""
     reply = told(with_cookie(bytes(length)), secrets)
     assert reply.rcode() == dns.rcode.FORMERR
@@ -150,7 +150,7 @@ def test_strict_servers_answer_clients_without_cookies_rfc7873_5_2_1() -> None:
 
 def test_a_small_response_for_who_proves_nothing() -> None:
     """As max_nocookie_response of others: amplification is for nobody's benefit."""
-    capped = Secrets(cookies=KNOWN, nocookie_size=512)
+    capped = ResponderSettings(cookies=KNOWN, nocookie_size=512)
     big = with_cookie(CLIENT_COOKIE, "big.example.com", "NS")
     assert told(big, capped).flags & dns.flags.AA
     large = dns.message.make_query("example.com", "DNSKEY", use_edns=0).to_wire()
@@ -166,10 +166,10 @@ def test_a_small_response_for_who_proves_nothing() -> None:
         (CLIENT_COOKIE, STRICT, dns.rcode.NOERROR),
         (CLIENT_COOKIE[:7], SECRETS, dns.rcode.FORMERR),
         (b"", SECRETS, dns.rcode.FORMERR),
-        (CLIENT_COOKIE, Secrets(), dns.rcode.FORMERR),
+        (CLIENT_COOKIE, ResponderSettings(), dns.rcode.FORMERR),
     ],
 )
-def test_no_question_but_a_cookie_rfc7873_5_4(cookie: bytes, secrets: Secrets, rcode: int) -> None:
+def test_no_question_but_a_cookie_rfc7873_5_4(cookie: bytes, secrets: ResponderSettings, rcode: int) -> None:
     """RFC 7873 section 5.4: an empty question section with a COOKIE learns or confirms a cookie."""
     option = struct.pack("!HH", 10, len(cookie)) + cookie if cookie else b""
     reply = told(bare((0, 0, 0, 1), opt(option)), secrets)
@@ -207,7 +207,7 @@ def test_servers_accept_each_others_cookies_during_rollover_rfc9018_5() -> None:
     for pair in itertools.pairwise([(old,), (old, new), (new, old), (new,)]):
         for maker, checker in (pair, pair[::-1]):
             made = make_cookie(CLIENT_COOKIE, CLIENT.packed, NOW, CookieSecrets(maker))
-            strict = Secrets(cookies=CookieSecrets(checker), require_cookie=True)
+            strict = ResponderSettings(cookies=CookieSecrets(checker), require_cookie=True)
             assert told(with_cookie(CLIENT_COOKIE + made), strict).answer
 
 
@@ -229,7 +229,7 @@ def test_nsid_stands_in_every_response_that_was_asked_for_it_rfc5001_2_2() -> No
 @pytest.mark.parametrize("name", ["example.org", "x" * 60 + "." + "y" * 60 + "." + "z" * 60 + ".org"])
 def test_extra_text_goes_before_anything_is_truncated_rfc8914_3(name: str) -> None:
     """RFC 8914 section 3: EXTRA-TEXT is dropped to make room; the code stays, TC is never set for it."""
-    nsid = Secrets(nsid=b"n" * 250)
+    nsid = ResponderSettings(nsid=b"n" * 250)
     query = dns.message.make_query(
         name, "A", use_edns=0, payload=512, options=[dns.edns.GenericOption("3", b"")]
     ).to_wire()

@@ -9,7 +9,7 @@ import dns.rdatatype
 import msgspec
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import AnswerTable, empty_table
 from gtm.dns.table import compile_table
 from gtm.dns.zone import ZoneError, parse_zone
@@ -277,7 +277,7 @@ def test_texts_go_before_additional_data_and_truncation_rfc8914_3() -> None:
     """RFC 8914 section 3: EXTRA-TEXT is what goes first."""
     decided = service(route("east", eu=1), route("west"), hosts=("web.shop.example.com",))
     answers = table(plan(web=decided))
-    nsid = Secrets(nsid=b"n" * 390)
+    nsid = ResponderSettings(nsid=b"n" * 390)
     query = dns.message.make_query(
         "web.shop.example.com", "A", use_edns=0, payload=512, options=[dns.edns.GenericOption("3", b"")]
     )

@@ -5,7 +5,7 @@ import pytest
 from immutables import Map
 
 from gtm.drill.forecast import forecast
-from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
+from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.drill.safety_checks import check_drill, check_failback_done, check_fresh, unknown_name_errors
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.model.document import DrillPlanSpec
@@ -178,7 +178,7 @@ def test_a_drill_causes_alarms_of_what_it_touches_only() -> None:
         alarms = ("eu: its agent is silent", "us: its agent is silent", "etcd can't be reached: wait")
         return [
             alarm.split()[0]
-            for alarm in unexplained_alerts(ManagerStatus(alarms=alarms), scenario(fault), is_lab=lab)
+            for alarm in unexplained_alerts(DrillFleetStatus(alarms=alarms), scenario(fault), is_lab=lab)
         ]
 
     assert left("drain, cluster: eu") == ["us:", "etcd"]

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.drill.forecast import forecast
-from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
+from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.drill.report.build import build_drill_report
 from gtm.drill.report.measurements import RequestSample
 from gtm.drill.report.result import Outcome, Times
@@ -35,7 +35,7 @@ def test_the_forecast_predicts_a_trickle_only_for_a_fault_that_shifts(action, fi
 
 
 def test_only_a_backend_fault_explains_an_impaired_cluster_that_the_drill_does_not_name():
-    status = ManagerStatus(alarms=("shop/web is impaired in us: 35.0 % of 200 requests failed",))
+    status = DrillFleetStatus(alarms=("shop/web is impaired in us: 35.0 % of 200 requests failed",))
     assert unexplained_alerts(status, scenario("backend, path: /a, errorRate: 100%"), is_lab=True) == []
     assert unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True) == list(status.alarms)
 

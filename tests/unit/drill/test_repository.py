@@ -18,7 +18,7 @@ from gtm.drill.records import (
     STOP,
     DrillLock,
     Event,
-    check_history,
+    check_drill_report_chain,
     report_key,
     state_key,
 )
@@ -261,9 +261,12 @@ async def test_reports_are_a_chain_in_which_a_change_shows(keeper: Keeper) -> No
     )
     for key in reports:
         altered = {**stored, key: stored[key].replace(b'"t"', b'"u"')}
-        assert "altered" in check_history(altered)[0]
-        assert "missing" in check_history({k: v for k, v in stored.items() if k != key})[0]
-    assert "missing" in check_history({k: v for k, v in stored.items() if k not in {HEAD, reports[-1]}})[0]
+        assert "altered" in check_drill_report_chain(altered)[0]
+        assert "missing" in check_drill_report_chain({k: v for k, v in stored.items() if k != key})[0]
+    assert (
+        "missing"
+        in check_drill_report_chain({k: v for k, v in stored.items() if k not in {HEAD, reports[-1]}})[0]
+    )
 
 
 async def test_the_lock_is_one_record_that_says_who_and_until_when(keeper: Keeper) -> None:

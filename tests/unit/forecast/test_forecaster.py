@@ -10,9 +10,9 @@ import pytest
 from gtm.control.demand.forecaster import DemandForecaster, expected_demand
 from gtm.control.demand.history_file import TOTAL, HistoryFile
 from gtm.control.demand.seeds import Seed
-from gtm.forecast.headroom import headrooms
+from gtm.forecast.headroom import service_loads_and_limits
 from gtm.forecast.outlook import forecast_demand
-from gtm.forecast.series import Series
+from gtm.forecast.series import DemandSeries
 from gtm.forecast.steps import DAY, HISTORY_DAYS, HOUR, STEP_S
 from gtm.model.document import Routing
 from gtm.model.errors import ConfigError
@@ -73,7 +73,7 @@ def site(tmp_path):
 
 
 def room_of(state):
-    return next(headrooms(state, compute_plan(state)[0], {SERVICE}))
+    return next(service_loads_and_limits(state, compute_plan(state)[0], {SERVICE}))
 
 
 async def test_history_survives_a_restart_and_leaves_gaps_while_disconnected(site):
@@ -164,7 +164,7 @@ async def test_each_source_peaks_at_its_own_time(site):
 
 
 def test_overload_times_leave_out_a_drained_cluster():
-    history, state = Series(START - 3 * DAY, days(150)), fleet({"eu": 50})
+    history, state = DemandSeries(START - 3 * DAY, days(150)), fleet({"eu": 50})
 
     def times(state):
         found = forecast_demand(room_of(state), history, {}, START * STEP_S, 86400).overloads

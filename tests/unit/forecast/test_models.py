@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from gtm.forecast.models import predict
-from gtm.forecast.series import Series, resample
+from gtm.forecast.series import DemandSeries, resample
 from gtm.forecast.steps import DAY, HISTORY_STEPS, HOUR, STEP_S, WEEK
 from tests.benchmarks.forecast_error import evaluate, synthetic
 
@@ -22,18 +22,20 @@ def test_the_error_is_near_the_best_baseline_and_the_interval_holds(name):
 def test_the_model_depends_on_the_horizon():
     drift = np.cumsum(np.random.default_rng(1).normal(0, 0.2, 6 * DAY))
     values = WAVE[: 6 * DAY] + drift - np.convolve(drift, np.ones(HOUR) / HOUR)[: 6 * DAY]
-    near, far = predict(Series(0, values), 6 * DAY - 1 + np.array([1, 6 * HOUR])).top_model_per_step
+    near, far = predict(DemandSeries(0, values), 6 * DAY - 1 + np.array([1, 6 * HOUR])).top_model_per_step
     assert near != far
     assert "day" in far
 
 
 def test_a_gap_before_now_keeps_the_time_of_day():
     steps = np.arange(5 * DAY + 100, 12 * DAY)
-    assert predict(Series(0, WAVE[: 4 * DAY]), steps).predicted_values == pytest.approx(WAVE[steps], rel=0.02)
+    assert predict(DemandSeries(0, WAVE[: 4 * DAY]), steps).predicted_values == pytest.approx(
+        WAVE[steps], rel=0.02
+    )
 
 
 def test_one_value_gives_a_forecast_without_an_interval():
-    found = predict(Series(7, np.array([40.0])), np.array([8, 7 + WEEK]))
+    found = predict(DemandSeries(7, np.array([40.0])), np.array([8, 7 + WEEK]))
     assert found.predicted_values.tolist() == [40, 40]
     assert np.isnan(found.upper_bound).all()
 
@@ -44,7 +46,7 @@ def test_any_series_gives_finite_ordered_values(seed):
     length = (2, 13, DAY + 3, HISTORY_STEPS)[seed % 4]
     values = random.choice([[0.0], [0.0, 1e9], [0.001, 5.0]][seed % 3], length)
     values[:-1][random.random(length - 1) < (0.3, 0.98)[seed // 12]] = np.nan
-    found = predict(Series(0, values), np.arange(length - 1, length + WEEK, 7))
+    found = predict(DemandSeries(0, values), np.arange(length - 1, length + WEEK, 7))
     assert np.isfinite(found.predicted_values).all()
     assert (found.predicted_values >= 0).all()
     assert not (found.lower_bound > found.predicted_values).any()

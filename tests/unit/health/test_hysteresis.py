@@ -3,14 +3,14 @@
 
 import pytest
 
-from gtm.health.hysteresis import UNKNOWN, ProbeState, Thresholds, next_probe_state
+from gtm.health.hysteresis import UNKNOWN, ProbeState, RiseFallThresholds, next_probe_state
 from gtm.model.errors import ConfigError
 
 
 def run(results: str) -> list[bool | None]:
     state, seen = UNKNOWN, []
     for mark in results:
-        state = next_probe_state(state, mark == "+", Thresholds())
+        state = next_probe_state(state, mark == "+", RiseFallThresholds())
         seen.append(state.up)
     return seen
 
@@ -33,12 +33,12 @@ def test_five_successes_in_a_row_make_it_rise() -> None:
 
 
 def test_agreement_clears_the_streak() -> None:
-    assert next_probe_state(ProbeState(up=True, results_against_state=2), True, Thresholds()) == ProbeState(
-        up=True
-    )
+    assert next_probe_state(
+        ProbeState(up=True, results_against_state=2), True, RiseFallThresholds()
+    ) == ProbeState(up=True)
 
 
 def test_a_threshold_below_one_is_refused_with_every_fault() -> None:
     with pytest.raises(ConfigError) as caught:
-        Thresholds(rise=0, fall=-1)
+        RiseFallThresholds(rise=0, fall=-1)
     assert len(caught.value.faults) == 2

@@ -123,7 +123,7 @@ def test_a_standing_clock_advances_by_the_elapsed_time() -> None:
     watch = PlanTimeAdvancer()
     assert watch.observe(clock(50.0, 3), 0.0) is None
     assert watch.observe(clock(50.0, 3), 0.5) is None
-    assert watch.observe(clock(50.0, 3), 1.25) == ClockAdvance(plan_time=51.25, mod_revision=3)
+    assert watch.observe(clock(50.0, 3), 1.25) == ClockAdvance(plan_time=51.25, expected_mod_revision=3)
     assert watch.observe(clock(50.0, 3), 1.5) is None
 
 
@@ -141,18 +141,18 @@ def test_another_planners_advance_starts_the_count_anew() -> None:
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(51.0, 4), 0.9) is None
     assert watch.observe(clock(51.0, 4), 1.5) is None
-    assert watch.observe(clock(51.0, 4), 2.0) == ClockAdvance(plan_time=52.1, mod_revision=4)
+    assert watch.observe(clock(51.0, 4), 2.0) == ClockAdvance(plan_time=52.1, expected_mod_revision=4)
 
 
 def test_five_seconds_at_most_and_nothing_for_an_outage() -> None:
     watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
-    assert watch.observe(clock(50.0, 3), 60.0) == ClockAdvance(plan_time=55.0, mod_revision=3)
+    assert watch.observe(clock(50.0, 3), 60.0) == ClockAdvance(plan_time=55.0, expected_mod_revision=3)
     watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(50.0, 3), 600.0, is_etcd_connected=False) is None
     assert watch.observe(clock(50.0, 3), 601.0) is None
-    assert watch.observe(clock(50.0, 3), 602.0) == ClockAdvance(plan_time=51.0, mod_revision=3)
+    assert watch.observe(clock(50.0, 3), 602.0) == ClockAdvance(plan_time=51.0, expected_mod_revision=3)
 
 
 def planners(*wall_times: float) -> World:

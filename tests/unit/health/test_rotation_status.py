@@ -6,7 +6,7 @@ from immutables import Map
 
 from gtm.health.fleet import view_fleet
 from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, resolve_overrides
-from gtm.health.rotation_status import Access, RotationStatus, evaluate_rotation
+from gtm.health.rotation_status import AccessPath, InRotationStatus, evaluate_rotation
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.override import Action, Override
 from gtm.model.reason import Reason
@@ -21,7 +21,7 @@ FORCE = Override(cluster="a", action=Action.FORCE_UP, owner="kim", reason="test"
 
 
 def standing(
-    access: Access,
+    access: AccessPath,
     *,
     ledger: ClusterLedger = ClusterLedger(),  # noqa: B008  # immutable
     found: ServiceReport | None = None,
@@ -32,7 +32,7 @@ def standing(
     source: str | None = None,
     own_sight: GatewayReachability | None = None,
     gateways_open: bool = True,
-) -> RotationStatus:
+) -> InRotationStatus:
     doc = cluster_document("a", "r1", state)
     sights = Vantage(gateways=dict.fromkeys(gateways("a"), own_sight) if own_sight else {})
     world = World(
@@ -47,14 +47,14 @@ def standing(
     )
 
 
-def reason(found: RotationStatus) -> Reason | None:
+def reason(found: InRotationStatus) -> Reason | None:
     return found.because.reason if found.because is not None else None
 
 
 def test_fresh_and_healthy_is_in_on_every_access() -> None:
     assert all(
-        standing(access) == RotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
-        for access in Access
+        standing(access) == InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
+        for access in AccessPath
     )
 
 
@@ -72,23 +72,23 @@ def test_fresh_and_healthy_is_in_on_every_access() -> None:
 def test_votes_decide_before_the_report(
     ledger: ClusterLedger, public: Reason | None, ingress: Reason | None
 ) -> None:
-    assert reason(standing(Access.PUBLIC, ledger=ledger)) is public
-    assert reason(standing(Access.INGRESS, ledger=ledger)) is ingress
-    local = standing(Access.LOCAL, ledger=ledger)
+    assert reason(standing(AccessPath.PUBLIC, ledger=ledger)) is public
+    assert reason(standing(AccessPath.INGRESS, ledger=ledger)) is ingress
+    local = standing(AccessPath.LOCAL, ledger=ledger)
     assert local.is_in_rotation
 
 
 def test_a_cut_link_concerns_its_source_only() -> None:
     ledger = ClusterLedger(links={"b": DEAD})
-    assert reason(standing(Access.INGRESS, ledger=ledger, source="b")) is Reason.LINK_DOWN
-    assert standing(Access.INGRESS, ledger=ledger, source="c").is_in_rotation
-    assert standing(Access.PUBLIC, ledger=ledger).is_in_rotation
+    assert reason(standing(AccessPath.INGRESS, ledger=ledger, source="b")) is Reason.LINK_DOWN
+    assert standing(AccessPath.INGRESS, ledger=ledger, source="c").is_in_rotation
+    assert standing(AccessPath.PUBLIC, ledger=ledger).is_in_rotation
 
 
 def test_silence_alone_however_long_moves_nothing() -> None:
     for found in (
-        standing(Access.PUBLIC, beats=False),
-        standing(Access.PUBLIC, ledger=ClusterLedger(silent=SILENT)),
+        standing(AccessPath.PUBLIC, beats=False),
+        standing(AccessPath.PUBLIC, ledger=ClusterLedger(silent=SILENT)),
     ):
         assert found.is_in_rotation
         assert reason(found) is Reason.STALE
@@ -97,13 +97,13 @@ def test_silence_alone_however_long_moves_nothing() -> None:
 @pytest.mark.parametrize("silent", [None, SILENT])
 def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
     ledger = ClusterLedger(silent=silent)
-    sick = standing(Access.PUBLIC, found=report("a", total=4, healthy=0), ledger=ledger)
+    sick = standing(AccessPath.PUBLIC, found=report("a", total=4, healthy=0), ledger=ledger)
     assert (sick.is_in_rotation, sick.is_usable_when_all_down, reason(sick)) == (
         False,
         True,
         Reason.NO_HEALTHY,
     )
-    empty = standing(Access.PUBLIC, found=report("a", total=0, healthy=0), ledger=ledger)
+    empty = standing(AccessPath.PUBLIC, found=report("a", total=0, healthy=0), ledger=ledger)
     assert (empty.is_in_rotation, empty.is_usable_when_all_down, reason(empty)) == (
         False,
         False,
@@ -114,17 +114,17 @@ def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
 def test_degraded_endpoints_keep_a_cluster_in() -> None:
     listed = LocalityHealth(total=2, healthy=0, degraded=1)
     found = ServiceReport(localities=(listed,), served=report("a").served)
-    assert standing(Access.PUBLIC, found=found).is_in_rotation
+    assert standing(AccessPath.PUBLIC, found=found).is_in_rotation
 
 
 def test_what_cannot_be_addressed_is_out() -> None:
     unserved = ServiceReport(localities=report("a").localities, served=Served(ingress=gateways("a")))
-    assert reason(standing(Access.PUBLIC, found=unserved)) is Reason.NOT_SERVED
-    assert standing(Access.INGRESS, found=unserved).is_in_rotation
-    assert standing(Access.LOCAL, found=unserved).is_in_rotation
-    assert reason(standing(Access.PUBLIC, exported=False)) is Reason.NOT_EXPORTED
-    assert reason(standing(Access.PUBLIC, state="leaving")) is Reason.NOT_ACTIVE
-    assert reason(standing(Access.PUBLIC, gateways_open=False)) is Reason.NO_GATEWAY
+    assert reason(standing(AccessPath.PUBLIC, found=unserved)) is Reason.NOT_SERVED
+    assert standing(AccessPath.INGRESS, found=unserved).is_in_rotation
+    assert standing(AccessPath.LOCAL, found=unserved).is_in_rotation
+    assert reason(standing(AccessPath.PUBLIC, exported=False)) is Reason.NOT_EXPORTED
+    assert reason(standing(AccessPath.PUBLIC, state="leaving")) is Reason.NOT_ACTIVE
+    assert reason(standing(AccessPath.PUBLIC, gateways_open=False)) is Reason.NO_GATEWAY
 
 
 def test_a_service_served_only_by_a_withdrawn_gateway_is_out() -> None:
@@ -132,34 +132,36 @@ def test_a_service_served_only_by_a_withdrawn_gateway_is_out() -> None:
         localities=report("a").localities, served=Served(ingress=("a-gw-1",), public=("a-gw-1",))
     )
     ledger = ClusterLedger(gateways={"a-gw-1/public": DEAD})
-    assert reason(standing(Access.PUBLIC, found=found, ledger=ledger)) is Reason.NOT_SERVED
-    assert standing(Access.INGRESS, found=found, ledger=ledger).is_in_rotation
+    assert reason(standing(AccessPath.PUBLIC, found=found, ledger=ledger)) is Reason.NOT_SERVED
+    assert standing(AccessPath.INGRESS, found=found, ledger=ledger).is_in_rotation
 
 
 def test_the_last_gateway_of_a_side_is_not_withdrawn_alone() -> None:
     ledger = ClusterLedger(gateways={f"{name}/public": DEAD for name in gateways("a")})
-    assert standing(Access.PUBLIC, ledger=ledger).is_in_rotation
+    assert standing(AccessPath.PUBLIC, ledger=ledger).is_in_rotation
 
 
 def test_an_agents_own_probe_of_its_gateways_is_obeyed() -> None:
-    found = standing(Access.PUBLIC, own_sight=GatewayReachability(ingress=True, public=False))
+    found = standing(AccessPath.PUBLIC, own_sight=GatewayReachability(ingress=True, public=False))
     assert (found.is_in_rotation, reason(found)) == (False, Reason.UNREACHABLE)
-    assert standing(Access.INGRESS, own_sight=GatewayReachability(ingress=True, public=False)).is_in_rotation
+    assert standing(
+        AccessPath.INGRESS, own_sight=GatewayReachability(ingress=True, public=False)
+    ).is_in_rotation
 
 
 def test_force_up_beats_the_report_but_not_the_votes() -> None:
     wanted = ActiveOverrides(force_up=FORCE)
     sick = report("a", total=4, healthy=0)
-    assert reason(standing(Access.PUBLIC, found=sick, wanted=wanted)) is Reason.FORCED_UP
-    assert not standing(Access.PUBLIC, ledger=ClusterLedger(lost=DEAD), wanted=wanted).is_in_rotation
+    assert reason(standing(AccessPath.PUBLIC, found=sick, wanted=wanted)) is Reason.FORCED_UP
+    assert not standing(AccessPath.PUBLIC, ledger=ClusterLedger(lost=DEAD), wanted=wanted).is_in_rotation
     assert not standing(
-        Access.PUBLIC, ledger=ClusterLedger(sides={"public": DEAD}), wanted=wanted
+        AccessPath.PUBLIC, ledger=ClusterLedger(sides={"public": DEAD}), wanted=wanted
     ).is_in_rotation
 
 
 def test_force_down_is_out_for_everybody_even_itself() -> None:
     wanted = ActiveOverrides(force_down=FORCE, force_up=FORCE)
-    for access in Access:
+    for access in AccessPath:
         found = standing(access, wanted=wanted)
         assert (found.is_in_rotation, found.is_usable_when_all_down, reason(found)) == (
             False,

@@ -12,11 +12,11 @@ from rich.console import Console
 from gtm.cli.commands.inspect.status import _print_clusters, _print_incidents
 from gtm.cli.commands.resources.documents import describe_dry_run
 from gtm.control.views.fleet import cluster_views
-from gtm.drill.manager_api import ManagerStatus, unexplained_alerts
+from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.control_plane import RETIRED_AFTER_S
-from gtm.incidents.facts import ProcessFacts
-from gtm.incidents.figures import TrafficSplit
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
@@ -46,7 +46,7 @@ def scripted(**routing):
 
 
 def of(fleet, **facts):
-    return compute_incidents(fleet.world, fleet.plan, ProcessFacts(**facts))
+    return compute_incidents(fleet.world, fleet.plan, LocalProcessHealth(**facts))
 
 
 def ids(fleet):
@@ -55,7 +55,7 @@ def ids(fleet):
 
 def settled(world, **facts):
     world, result = settle_and_plan(None, world)
-    return compute_incidents(world, result.plan, ProcessFacts(**facts))
+    return compute_incidents(world, result.plan, LocalProcessHealth(**facts))
 
 
 def printed(render, value):
@@ -271,7 +271,7 @@ def test_a_drill_is_aborted_by_another_clusters_failure_although_the_text_names_
             summary="goes to eu 100 %",
             clusters=(cluster,),
         )
-        status = ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
+        status = DrillFleetStatus(alarms=(alert_text(incident),), incidents=(incident,))
         return bool(unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True))
 
     assert aborts("cluster-out", "us")
@@ -283,7 +283,7 @@ def test_a_failure_before_a_new_stores_first_clock_does_not_start_in_1970():
     world = worlds.world(Routing())
     reports = world.services[WEB].set("eu", report("eu", 4, 0))
     world, result = settle_and_plan(None, world.evolve(clock=0.0, services=world.services.set(WEB, reports)))
-    (incident,) = compute_incidents(world.evolve(clock=1e9), result.plan, ProcessFacts(unix_time_s=1e9))
+    (incident,) = compute_incidents(world.evolve(clock=1e9), result.plan, LocalProcessHealth(unix_time_s=1e9))
     assert incident.started_s == 1e9
 
 
@@ -292,7 +292,7 @@ def test_a_service_that_is_scaled_to_zero_blocks_no_drill_but_a_new_failure_abor
         world = worlds.world(Routing())
         reports = world.services[WEB].set("us", report("us", total, 0))
         (incident,) = settled(world.evolve(services=world.services.set(WEB, reports)))
-        return ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
+        return DrillFleetStatus(alarms=(alert_text(incident),), incidents=(incident,))
 
     drain, empty, failing = scenario("drain, cluster: eu"), status(0), status(4)
     accepted = empty.accepted_incidents(drain, is_lab=True)
@@ -308,7 +308,7 @@ def test_a_witness_that_does_not_run_blocks_only_drills_of_gtms_own_processes():
     fleet.stop("m2")
     fleet.run(30)
     (incident,) = of(fleet)
-    status = ManagerStatus(alarms=(alert_text(incident),), incidents=(incident,))
+    status = DrillFleetStatus(alarms=(alert_text(incident),), incidents=(incident,))
     assert status.accepted_incidents(scenario("drain, cluster: eu"), is_lab=True) == [incident]
     assert status.accepted_incidents(scenario("kill, process: manager"), is_lab=True) == []
 
@@ -392,7 +392,7 @@ def test_a_typo_in_the_order_gets_a_suggestion():
 
 
 def test_the_shares_in_a_sentence_total_100():
-    class Thirds(TrafficSplit):
+    class Thirds(FleetTrafficSplits):
         def shares(self, service):
             return dict.fromkeys(("ap", "eu", "us"), 1 / 3)
 

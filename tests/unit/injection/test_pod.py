@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.injection.config import ProbeTarget
+from gtm.injection.config import AppProbeTarget
 from gtm.injection.pod import inject_sidecar
 from gtm.injection.selection import skip_reason
 from gtm.model.errors import ConfigError
@@ -55,7 +55,7 @@ def test_annotations_and_probe_listeners_are_excluded_from_capture():
         livenessProbe=shared,
     )
     config = pod_config(inject_sidecar(original, TEMPLATE))
-    assert config.probes_by_listener_port == {15020: ProbeTarget("http", 8080, "/ready%20now?$$")}
+    assert config.probes_by_listener_port == {15020: AppProbeTarget("http", 8080, "/ready%20now?$$")}
     assert capture_rules(config, {"KUBERNETES_SERVICE_HOST": "10.96.0.1"}) == CaptureRules(
         excluded_inbound_ports=(9000, 9001, 15020),
         excluded_outbound_ports=(5432,),

@@ -12,7 +12,7 @@ from cryptography import x509
 from gtm.federation.ca.operations import init_trust_domain, issue_identity
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.certificates.consumers import is_mount_current
-from gtm.installer.certificates.desired import Stage, desired_secrets, stored_ca
+from gtm.installer.certificates.desired import RootRotationStage, desired_secrets, stored_ca
 from gtm.installer.certificates.inventory import SecretRef, managed_trust_domains, operator_supplied_secrets
 from gtm.installer.certificates.rotation import describe_roots, rotate_roots
 from gtm.installer.cluster import InstallError
@@ -207,7 +207,7 @@ async def test_a_rotation_does_not_pass_an_outdated_pod(domains):
 async def test_a_cluster_can_join_during_a_rotation_and_a_second_rotation_follows(domains):
     before = install(names=["eu"])
     first = SlowFleet(managed_trust_domains(make_fleet(["eu"]), {}), before)
-    await first.rotate(last_stage=Stage.SIGN_WITH_NEW_ROOT)
+    await first.rotate(last_stage=RootRotationStage.SIGN_WITH_NEW_ROOT)
     ca, current = stored_ca(domains[0], first.data).ca, first.data[MANAGER]
     assert is_mount_current(current["tls.crt"] + current["ca.crt"], ca)
     assert not is_mount_current(before[MANAGER]["tls.crt"] + current["ca.crt"], ca)

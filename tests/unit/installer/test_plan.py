@@ -6,11 +6,11 @@ import yaml
 
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
-from gtm.installer.installation import ApplyOptions, Installation, Stage, plan_warnings
+from gtm.installer.installation import FleetApplyOptions, FleetApplyStage, Installation, plan_warnings
 from gtm.installer.plan import check_helm_ownership, describe_plan, desired_values, plan_changes
 from gtm.installer.releases import AGENT, MANAGER, InstalledRelease
 from gtm.installer.resources import cluster_resource, fleet_resources, obsolete_witnesses, zone_resource
-from gtm.installer.state import ClusterState, FleetRecord, RecordedCluster
+from gtm.installer.state import ClusterInstallState, FleetRecord, RecordedFleetMember
 from gtm.installer.upgrade import etcd_peers_to_await
 from gtm.installer.values import release_values
 from gtm.installer.workloads import is_rolled_out, pod_problems, superseded_stateful_set_pods
@@ -30,10 +30,10 @@ def states_of(names, *, installed, has_record=True, **fields):
     """Return the states of the clusters `names`, after a fleet of the clusters `installed` was applied."""
     fleet = fleet_of(installed, **fields)
     members = tuple(
-        RecordedCluster(name=name, region=name, uid=name, addresses=ADDRESSES[name])
+        RecordedFleetMember(name=name, region=name, uid=name, addresses=ADDRESSES[name])
         for name in installed.split()
     )
-    states = {name: ClusterState(kube_system_uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
+    states = {name: ClusterInstallState(kube_system_uid=name, addresses=ADDRESSES[name]) for name in HOSTS}
     for spec in fleet.clusters:
         if has_record:
             states[spec.name].fleet_record = FleetRecord(
@@ -85,7 +85,7 @@ def test_a_removal_that_breaks_the_quorum_is_rejected(installed, names, forgotte
 @pytest.mark.parametrize(("names", "forgotten"), [("eu us", ""), ("eu us", "ap"), ("eu", "")])
 def test_one_member_can_be_removed(names, forgotten):
     plan = plan_changes(fleet_of(names), states_of(names, installed=f"{names} ap"), forgotten.split())
-    assert [member.name for member in plan.removed_members] == ["ap"]
+    assert [member.name for member in plan.removed_clusters] == ["ap"]
 
 
 def test_wrong_contexts_are_rejected():
@@ -93,7 +93,7 @@ def test_wrong_contexts_are_rejected():
     with pytest.raises(ConfigError, match=r"cluster eu: .* installation us\.gtm\.test"):
         plan_changes(fleet_of("eu us ap"), {**states, "eu": states["us"], "us": states["eu"]})
     with pytest.raises(ConfigError, match=r"cluster eu: .* another Kubernetes cluster"):
-        plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterState(kube_system_uid="other")})
+        plan_changes(fleet_of("eu us ap"), {**states, "eu": ClusterInstallState(kube_system_uid="other")})
 
 
 def test_an_existing_etcd_keeps_an_endpoint_in_each_change():
@@ -238,7 +238,9 @@ def test_helm_values_that_agree_with_the_file_and_the_installation_are_accepted(
         "agent": {"etcd": etcd},
     }
     fleet = fleet_of("eu", values=values)
-    assert plan_changes(fleet, {"eu": ClusterState(kube_system_uid="eu")}).clusters_to_install == ("eu",)
+    assert plan_changes(fleet, {"eu": ClusterInstallState(kube_system_uid="eu")}).clusters_to_install == (
+        "eu",
+    )
     assert described(fleet, states_of("eu", installed="eu", values=values)) == ["eu: up to date"]
 
 
@@ -254,7 +256,7 @@ def test_workloads_that_helm_did_not_install_are_rejected(release):
 
 def live_installation(**flags):
     fleet, states = fleet_of("eu us ap"), states_of("eu us ap", installed="eu us ap")
-    options, plan = ApplyOptions(timeout_s=0, **flags), plan_changes(fleet, states)
+    options, plan = FleetApplyOptions(timeout_s=0, **flags), plan_changes(fleet, states)
     return Installation(
         fleet=fleet,
         options=options,
@@ -278,5 +280,8 @@ def test_only_no_wait_skips_the_wait_for_other_etcd_members(flags, names):
 async def test_no_wait_causes_a_warning_if_it_can_restart_pods():
     (warning,) = await plan_warnings(live_installation(wait_for_ready=False))
     assert "--no-wait" in warning
-    assert await plan_warnings(live_installation(wait_for_ready=False, stop_after=Stage.IDENTITIES)) == []
+    assert (
+        await plan_warnings(live_installation(wait_for_ready=False, stop_after=FleetApplyStage.IDENTITIES))
+        == []
+    )
     assert await plan_warnings(live_installation()) == []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-from gtm.installer.state import ClusterState, FleetRecord, RecordedCluster
+from gtm.installer.state import ClusterInstallState, FleetRecord, RecordedFleetMember
 from gtm.installer.uninstall_checks import describe_injected_pods, describe_traffic, omitted_cluster_warnings
 
 
@@ -11,12 +11,12 @@ def test_only_services_that_are_known_to_be_idle_cause_no_warning():
 
 
 def test_a_file_that_omits_a_cluster_causes_a_warning():
-    members = tuple(RecordedCluster(name=name, region=name, uid=name) for name in ("eu", "us"))
-    eu = ClusterState(
+    members = tuple(RecordedFleetMember(name=name, region=name, uid=name) for name in ("eu", "us"))
+    eu = ClusterInstallState(
         kube_system_uid="eu", fleet_record=FleetRecord(domain="gtm.test", cluster="eu", members=members)
     )
     assert "also includes us" in omitted_cluster_warnings({"eu": eu})[0]
-    assert omitted_cluster_warnings({"eu": eu, "us": ClusterState(kube_system_uid="us")}) == []
+    assert omitted_cluster_warnings({"eu": eu, "us": ClusterInstallState(kube_system_uid="us")}) == []
 
 
 def test_injected_pods_cause_a_warning_with_their_namespaces_and_the_fix():

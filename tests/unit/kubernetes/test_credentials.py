@@ -14,8 +14,8 @@ from aiohttp.test_utils import RawTestServer
 
 from gtm.kubernetes.client import KubernetesApi, KubernetesApiError
 from gtm.kubernetes.connection import Connections
-from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, Server
-from gtm.kubernetes.plugins import CachedPlugin, run_exec_plugin
+from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, KubernetesApiServer
+from gtm.kubernetes.plugins import CachedCredentialPlugin, run_exec_plugin
 from gtm.model.errors import ConfigError
 from tests.support.virtual_time import run_in_virtual_time
 from tests.support.waiting import until
@@ -88,7 +88,7 @@ def test_a_valid_credential_stays_in_use_while_its_renewal_hangs():
         return Credential(f"token {len(runs)}", expires_at=time.time() + 1000)
 
     async def scenario():
-        plugin, loop = CachedPlugin(fetch), asyncio.get_running_loop()
+        plugin, loop = CachedCredentialPlugin(fetch), asyncio.get_running_loop()
         await asyncio.gather(*(plugin.get() for _ in range(20)))
         assert len(runs) == 1
         await advance(900)
@@ -109,7 +109,7 @@ def test_a_plugin_whose_tokens_are_rejected_backs_off():
         return Credential("rejected")
 
     async def scenario():
-        plugin = CachedPlugin(fetch)
+        plugin = CachedCredentialPlugin(fetch)
         for _ in range(1000):
             await plugin.renew()
             await advance(0.1)
@@ -136,7 +136,7 @@ async def test_a_reload_keeps_its_cluster_and_never_turns_anonymous(tmp_path):
     connections.reload()
     kubeconfig(tmp_path, {})
     connections.reload()
-    assert await connections.access() == (Server(URL), Credential("Bearer two"))
+    assert await connections.access() == (KubernetesApiServer(URL), Credential("Bearer two"))
 
 
 def test_files_are_reloaded_without_an_error(tmp_path):
@@ -157,9 +157,9 @@ async def test_an_auth_provider_supplies_the_token(tmp_path):
 
 async def test_a_replaced_pool_is_closed_by_its_last_user():
     connections = Connections(None, None)
-    async with connections.pool((Server(URL), Credential())) as old:
+    async with connections.pool((KubernetesApiServer(URL), Credential())) as old:
         old.rest_client.pool_manager = session = old.rest_client._create_pool_manager()
-        async with connections.pool((Server(f"{URL}0"), Credential())) as new:
+        async with connections.pool((KubernetesApiServer(f"{URL}0"), Credential())) as new:
             assert new is not old
         assert not session.closed
     assert session.closed

@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 
 from gtm.kubernetes.client import NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from tests.support.waiting import until
 
 
@@ -55,8 +55,10 @@ async def _nothing() -> AsyncIterator[bytes]:
 
 
 async def test_a_kind_is_followed_into_another_version_and_held_while_it_has_none() -> None:
-    api, told = Api("v1alpha1"), list[ObjectChange[Object]]()
-    kind = WatchedResource("exports", ("/apis/g/v1beta1/x", "/apis/g/v1alpha1/x"), Object, may_be_absent=True)
+    api, told = Api("v1alpha1"), list[ObjectChange[KubernetesObject]]()
+    kind = WatchedResource(
+        "exports", ("/apis/g/v1beta1/x", "/apis/g/v1alpha1/x"), KubernetesObject, may_be_absent=True
+    )
     informer = Informer(api, kind, told.extend, InformerMetrics(CollectorRegistry()))
     following = asyncio.create_task(informer.run())
     await until(lambda: informer.state is InformerState.FOLLOWING or bool(told))
@@ -87,7 +89,9 @@ async def delays_of(api, count, **options):
         if len(delays) == count:
             raise StopAsyncIteration
 
-    informer = Informer(api, WatchedResource("x", ("/v1/x", "/v2/x"), Object, **options), list, sleep=record)
+    informer = Informer(
+        api, WatchedResource("x", ("/v1/x", "/v2/x"), KubernetesObject, **options), list, sleep=record
+    )
     with pytest.raises(StopAsyncIteration):
         await informer.run()
     return delays

@@ -8,13 +8,13 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from gtm.lab.backend import Backend, BackendBehavior, WorkQueue
+from gtm.lab.backend import BackendBehavior, BackendRequestQueue, LabBackendServer
 from tests.support.waiting import until
 
 
 @pytest.fixture
 async def backend():
-    backend = Backend("eu", "a")
+    backend = LabBackendServer("eu", "a")
     yield backend
     await backend.stop()
 
@@ -26,9 +26,9 @@ async def status(port, path, method="GET"):
 
 
 def test_requests_beyond_the_concurrency_queue_in_order():
-    queue = WorkQueue(BackendBehavior(service_time_s=1, concurrency=2))
+    queue = BackendRequestQueue(BackendBehavior(service_time_s=1, concurrency=2))
     assert [queue.enqueue(now) for now in (0, 0, 0, 0, 0.5, 10)] == [1, 1, 2, 2, 3, 11]
-    unlimited = WorkQueue(BackendBehavior(service_time_s=1))
+    unlimited = BackendRequestQueue(BackendBehavior(service_time_s=1))
     assert [unlimited.enqueue(0) for _ in range(3)] == [1, 1, 1]
 
 

@@ -9,7 +9,7 @@ import pytest
 from dnslib import DNSRecord
 
 from gtm.federation.ca.authority import Authority
-from gtm.lab.backend import Backend, BackendBehavior
+from gtm.lab.backend import BackendBehavior, LabBackendServer
 from gtm.lab.load import (
     FIRST_ATTEMPT_TIMEOUT_S,
     EgressCaller,
@@ -57,7 +57,7 @@ async def first_record(tmp_path, **sources):
 
 
 async def test_a_slow_gateway_gets_more_time_if_the_other_is_down(tmp_path):
-    backend = Backend("eu", "a", BackendBehavior(service_time_s=2 * FIRST_ATTEMPT_TIMEOUT_S))
+    backend = LabBackendServer("eu", "a", BackendBehavior(service_time_s=2 * FIRST_ATTEMPT_TIMEOUT_S))
     slow, down = f"127.0.0.1:{await backend.start()}", f"127.0.0.1:{free_port()}"
     caller = EgressCaller(source="eu", gateways=(down, slow), authorities=("web",), per_second=20, paused="")
     record = await first_record(tmp_path, callers=(caller,))

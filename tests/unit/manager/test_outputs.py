@@ -13,7 +13,12 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from gtm.manager.outputs.dns import compile_zones
-from gtm.manager.outputs.xds import AssignmentOutput, Build, assignment_view, build_assignment
+from gtm.manager.outputs.xds import (
+    AssignmentBuildFunction,
+    AssignmentOutput,
+    assignment_view_name,
+    build_assignment,
+)
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import DnsZone, Document, Routing
 from gtm.model.ids import DocumentKey, Position
@@ -26,7 +31,7 @@ from tests.support.waiting import all_threads_taken, until
 
 CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
 PLANNERS = {"m1": ("eu", "eu"), "m2": ("us", "us"), "m3": ("ap", "ap")}
-EU = assignment_view("eu")
+EU = assignment_view_name("eu")
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +45,7 @@ def _cycle(world: World, before: Cycle | None = None) -> Cycle:
 
 @asynccontextmanager
 async def _output(
-    build: Build | None = None, clock=time.monotonic
+    build: AssignmentBuildFunction | None = None, clock=time.monotonic
 ) -> AsyncIterator[tuple[AssignmentOutput, SnapshotCache]]:
     board = SnapshotCache()
     output = AssignmentOutput(board, CollectorRegistry(), build=build, clock=clock)
@@ -78,7 +83,7 @@ async def test_every_declared_cluster_gets_what_is_built_for_it(world: World) ->
         assert sorted(output.digests) == ["ap", "eu", "us"]
         for cluster in CLUSTERS:
             built = build_snapshot(world, cycle.plan, cluster)
-            assert board.get(assignment_view(cluster)) == built
+            assert board.get(assignment_view_name(cluster)) == built
             assert output.digests[cluster] == built.digest()
         assert output.position(EU) == world.position
 
@@ -128,11 +133,11 @@ async def test_nothing_is_built_again_for_time_alone(world: World) -> None:
         first = _cycle(world)
         output.publish(first)
         await _settled(output)
-        built = board.get(assignment_view("eu"))
+        built = board.get(assignment_view_name("eu"))
         later = world.evolve(clock=world.clock + 1, position=Position(1, 10**6))
         output.publish(_cycle(later, first))
         assert output.settled
-        assert board.get(assignment_view("eu")) is built
+        assert board.get(assignment_view_name("eu")) is built
         assert output.position(EU) == later.position, (
             "what stands is as new as the cycle that left it standing"
         )
@@ -168,7 +173,7 @@ async def test_an_agent_that_comes_waits_for_no_other_clusters_assignment(world:
         output.publish(_cycle(world.evolve(documents=Map(world.documents.items()), position=later), first))
         try:
             await until(lambda: output.position(EU) == later)
-            assert output.position(assignment_view("us")) == world.position
+            assert output.position(assignment_view_name("us")) == world.position
         finally:
             others_may.set()
 
@@ -209,7 +214,7 @@ async def test_clusters_with_agents_elsewhere_get_their_turn_among_changes_witho
         return build_assignment(edition, cluster, before)
 
     async with _output(noted) as (output, board):
-        board.watch(assignment_view("eu"))
+        board.watch(assignment_view_name("eu"))
         cycle = _cycle(world)
 
         def goes_on() -> bool:
@@ -248,7 +253,7 @@ async def test_a_fault_in_one_cluster_doesnt_stop_the_others(world: World) -> No
             await _settled(output)
     assert "assignment_not_built" in [line["event"] for line in logs]
     assert sorted(output.digests) == ["ap", "us"]
-    assert board.get(assignment_view("eu")) is None
+    assert board.get(assignment_view_name("eu")) is None
     assert "a gateway of lead" in output.faults["eu"][0]
     assert not output.faults["us"]
 

@@ -18,7 +18,7 @@ from gtm.manager.outputs.sharding import Shard, withheld_assignment_messages
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
     AssignmentOutput,
-    assignment_view,
+    assignment_view_name,
     build_assignment,
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
@@ -118,7 +118,7 @@ async def test_a_guest_is_built_on_demand_kept_current_and_forgotten_a_while_aft
     async with building(**options) as (output, board, publish):
         await publish(cycle := next_cycle(Cycle(), world))
         guest = min(world.clusters().keys() - output.digests.keys())
-        view = assignment_view(guest)
+        view = assignment_view_name(guest)
         assert output.position(view) is None
         watch = board.watch(view)
         await until(lambda: output.position(view) is not None)
@@ -154,7 +154,7 @@ async def test_a_takeover_of_many_agents_does_not_hold_up_a_failover_for_the_oth
         built.clear()
         is_takeover = True
         for name in (*guests, served):
-            board.watch(assignment_view(name))
+            board.watch(assignment_view_name(name))
         await publish(next_cycle(cycle, health(0, 0, 0, world)))
         assert len(guests.intersection(built[: built.index(served)])) <= 1
         assert guests <= set(built)

@@ -14,8 +14,8 @@ from pydantic import ValidationError
 
 from gtm.notify.message import (
     EVENT_TYPES,
-    Message,
     Notification,
+    NotificationMessage,
     parse_webhook_secrets,
     signed_headers,
     slack_body,
@@ -24,7 +24,7 @@ from gtm.notify.notifier import Notifier
 from gtm.notify.records import CURSORS, DeliveryCursor, log_key
 from gtm.notify.sender import Sender
 from gtm.notify.settings import DestinationSettings, NotificationSettings
-from gtm.notify.webhook import NotDelivered, Webhook
+from gtm.notify.webhook import NotDelivered, WebhookClient
 from gtm.retry import Backoff
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
@@ -36,11 +36,13 @@ LOOPBACK = ("127.0.0.0/8",)
 
 
 def notification(number=1, summary="text"):
-    return Notification(id=f"msg_{number}", at_s=0, message=Message(type=f"test.{number}", summary=summary))
+    return Notification(
+        id=f"msg_{number}", at_s=0, message=NotificationMessage(type=f"test.{number}", summary=summary)
+    )
 
 
 def webhook(directory, url, allowed=LOOPBACK, lookup=lambda _name: ["127.0.0.1"], **changes):
-    return Webhook(DestinationSettings(**destination(directory, url, **changes)), allowed, lookup)
+    return WebhookClient(DestinationSettings(**destination(directory, url, **changes)), allowed, lookup)
 
 
 def test_the_signature_matches_the_test_vector_of_standard_webhooks():
@@ -260,7 +262,9 @@ async def test_a_destination_gets_only_its_event_types_and_the_overflow_notice(t
         ["address.failed", "rollout.ended", "cluster.recovered", "cluster.failover"],
     )
     for number, event_type in enumerate(types, 2):
-        entry = Notification(id=f"msg_{number}", at_s=0, message=Message(type=event_type, summary=""))
+        entry = Notification(
+            id=f"msg_{number}", at_s=0, message=NotificationMessage(type=event_type, summary="")
+        )
         await store.commit([], [Put(log_key(number), msgspec.json.encode(entry))])
     async with (
         Receiver().running() as receiver,

@@ -8,7 +8,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from gtm.incidents.compute import compute_incidents
-from gtm.incidents.facts import ProcessFacts
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.ids import Position
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger
@@ -19,7 +19,7 @@ from gtm.notify.message import Notification, slack_body, webhook_body
 from gtm.notify.recorder import Recorder
 from gtm.notify.records import INCIDENTS, LOG, decode
 from gtm.notify.settings import DestinationSettings, NotificationSettings
-from gtm.notify.webhook import Webhook
+from gtm.notify.webhook import WebhookClient
 from gtm.rollout.transitions import enter_phase
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
@@ -115,7 +115,7 @@ async def test_a_failover_and_its_recovery_carry_the_incident(fleet):
     assert {shown.effect, shown.reaction, shown.next_step} < set(failover.details)
     messages = await fleet.run(120, later(RECOVERED, 3600))
     assert outline(messages[1:]) == [("cluster.recovered", [], [shown.id])]
-    pager = Webhook(DestinationSettings(**OPS, events=[OPENED]), [])
+    pager = WebhookClient(DestinationSettings(**OPS, events=[OPENED]), [])
     assert [pager.wants(Notification(id="1", at_s=0, message=sent)) for sent in messages] == [True, False]
 
 
@@ -164,7 +164,7 @@ async def test_an_override_is_no_failover_and_no_recovery(fleet, reason):
 @pytest.mark.parametrize("ending", ["fixed", "died", "restarted"])
 async def test_a_fault_that_one_manager_sees_stays_open_while_that_manager_sees_it(fleet, ending):
     (fault,) = compute_incidents(
-        HEALTHY, fleet.plan, ProcessFacts(process_name="w-b", errors=["the disk is full"])
+        HEALTHY, fleet.plan, LocalProcessHealth(process_name="w-b", errors=["the disk is full"])
     )
     fleet.extra["w-b"] = [fault]
     assert outline(await fleet.run(300)) == [(OPENED, [fault.id], [])]

@@ -13,7 +13,7 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.rollout import RolloutPhase
-from gtm.notify.conditions import AlertCondition, ConditionChanges, ConditionKind
+from gtm.notify.conditions import AlertCondition, AlertConditionState, ConditionKind
 from gtm.notify.message import Notification
 from gtm.notify.recorder import Recorder
 from gtm.notify.records import (
@@ -21,10 +21,10 @@ from gtm.notify.records import (
     HEAD,
     LOG,
     DeliveryCursor,
-    LogHead,
+    NotificationCheckpoint,
     decode,
-    pack_condition_changes,
-    unpack_condition_changes,
+    pack_condition_state,
+    unpack_condition_state,
 )
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.settings import NotificationSettings
@@ -250,13 +250,13 @@ def test_100_lost_clusters_with_1000_services_fit_in_one_small_record():
         AlertCondition(ConditionKind.OUT, f"cluster-{number}"): frozenset(names[number:])
         for number in range(100)
     }
-    changes = ConditionChanges(plan_time=1.0, active=out, unreported_began=out)
-    assert len(msgspec.json.encode(pack_condition_changes(changes))) < 100_000
-    assert unpack_condition_changes(pack_condition_changes(changes)) == changes
+    changes = AlertConditionState(plan_time=1.0, active=out, unreported_began=out)
+    assert len(msgspec.json.encode(pack_condition_state(changes))) < 100_000
+    assert unpack_condition_state(pack_condition_state(changes)) == changes
 
 
 @pytest.mark.parametrize(
-    ("name", "kind"), [("head", LogHead), ("entry", Notification), ("cursor", DeliveryCursor)]
+    ("name", "kind"), [("head", NotificationCheckpoint), ("entry", Notification), ("cursor", DeliveryCursor)]
 )
 def test_stored_records_keep_their_format(name, kind):
     stored = (Path(__file__).parents[2] / "contract/golden/notifications" / f"{name}.json").read_bytes()

@@ -4,7 +4,7 @@
 import json
 
 from gtm.model.document import Document
-from gtm.policy.diff import ChangeType, diff
+from gtm.policy.diff import DocumentChangeType, diff
 from gtm.policy.load import load_documents
 
 BASE = """apiVersion: gtm.internal/v1alpha1
@@ -31,8 +31,8 @@ def test_added_and_removed() -> None:
     other = read(BASE.replace("name: web", "name: api"))
     changes = diff(read(BASE), other)
     assert [(change.change_type, change.document.name) for change in changes] == [
-        (ChangeType.ADDED, "api"),
-        (ChangeType.REMOVED, "web"),
+        (DocumentChangeType.ADDED, "api"),
+        (DocumentChangeType.REMOVED, "web"),
     ]
     assert str(changes[0]) == "added GlobalService/shop/api"
 
@@ -43,7 +43,7 @@ def test_changed_fields_are_listed_by_path() -> None:
     )
     changed = changed.replace("strategy: weighted", "strategy: weighted, failback: {after: 10m}")
     [change] = diff(read(BASE), read(changed))
-    assert change.change_type is ChangeType.CHANGED
+    assert change.change_type is DocumentChangeType.CHANGED
     assert [str(field) for field in change.fields] == [
         "spec.ports[http]: {name: http, port: 80, protocol: HTTP} -> absent",
         "spec.ports[admin].port: 81 -> 82",

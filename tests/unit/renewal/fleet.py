@@ -13,7 +13,7 @@ from gtm.model.errors import GtmError, StoreUnavailable
 from gtm.model.ids import DocumentKey
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
-from gtm.renewal.job import RenewalSettings, run_renewal
+from gtm.renewal.job import SecretRenewalSettings, run_renewal
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put, Store
@@ -22,10 +22,10 @@ START = datetime(2030, 1, 1, tzinfo=UTC)
 SITES = ("eu", "us")
 CLUSTERS = (*SITES, "ap")
 SITE_KINDS = ("manager", "dns", "etcd", "operator", "root")
-MANAGER_JOB = RenewalSettings(
+MANAGER_JOB = SecretRenewalSettings(
     ca_secret_name="gtm-ca", identity_secret_names=SITE_KINDS, manager_secret_name="manager"
 )
-AGENT_JOB = RenewalSettings(
+AGENT_JOB = SecretRenewalSettings(
     ca_secret_name="edge-ca",
     identity_secret_names=("cluster-agent", "gateway"),
     agent_secret_name="agent",
@@ -93,7 +93,7 @@ class Fleet:
             raise StoreUnavailable("etcd rejected the certificate") from error
         yield self.store
 
-    async def run_job(self, cluster: str, settings: RenewalSettings) -> list[str]:
+    async def run_job(self, cluster: str, settings: SecretRenewalSettings) -> list[str]:
         return await run_renewal(settings, self.secrets[cluster], self.open_store, self.now)
 
     async def advance(self, step: timedelta, offline: Collection[str] = ()) -> list[str]:

@@ -17,7 +17,12 @@ from gtm.federation.ca.operations import init_trust_domain, issue_identity
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import WireError
 from gtm.model.ids import DocumentKey
-from gtm.renewal.agent_request import accept_response, build_signing_request, exchange_key, sign_request
+from gtm.renewal.agent_request import (
+    accept_response,
+    build_signing_request,
+    certificate_exchange_key,
+    sign_request,
+)
 from gtm.renewal.ca_secret import CaSecret, RotationStage
 from gtm.renewal.identity_secret import IdentitySecret
 from gtm.store import keys
@@ -89,7 +94,7 @@ async def test_a_deleted_cluster_is_not_renewed_and_its_job_fails_early(fleet: F
 
 async def test_a_request_that_etcd_lost_is_sent_again(fleet: Fleet) -> None:
     await fleet.advance(10 * DAY)
-    await fleet.store.commit([], [Delete(exchange_key("ap"))])
+    await fleet.store.commit([], [Delete(certificate_exchange_key("ap"))])
     await fleet.advance(HOUR)
     await fleet.advance(HOUR)
     assert fleet.identity("ap", "agent").not_after == fleet.now + 30 * DAY
@@ -105,9 +110,9 @@ async def test_the_names_in_a_request_are_ignored(fleet: Fleet, user: str, path:
         .sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
     )
     value = msgspec.json.encode({"request": request.public_bytes(Encoding.PEM).decode()})
-    await fleet.store.commit([], [Put(exchange_key("ap"), value)])
+    await fleet.store.commit([], [Put(certificate_exchange_key("ap"), value)])
     assert await fleet.run_job("eu", MANAGER_JOB) == []
-    (entry,) = (await fleet.store.list(exchange_key("ap"))).entries
+    (entry,) = (await fleet.store.list(certificate_exchange_key("ap"))).entries
     signed = {"tls.crt": msgspec.json.decode(entry.value)["certificate"].encode()}
     assert names(signed) == names(fleet.secrets["ap"]["agent"])
     verify(signed, fleet.secrets["eu"]["etcd"], fleet.now)  # also rejects a CA certificate
@@ -136,10 +141,10 @@ async def test_a_cluster_without_the_control_key_cannot_issue_control_identities
 )
 async def test_an_invalid_request_does_not_affect_other_clusters(fleet: Fleet, value: bytes) -> None:
     await fleet.advance(10 * DAY)
-    await fleet.store.commit([], [Put(exchange_key("ap"), value)])
+    await fleet.store.commit([], [Put(certificate_exchange_key("ap"), value)])
     assert await fleet.advance(HOUR, offline=["ap"]) == []
     assert fleet.identity("us", "agent").not_after > START + 30 * DAY
-    assert (await fleet.store.list(exchange_key("ap"))).entries[0].value == value
+    assert (await fleet.store.list(certificate_exchange_key("ap"))).entries[0].value == value
 
 
 @pytest.mark.parametrize("wrong", ["nothing", "key", "cluster", "ca", "time"])

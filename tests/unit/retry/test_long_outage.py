@@ -25,7 +25,7 @@ from gtm.federation.identity import workload_api as identity_workload_api
 from gtm.federation.identity.renewal import renew_identities
 from gtm.kubernetes import informer
 from gtm.kubernetes.kubeconfig import CredentialsError
-from gtm.kubernetes.plugins import CachedPlugin
+from gtm.kubernetes.plugins import CachedCredentialPlugin
 from gtm.manager.outputs import external_dns
 from gtm.manager.outputs import xds_handover as handover
 from gtm.manager.outputs.dns import AnswerOutput
@@ -40,7 +40,7 @@ from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store.etcd import channel
 from gtm.store.etcd import store as etcd
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.etcd.watch import WatchStalled
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election, leading_gauge
@@ -164,7 +164,9 @@ async def election(outage):
 
 
 def etcd_store(request_timeout_s=5.0):
-    return EtcdStore(EtcdOptions(("127.0.0.1:1",), request_timeout_s=request_timeout_s), CollectorRegistry())
+    return EtcdStore(
+        EtcdClientConfig(("127.0.0.1:1",), request_timeout_s=request_timeout_s), CollectorRegistry()
+    )
 
 
 @scenario(cap_s=1)
@@ -240,7 +242,7 @@ async def kubernetes_import_controller(outage):
 @scenario(cap_s=10)
 async def kubernetes_credential_plugin(outage):
     """The plugin runs when a request needs it, so the scenario makes a request whenever a run is allowed."""
-    plugin = CachedPlugin(outage.raising(CredentialsError, "failed"))
+    plugin = CachedCredentialPlugin(outage.raising(CredentialsError, "failed"))
     while not outage.over.done():
         await plugin.renew()
         asyncio.get_running_loop().advance_to(plugin._not_before)
@@ -298,7 +300,7 @@ async def dns_publication(outage):
         metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, hosted_provider=None)
     )
     runner = external_dns._PublicationRunner(
-        document, election, external_dns._Metrics(CollectorRegistry()), lambda: None
+        document, election, external_dns._PublicationMetrics(CollectorRegistry()), lambda: None
     )
     runner._publish = outage.raising(OSError)
     runner.set_cycle(Cycle())

@@ -14,7 +14,7 @@ import pytest
 from gtm.model.rollout import RolloutPhase
 from gtm.model.signals import LATENCY_BOUNDS_MS
 from gtm_agent.signals.grading import ChangeUrgency, grade_change
-from gtm_agent.signals.window import Sample, SignalWindow
+from gtm_agent.signals.window import AttemptSample, SignalWindow
 from tests.unit.rollout.fleet import CLUSTERS, SUBSETS, RolloutFleet
 
 RATE, INTERVAL_S, DRIFT_EVERY_S = 20, 5, 30
@@ -35,7 +35,7 @@ GOOD = {"0.2 % errors in both": Version(), "5 % errors in both": Version(error_r
 
 
 def serve(random, version, rate):
-    requests, sample = random.poisson(rate * INTERVAL_S), Sample()
+    requests, sample = random.poisson(rate * INTERVAL_S), AttemptSample()
     buckets = np.searchsorted(LATENCY_BOUNDS_MS, random.lognormal(np.log(version.median_ms), 0.6, requests))
     sample.add("local", int(random.binomial(requests, version.error_ratio)), np.bincount(buckets).tolist())
     return requests, sample

@@ -8,7 +8,7 @@ import msgspec
 import pydantic
 import pytest
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.answer_table.table import AnswerTable
@@ -21,12 +21,12 @@ from gtm.health.target_checks import wanted_checks
 from gtm.model.document.target import ServiceTargetPart
 from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
-from gtm.model.syntax.target_address import target_name
+from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
-from gtm.routing.local_plan import LocalResults, plan_with_local_results
+from gtm.routing.local_plan import ServiceLocalCheckResults, plan_with_local_results
 from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import codec
 from tests.support.dns import ask
@@ -71,7 +71,7 @@ def text_of(reply):
 
 def served(world, count=12, rtype="A", name="web.shop.test", **options):
     """Count the answers of a worker's cache."""
-    cache = ResponseCache(table_of(world, **options), Secrets(), lambda _: 0)
+    cache = ResponseCache(table_of(world, **options), ResponderSettings(), lambda _: 0)
     query = dns.message.make_query(name, rtype).to_wire()
     return Counter(text_of(dns.message.from_wire(cache.answer(query, "10.1.1.1"))) for _ in range(count))
 
@@ -182,7 +182,7 @@ def test_one_address_has_a_check_and_a_health_for_each_host():
 @pytest.mark.parametrize("address", [FRA1, FRA6, LB])
 @pytest.mark.parametrize("fields", [{}, {"port": 80}, {"host": "a.test:8"}, {"port": 80, "host": "[::1]"}])
 def test_the_name_in_a_key(address, fields):
-    assert target_name(ServiceTargetPart(cluster="fra", address=address, **fields).key) == address
+    assert address_in_target_key(ServiceTargetPart(cluster="fra", address=address, **fields).key) == address
 
 
 def test_a_drained_address_leaves_until_the_drain_expires_and_is_not_reported_as_unhealthy():
@@ -229,7 +229,7 @@ def test_a_nodes_own_checks_do_not_bring_a_drained_address_back():
     world = drained(fleet(), FRA1)
     scene = replan(None, world).plan_cache.fleet
     plan = plan_with_local_results(
-        scene, WEB, LocalResults(target_check_results=results(FRA2), is_store_reachable=False)
+        scene, WEB, ServiceLocalCheckResults(target_check_results=results(FRA2), is_store_reachable=False)
     )
     assert answers_of(plan) == {"nyc": (100, NYC)}
 

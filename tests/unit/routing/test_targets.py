@@ -14,7 +14,7 @@ from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, LocalityHeal
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes, WitnessHeartbeat
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
-from gtm.routing.local_plan import LocalResults, plan_with_local_results
+from gtm.routing.local_plan import ServiceLocalCheckResults, plan_with_local_results
 from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import keys
 from gtm.store.fold import restore_world
@@ -298,7 +298,9 @@ def test_a_vote_replans_only_its_service():
 
 
 def local(world, votes=None, **more):
-    found = LocalResults(target_check_results=votes or TargetVotes(), **{"is_store_reachable": False} | more)
+    found = ServiceLocalCheckResults(
+        target_check_results=votes or TargetVotes(), **{"is_store_reachable": False} | more
+    )
     plan = plan_with_local_results(replan(None, world).plan_cache.fleet, WEB, found)
     return plan and answers_of(plan)
 

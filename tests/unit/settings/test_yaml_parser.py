@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.settings.yaml_parser import MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_RESUMPTIONS, read_text
+from gtm.settings.yaml_parser import MAX_BYTES, MAX_DEPTH, MAX_DOCUMENTS, MAX_RESUMPTIONS, parse_yaml_or_json
 
 
 def value_of(text: str) -> object:
-    documents, faults = read_text(text)
+    documents, faults = parse_yaml_or_json(text)
     assert not faults
     return documents[0].value
 
@@ -42,7 +42,7 @@ def test_scalars_follow_the_core_schema(text: str, value: object) -> None:
 
 
 def test_lines_of_every_path_are_known() -> None:
-    documents, _ = read_text("# first\na:\n  b:\n  - 1\n  - c: 2\n---\nd: 3\n")
+    documents, _ = parse_yaml_or_json("# first\na:\n  b:\n  - 1\n  - c: 2\n---\nd: 3\n")
     assert documents[0].line_by_path["a", "b", 1, "c"] == 5
     assert documents[1].first_line == 7
     assert documents[1].line_by_path["d",] == 7
@@ -80,20 +80,20 @@ LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
     ],
 )
 def test_hostile_text_is_refused_with_a_reason(text: str, reason: str) -> None:
-    _, faults = read_text(text)
+    _, faults = parse_yaml_or_json(text)
     assert reason in faults[0].reason
     assert faults[0].fix_hint
 
 
 def test_reading_goes_on_after_a_fault() -> None:
-    documents, faults = read_text("a: 1\n---\nb: [1\n---\nc: 3\n---\nd: 1\nd: 2\n---\ne: 5\n")
+    documents, faults = parse_yaml_or_json("a: 1\n---\nb: [1\n---\nc: 3\n---\nd: 1\nd: 2\n---\ne: 5\n")
     assert [document.value for document in documents] == [{"a": 1}, {"c": 3}, {"e": 5}]
     assert [fault.line for fault in faults] == [4, 8]
     assert documents[2].first_line == 10
 
 
 def test_endless_faults_are_bounded() -> None:
-    _, faults = read_text("---\na: [\n" * 10_000)
+    _, faults = parse_yaml_or_json("---\na: [\n" * 10_000)
     assert len(faults) == MAX_RESUMPTIONS + 1
 
 
@@ -111,10 +111,10 @@ def test_json_reads_as_json(value: dict[str, object]) -> None:
 
 @given(st.text(max_size=200))
 def test_no_text_raises(text: str) -> None:
-    read_text(text)
+    parse_yaml_or_json(text)
 
 
 def test_depth_at_the_bound_is_read() -> None:
     deep = "[" * MAX_DEPTH + "]" * MAX_DEPTH
-    assert not read_text(deep)[1]
-    assert not read_text(f"# yaml\n{deep}")[1]
+    assert not parse_yaml_or_json(deep)[1]
+    assert not parse_yaml_or_json(f"# yaml\n{deep}")[1]

@@ -15,7 +15,7 @@ from gtm.files.write_events import PathEvents
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
 from gtm.standalone import ports
-from gtm.standalone.file_sync import plan_file_change
+from gtm.standalone.file_sync import plan_resource_sync
 from gtm.standalone.resource_file import read_resource_file
 from tests.support.ports import free_port
 from tests.support.standalone import zone
@@ -30,7 +30,9 @@ def path(tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_from_windows_has_the_same_resources(path, encoding):
     path.write_text(zone(), encoding=encoding, newline="\r\n")
-    assert plan_file_change(World(), (), read_resource_file(path)) == plan_file_change(World(), (), zone())
+    assert plan_resource_sync(World(), (), read_resource_file(path)) == plan_resource_sync(
+        World(), (), zone()
+    )
 
 
 def test_another_encoding_is_reported_with_its_line(path):

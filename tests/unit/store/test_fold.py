@@ -8,7 +8,7 @@ import pytest
 from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import DeletionApproval, Epoch, Record
+from gtm.store.codec import DeletionApproval, Epoch, StoreRecord
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.protocol import Change, Entry, Listing
 from tests.support.records import cluster, examples, heartbeat, report, service
@@ -17,7 +17,7 @@ OLD, NEW = 100, 200
 """Cluster ids of etcd before and after a restore."""
 
 
-def _put(world: World, records: Mapping[str, Record | bytes]) -> World:
+def _put(world: World, records: Mapping[str, StoreRecord | bytes]) -> World:
     revision = world.position.revision + 1
     return fold_batch(
         world,
@@ -34,23 +34,25 @@ def _delete(world: World, *gone: str) -> World:
     return fold_batch(world, [Change(key, None, revision) for key in gone], revision)
 
 
-def _listing(records: Mapping[str, Record], revision: int, cluster_id: int = OLD, mod: int = 0) -> Listing:
+def _listing(
+    records: Mapping[str, StoreRecord], revision: int, cluster_id: int = OLD, mod: int = 0
+) -> Listing:
     entries = tuple(Entry(key, codec.encode(records[key]), mod or revision) for key in sorted(records))
     return Listing(entries, revision, cluster_id)
 
 
-def _clusters(count: int) -> dict[str, Record]:
+def _clusters(count: int) -> dict[str, StoreRecord]:
     return {f"config/cluster/_/c{i}": cluster(f"c{i}") for i in range(count)}
 
 
-def _services(count: int, hosts: int = 1) -> dict[str, Record]:
+def _services(count: int, hosts: int = 1) -> dict[str, StoreRecord]:
     return {
         f"config/globalservice/shop/s{i}": service(f"s{i}", *(f"h{j}.s{i}.example.org" for j in range(hosts)))
         for i in range(count)
     }
 
 
-def _started(records: Mapping[str, Record]) -> World:
+def _started(records: Mapping[str, StoreRecord]) -> World:
     return _put(_put(World(), {keys.EPOCH: Epoch(number=1, cluster_id=OLD)}), records)
 
 
@@ -187,7 +189,7 @@ def test_an_older_listing_and_one_of_another_etcd_are_ignored() -> None:
     assert fold_listing(world, _listing({}, revision=99, cluster_id=NEW)) is world
 
 
-def _everything() -> dict[str, Record]:
+def _everything() -> dict[str, StoreRecord]:
     skipped = (keys.EPOCH, keys.CONFIRM)
     return {key: record for key, record in examples().items() if key not in skipped}
 
@@ -215,7 +217,7 @@ def test_a_wiped_store_moves_nothing_but_heartbeats() -> None:
 
 def test_a_restored_store_holds_what_the_snapshot_lacks_and_takes_what_it_has() -> None:
     world = _started({"config/cluster/_/c0": cluster("c0"), "ledger/c0": examples()["ledger/eu-1"]})
-    restored: dict[str, Record] = {
+    restored: dict[str, StoreRecord] = {
         keys.EPOCH: Epoch(number=2, cluster_id=OLD),
         "config/cluster/_/c0": cluster("c0", region="us"),
     }

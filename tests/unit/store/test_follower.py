@@ -242,7 +242,9 @@ async def test_a_confirmed_bulk_deletion_is_never_pending(confirm_as, held) -> N
     with capture_logs() as logs:
         async with _following(store) as (_, seen, _):
             await seen.until(lambda world: len(world.documents) == 300)
-            async with staging.stage(store, writes, previous, confirm_owner_and_reason=confirm_as) as staged:
+            async with staging.stage(
+                store, writes, previous, deletion_approver_and_reason=confirm_as
+            ) as staged:
                 await store.commit(staged.commit_compares, staged.commit_operations)
                 revision = await staging.finish(store)
             world = await seen.until(lambda world: world.position.revision >= revision)

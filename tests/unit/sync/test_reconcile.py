@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from gtm.model.ids import DocumentKey
-from gtm.sync.reconcile import ADOPT, IN_EFFECT, SOURCE, compare, key_of, plural_of
+from gtm.sync.reconcile import ADOPT, IN_EFFECT, SOURCE, compute_sync_diff, key_of, plural_of
 from gtm.sync.status import findings_by_document, render_status, service_state
 
 Tree = dict[str, Any]
@@ -34,7 +34,7 @@ def service(name: str = "web", port: int = 80, **annotations: str) -> Tree:
 
 def stored(*trees: Tree, source: str = "eu") -> list[Tree]:
     """What the fleet has once it follows these objects of a cluster."""
-    return list(compare(trees, [], source, KINDS).to_write.values())
+    return list(compute_sync_diff(trees, [], source, KINDS).to_write.values())
 
 
 def by_hand(tree: Tree) -> Tree:
@@ -45,18 +45,18 @@ def by_hand(tree: Tree) -> Tree:
 
 
 def test_an_object_becomes_a_document_of_its_cluster_and_stays_one() -> None:
-    found = compare([service()], [], "eu", KINDS)
+    found = compute_sync_diff([service()], [], "eu", KINDS)
     (document,) = found.to_write.values()
     assert document["metadata"]["annotations"] == {SOURCE: "eu"}
-    again = compare([service()], [document], "eu", KINDS)
+    again = compute_sync_diff([service()], [document], "eu", KINDS)
     assert (again.to_write, again.to_delete, again.known_results) == ({}, (), {WEB: IN_EFFECT})
-    changed = compare([service(port=81)], [document], "eu", KINDS)
+    changed = compute_sync_diff([service(port=81)], [document], "eu", KINDS)
     assert changed.to_write[WEB]["spec"]["ports"][0]["port"] == 81
 
 
 def test_two_sources_report_a_conflict_and_neither_wins() -> None:
     others = [by_hand(service(port=81)), *stored(service("cart"), source="us")]
-    found = compare([service(), service("cart")], others, "eu", KINDS)
+    found = compute_sync_diff([service(), service("cart")], others, "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
     assert {verdict.reason_code for verdict in found.known_results.values()} == {"Conflict"}
     messages = [verdict.message for verdict in found.known_results.values()]
@@ -66,12 +66,12 @@ def test_two_sources_report_a_conflict_and_neither_wins() -> None:
 
 @pytest.mark.parametrize("tree", [service(), service(port=81, **{ADOPT: "true"})], ids=["equal", "claimed"])
 def test_a_document_may_move_into_the_cluster(tree: Tree) -> None:
-    found = compare([tree], [by_hand(service())], "eu", KINDS)
+    found = compute_sync_diff([tree], [by_hand(service())], "eu", KINDS)
     assert found.to_write[WEB]["metadata"]["annotations"] == {SOURCE: "eu"}
 
 
 def test_a_faulty_object_leaves_its_document_as_it_was() -> None:
-    found = compare([service(port=70000)], stored(service()), "eu", KINDS)
+    found = compute_sync_diff([service(port=70000)], stored(service()), "eu", KINDS)
     assert (found.to_write, found.to_delete) == ({}, ())
     assert found.known_results[WEB].reason_code == "Invalid"
     assert "70000" in found.known_results[WEB].message or "65535" in found.known_results[WEB].message
@@ -83,11 +83,11 @@ def test_only_resources_of_kinds_that_the_cluster_serves_are_deleted() -> None:
         *stored(service("api"), source="us"),
         by_hand(service("old")),
     ]
-    gone = compare([service()], present, "eu", KINDS)
+    gone = compute_sync_diff([service()], present, "eu", KINDS)
     assert gone.to_delete == (DocumentKey("GlobalService", "shop", "cart"),)
     # Its definition is gone, or the whole cluster is new: that says nothing about any document.
-    assert compare([service()], present, "eu", {"Cluster"}).to_delete == ()
-    assert compare([], present, "eu", KINDS).to_delete == ()
+    assert compute_sync_diff([service()], present, "eu", {"Cluster"}).to_delete == ()
+    assert compute_sync_diff([], present, "eu", KINDS).to_delete == ()
 
 
 def gateway(version: str, made: str, server: Tree) -> Tree:
@@ -104,9 +104,9 @@ def test_the_older_of_two_objects_for_one_resource_wins_and_is_reported() -> Non
     spec = {"gatewayClassName": "gtm", "listeners": [listener]}
     api = gateway("gateway.networking.k8s.io/v1", "2026-01-01T00:00:00Z", spec)
     for objects in ([istio, api], [api, istio]):
-        (document,) = compare(objects, [], "eu", KINDS).to_write.values()
+        (document,) = compute_sync_diff(objects, [], "eu", KINDS).to_write.values()
         assert document["apiVersion"] == api["apiVersion"]
-        again = compare(objects, [document], "eu", KINDS)
+        again = compute_sync_diff(objects, [document], "eu", KINDS)
         assert not again.to_write
         (verdict,) = again.known_results.values()
         assert verdict.accepted

@@ -2,12 +2,12 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.health.hysteresis import Thresholds
+from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.ids import Side
 from gtm.model.vote import GatewayReachability
 from gtm.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round, restore_tally
 
-T = Thresholds(rise=5, fall=3)
+T = RiseFallThresholds(rise=5, fall=3)
 IN, OUT = ("g1", Side.INGRESS), ("g1", Side.PUBLIC)
 OFFERED = (IN, OUT)
 

@@ -4,7 +4,7 @@
 import pytest
 from envoy.config.endpoint.v3 import endpoint_pb2
 
-from gtm.xds.internal_hops import InternalHops
+from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import ENDPOINT
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.snapshot import build_snapshot
@@ -20,14 +20,14 @@ def peer_metadata(fleet, hops):
 
 
 def test_redirecting_an_endpoint_adds_no_metadata_namespace(fleet):
-    found = peer_metadata(fleet, InternalHops())
+    found = peer_metadata(fleet, InternalHopInserter())
     assert [each[SOCKET_MATCH]["address"] for each in found] == PEERS
     assert all(set(each) == {SOCKET_MATCH, "gtm"} for each in found)
 
 
 @pytest.mark.parametrize("algorithm", ["ringHash", "maglev"])
 def test_endpoints_have_their_real_address_as_hash_key_while_the_service_hashes(fleet, algorithm):
-    hops = InternalHops()
+    hops = InternalHopInserter()
     hashing = with_rule(
         fleet, f"{{loadBalancer: {{consistentHash: {{useSourceIp: true, {algorithm}: {{}}}}}}}}"
     )

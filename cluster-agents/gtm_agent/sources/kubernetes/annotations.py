@@ -12,11 +12,11 @@ from typing import TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document_base import HOST, LABEL
-from gtm.settings.yaml_parser import read_text
-from gtm_agent.kubernetes.core_types import PortSpec, Service
+from gtm.settings.yaml_parser import parse_yaml_or_json
+from gtm_agent.kubernetes.core_types import KubeService, PortSpec
 from gtm_agent.services import ProbeSpec
 from gtm_agent.settings import ProbeSettings
 from gtm_agent.signal_settings import SignalQueries
@@ -60,7 +60,7 @@ class ExportOptions:
 
 
 def read_export_options(
-    service: Service, last_valid: ExportOptions | None
+    service: KubeService, last_valid: ExportOptions | None
 ) -> tuple[ExportOptions | None, tuple[str, ...]]:
     """Return the export options and their errors. The options are None if the Service cannot be exported."""
     reason = _unexportable_reason(service)
@@ -78,7 +78,7 @@ def protocol_of(port: PortSpec) -> str:
     return _PROTOCOLS.get(declared.lower(), "TCP")
 
 
-def _unexportable_reason(service: Service) -> str:
+def _unexportable_reason(service: KubeService) -> str:
     for label in service.metadata.key:
         if not re.match(LABEL, label):
             return f"{label[:70]!r} isn't a DNS label (RFC 1123); give the Service another name"
@@ -92,15 +92,15 @@ def _unexportable_reason(service: Service) -> str:
     return ""
 
 
-def _tcp_ports(service: Service) -> list[PortSpec]:
+def _tcp_ports(service: KubeService) -> list[PortSpec]:
     return [port for port in service.spec.ports if port.protocol == "TCP"]
 
 
-def _annotation(kube_object: Object, name: str) -> str:
+def _annotation(kube_object: KubernetesObject, name: str) -> str:
     return (kube_object.metadata.annotations or {}).get(name, "")
 
 
-def _port(service: Service, last_valid: ExportOptions | None) -> tuple[PortSpec, str]:
+def _port(service: KubeService, last_valid: ExportOptions | None) -> tuple[PortSpec, str]:
     ports = _tcp_ports(service)
     requested = _annotation(service, PORT)
     if not requested:
@@ -114,7 +114,7 @@ def _port(service: Service, last_valid: ExportOptions | None) -> tuple[PortSpec,
     return fallback, f"{error}; {fallback.name or fallback.port} is used"
 
 
-def read_probe(kube_object: Object, last_valid: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
+def read_probe(kube_object: KubernetesObject, last_valid: ProbeSpec | None) -> tuple[ProbeSpec | None, str]:
     """Return an object's probe and its error. An invalid annotation keeps the last valid probe."""
     name = HEALTH_CHECK if _annotation(kube_object, HEALTH_CHECK) else PROBE
     if not _annotation(kube_object, name):
@@ -130,7 +130,9 @@ def read_probe(kube_object: Object, last_valid: ProbeSpec | None) -> tuple[Probe
         return last_valid, f"annotation {name}: {error}; {effect}"
 
 
-def read_signals(kube_object: Object, last_valid: SignalQueries | None) -> tuple[SignalQueries | None, str]:
+def read_signals(
+    kube_object: KubernetesObject, last_valid: SignalQueries | None
+) -> tuple[SignalQueries | None, str]:
     """Return an object's signal queries and their error. An invalid annotation keeps the last valid ones."""
     try:
         return (
@@ -141,12 +143,12 @@ def read_signals(kube_object: Object, last_valid: SignalQueries | None) -> tuple
         return last_valid, f"annotation {SIGNALS}: {error}; {effect}"
 
 
-def _parse(kube_object: Object, annotation_name: str, model: type[_Model]) -> _Model:
+def _parse(kube_object: KubernetesObject, annotation_name: str, model: type[_Model]) -> _Model:
     """Parse an annotation that holds YAML. Raises ValueError with the reason."""
     text = _annotation(kube_object, annotation_name)
     if len(text) > _MAX_TEXT[annotation_name]:
         raise ValueError(f"is longer than {_MAX_TEXT[annotation_name]} characters")
-    documents, errors = read_text(text)
+    documents, errors = parse_yaml_or_json(text)
     if errors or len(documents) != 1:
         raise ValueError("; ".join(problem.reason for problem in errors) or "is empty")
     try:
@@ -158,7 +160,7 @@ def _parse(kube_object: Object, annotation_name: str, model: type[_Model]) -> _M
         raise ValueError("; ".join(messages)) from error
 
 
-def published_addresses(kube_object: Object, status_addresses: Iterable[str]) -> tuple[str, ...]:
+def published_addresses(kube_object: KubernetesObject, status_addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the addresses of an object's annotation, or else those of its status.
 
     An invalid annotation gives none, which means unknown: the status of such an object may be unreachable.
@@ -169,11 +171,11 @@ def published_addresses(kube_object: Object, status_addresses: Iterable[str]) ->
     return () if address_errors(kube_object) else tuple(map(_canonical_address, words))
 
 
-def has_address_annotation(kube_object: Object) -> bool:
+def has_address_annotation(kube_object: KubernetesObject) -> bool:
     return bool(_address_words(kube_object))
 
 
-def address_errors(kube_object: Object) -> tuple[str, ...]:
+def address_errors(kube_object: KubernetesObject) -> tuple[str, ...]:
     """Return the validation error of an object's address annotation, if it has one."""
     errors = map(_address_error, _address_words(kube_object))
     error = next(filter(None, errors), "")
@@ -182,7 +184,7 @@ def address_errors(kube_object: Object) -> tuple[str, ...]:
     return (f"annotation {ADDRESS}: {error}; any addresses published before stay in effect",) if error else ()
 
 
-def _address_words(kube_object: Object) -> list[str]:
+def _address_words(kube_object: KubernetesObject) -> list[str]:
     return _annotation(kube_object, ADDRESS).replace(",", " ").split()
 
 

@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.document_base import LABEL
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Exposure, ServicePort
-from gtm_agent.kubernetes.events import EventSubject
+from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.services import LoadBalancerAddress, ProbeSpec
 from gtm_agent.signal_settings import SignalQueries
@@ -43,12 +43,12 @@ SERVICE = "gtm.internal/service"
 
 RouteObjectKey = tuple[str, ServiceKey]
 """Kind and name of an object."""
-ObjectError = tuple[EventSubject, str]
+ObjectError = tuple[KubeEventSubject, str]
 """A validation error and the object that has it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _RouteEntry:
+class _RouteIndexEntry:
     """A parsed object.
 
     `export_label_value` is its own or its Gateway's; `is_own_export_label_true` reflects only its own.
@@ -89,8 +89,8 @@ class RouteIndex:
         self._gateways: dict[ServiceKey, KubeGateway] = {}
         self._gateway_errors: dict[ServiceKey, tuple[ObjectError, ...]] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
-        self._entries: dict[RouteObjectKey, _RouteEntry] = {}
-        self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteEntry]] = {}
+        self._entries: dict[RouteObjectKey, _RouteIndexEntry] = {}
+        self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteIndexEntry]] = {}
         self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
         self._changed_services: set[ServiceKey] = set()
 
@@ -132,9 +132,9 @@ class RouteIndex:
         touched, self._changed_services = self._changed_services, set()
         return touched
 
-    def services_using(self, backend_service: ServiceKey) -> Iterable[ServiceKey]:
+    def services_using(self, backend_kube_service: ServiceKey) -> Iterable[ServiceKey]:
         """Return the GlobalServices that use a Service as a backend."""
-        return self._services_by_backend.get(backend_service, {}).values()
+        return self._services_by_backend.get(backend_kube_service, {}).values()
 
     def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedRouteHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
@@ -176,7 +176,9 @@ class RouteIndex:
         errors: list[ObjectError] = []
         for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items()):
             if entry.is_own_export_label_true:
-                errors += [(EventSubject(kind, name, entry.object_uid), message) for message in entry.errors]
+                errors += [
+                    (KubeEventSubject(kind, name, entry.object_uid), message) for message in entry.errors
+                ]
             if entry.is_exported(has_service_export):
                 errors += entry.address_annotation_errors
         return [
@@ -184,20 +186,20 @@ class RouteIndex:
             for subject, message in dict.fromkeys(errors)
         ]
 
-    def first_invalid_object(self, key: ServiceKey) -> EventSubject | None:
+    def first_invalid_object(self, key: ServiceKey) -> KubeEventSubject | None:
         """Return the first object that has validation errors."""
         invalid = (
             (object_key, entry)
             for object_key, entry in sorted(self._entries_by_service.get(key, {}).items())
             if entry.errors
         )
-        return next((EventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
+        return next((KubeEventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
 
     def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
         is_gateway_exported = any(_export_label(self._gateways.get(parent)) for parent in parents_of(route))
         errors = [error for parent in parents_of(route) for error in self._gateway_errors.get(parent, ())]
         if has_address_annotation(route):
-            subject = EventSubject(*object_key, route.metadata.uid)
+            subject = KubeEventSubject(*object_key, route.metadata.uid)
             errors.append((subject, f"annotation {ADDRESS}: is ignored on a route; set it on the Gateway"))
         self._put(
             object_key, route, read_route(route, self._gateways), is_gateway_exported or None, tuple(errors)
@@ -206,7 +208,7 @@ class RouteIndex:
     def _put(
         self,
         object_key: RouteObjectKey,
-        kube_object: Object | None,
+        kube_object: KubernetesObject | None,
         parsed_route: ParsedRoute | None,
         gateway_export_label: bool | None,
         address_annotation_errors: tuple[ObjectError, ...] = (),
@@ -231,8 +233,8 @@ class RouteIndex:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.global_service
 
 
-def _address_errors(object_kind: str, kube_object: Object) -> tuple[ObjectError, ...]:
-    subject = EventSubject(object_kind, kube_object.metadata.key, kube_object.metadata.uid)
+def _address_errors(object_kind: str, kube_object: KubernetesObject) -> tuple[ObjectError, ...]:
+    subject = KubeEventSubject(object_kind, kube_object.metadata.key, kube_object.metadata.uid)
     return tuple((subject, message) for message in address_errors(kube_object))
 
 
@@ -243,7 +245,7 @@ def _with_address_annotation_of(previous_gateway: KubeGateway, gateway: KubeGate
     return msgspec.structs.replace(gateway, metadata=metadata)
 
 
-def _export_label(kube_object: Object | None) -> bool | None:
+def _export_label(kube_object: KubernetesObject | None) -> bool | None:
     value = (kube_object.metadata.labels or {}).get(EXPORT) if kube_object else None
     return None if value is None else value == "true"
 
@@ -256,11 +258,11 @@ def _missing_host_or_backend(parsed_route: ParsedRoute) -> Iterator[str]:
 
 def _build_entry(
     object_key: RouteObjectKey,
-    kube_object: Object,
+    kube_object: KubernetesObject,
     parsed_route: ParsedRoute,
-    previous_entry: _RouteEntry | None,
+    previous_entry: _RouteIndexEntry | None,
     export_label_value: bool | None,
-) -> _RouteEntry:
+) -> _RouteIndexEntry:
     """Build an object's entry. Previous values replace an empty status or an invalid annotation."""
     key = object_key[1]
     errors = [*parsed_route.errors, *_missing_host_or_backend(parsed_route)]
@@ -278,7 +280,7 @@ def _build_entry(
     signals, signals_error = read_signals(
         kube_object, previous_entry.signal_queries if previous_entry else None
     )
-    return _RouteEntry(
+    return _RouteIndexEntry(
         global_service=ServiceKey(key.namespace, name),
         object_uid=kube_object.metadata.uid,
         creation_timestamp=kube_object.metadata.creation_timestamp,

@@ -21,8 +21,8 @@ from gtm_agent.kubernetes.ingress_types import (
     IngressBackend,
     IngressLoadBalancerAddress,
     KubeGateway,
+    KubeGatewayListener,
     KubeRoute,
-    Listener,
     ParentRef,
 )
 from gtm_agent.services import LoadBalancerAddress
@@ -31,7 +31,7 @@ from gtm_agent.sources.kubernetes.annotations import published_addresses
 HTTP, HTTPS = 80, 443
 _USES_TLS = {"HTTP": False, "HTTPS": True, "TLS": True}
 """The listener protocols that route by host name, and whether each uses TLS."""
-Gateways = Mapping[ServiceKey, KubeGateway]
+KubeGatewaysByKey = Mapping[ServiceKey, KubeGateway]
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ def _port(load_balancer: IngressLoadBalancerAddress, has_tls: bool) -> int:
     return standard_port if standard_port in listed_ports or not listed_ports else listed_ports[0]
 
 
-def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
+def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> ParsedRoute:
     """Parse a route, ignoring the Gateways that rejected it."""
     spec, namespace = route.spec, route.metadata.namespace
     declared_hosts: list[str] = []
@@ -110,7 +110,7 @@ def read_route(route: KubeRoute, gateways: Gateways) -> ParsedRoute:
         gateway = gateways.get(ServiceKey(parent.namespace or namespace, parent.name))
         if parent.kind != "Gateway" or gateway is None or _is_rejected(route, parent):
             continue
-        matching: list[Listener] = []
+        matching: list[KubeGatewayListener] = []
         for listener in _listeners(gateway, parent):
             hosts = list(_intersect_hosts(spec.hostnames or (), listener.hostname or ""))
             declared_hosts += hosts
@@ -164,7 +164,7 @@ def _is_same_parent(route: KubeRoute, first: ParentRef, second: ParentRef) -> bo
     )
 
 
-def _listeners(gateway: KubeGateway, parent: ParentRef) -> Iterator[Listener]:
+def _listeners(gateway: KubeGateway, parent: ParentRef) -> Iterator[KubeGatewayListener]:
     for listener in gateway.spec.listeners:
         is_selected = parent.section_name in (None, listener.name) and parent.port in (None, listener.port)
         if is_selected and listener.protocol in _USES_TLS:

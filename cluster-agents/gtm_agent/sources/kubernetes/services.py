@@ -16,22 +16,22 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import TypeVar
 
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ClusterService
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 from gtm.model.report import ServicePort
-from gtm_agent.kubernetes.core_types import EndpointSlice, Service, SliceEndpoint
-from gtm_agent.kubernetes.events import EventSubject
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService, SliceEndpoint
+from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.service_export import (
-    Condition,
+    KubeStatusCondition,
     ServiceExport,
     ValidatedExportMetadata,
     export_conditions,
     exported_metadata,
 )
-from gtm_agent.services import DesiredEndpoint, DesiredService, LoadBalancerAddress, Services
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices, LoadBalancerAddress
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     ExportOptions,
@@ -55,7 +55,7 @@ _NO_LOCALITY = Locality()
 T = TypeVar("T")
 
 
-class Inventory:
+class KubernetesInventory:
     """Caches Kubernetes objects. The `update_…` methods apply changes; `services` returns the result.
 
     With `publish_load_balancers`, clients are sent to the load balancers of exported Services.
@@ -65,7 +65,7 @@ class Inventory:
         self._publishes_addresses = publish_load_balancers
         self.errors: dict[ServiceKey, tuple[str, ...]] = {}
         """The errors that prevent each service from being exported as requested."""
-        self._services: dict[ServiceKey, Service] = {}
+        self._services: dict[ServiceKey, KubeService] = {}
         self._service_by_slice: dict[ServiceKey, ServiceKey] = {}
         self._slices: dict[ServiceKey, dict[str, EndpointSlice]] = {}
         self._exports: dict[ServiceKey, ServiceExport] = {}
@@ -74,13 +74,13 @@ class Inventory:
         self._export_options: dict[ServiceKey, ExportOptions] = {}
         self._conflicts: Mapping[ServiceKey, Sequence[ExportConflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
-        self._desired: dict[ServiceKey, DesiredService] = {}
+        self._desired: dict[ServiceKey, DiscoveredService] = {}
         self.route_index = RouteIndex()
         self._dirty_services: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()
         self._changed_pods: set[ServiceKey] = set()
 
-    def service(self, key: ServiceKey) -> Service | None:
+    def service(self, key: ServiceKey) -> KubeService | None:
         """Return a Service, whether or not it is exported."""
         return self._services.get(key)
 
@@ -92,18 +92,18 @@ class Inventory:
             if key in self._services
         ]
 
-    def event_subject(self, key: ServiceKey) -> EventSubject | None:
+    def event_subject(self, key: ServiceKey) -> KubeEventSubject | None:
         """Return the object that configures a service's export."""
         service = self._services.get(key)
         return (
-            EventSubject("Service", key, service.metadata.uid)
+            KubeEventSubject("Service", key, service.metadata.uid)
             if service
             else self.route_index.first_invalid_object(key)
         )
 
-    def errors_by_object(self) -> dict[EventSubject, tuple[str, ...]]:
+    def errors_by_object(self) -> dict[KubeEventSubject, tuple[str, ...]]:
         """Return `errors`, grouped by the object that has them."""
-        by_subject: dict[EventSubject, dict[str, None]] = {}
+        by_subject: dict[KubeEventSubject, dict[str, None]] = {}
         for key, messages in self.errors.items():
             route_errors = self.route_index.object_errors(key, has_service_export=key in self._exports)
             subjects = {message: subject for subject, message in route_errors}
@@ -122,7 +122,7 @@ class Inventory:
         }
         return tuple(sorted(addresses))
 
-    def update_services(self, changes: Iterable[ObjectChange[Service]]) -> None:
+    def update_services(self, changes: Iterable[ObjectChange[KubeService]]) -> None:
         for change in changes:
             _set_or_remove(self._services, change.key, change.object)
             self._dirty_services.add(change.key)
@@ -139,7 +139,9 @@ class Inventory:
             key for key in {*before, *conflicts} if before.get(key) != conflicts.get(key)
         )
 
-    def pending_export_conditions(self, now_timestamp: str) -> dict[ServiceKey, tuple[Condition, ...]]:
+    def pending_export_conditions(
+        self, now_timestamp: str
+    ) -> dict[ServiceKey, tuple[KubeStatusCondition, ...]]:
         """Return the new conditions of each outdated ServiceExport, as of the last `services` call."""
         pending = {}
         for key in self._outdated_exports & self._exports.keys():
@@ -173,7 +175,7 @@ class Inventory:
             if before is not None and not self._slices[before]:
                 del self._slices[before]
 
-    def update_nodes(self, changes: Iterable[ObjectChange[Object]]) -> None:
+    def update_nodes(self, changes: Iterable[ObjectChange[KubernetesObject]]) -> None:
         """Record node localities. A deleted node keeps its locality, because its pods are removed later."""
         for change in changes:
             if change.object is not None:
@@ -183,7 +185,7 @@ class Inventory:
                     self._locality_by_node[change.key.name] = locality
                     self._changed_nodes.add(change.key.name)
 
-    def update_pods(self, changes: Iterable[ObjectChange[Object]]) -> None:
+    def update_pods(self, changes: Iterable[ObjectChange[KubernetesObject]]) -> None:
         """Record pod labels, which subsets select by, and the ports that bypass an injected sidecar."""
         for change in changes:
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
@@ -194,11 +196,11 @@ class Inventory:
                 _set_or_remove(self._labels_by_pod, change.key, labels if change.object else None)
                 self._changed_pods.add(change.key)
 
-    def all_services(self) -> Services:
+    def all_services(self) -> DiscoveredServices:
         """Return all desired services, even if nothing changed since the last call."""
         return self.services() or dict(self._desired)
 
-    def services(self) -> Services | None:
+    def services(self) -> DiscoveredServices | None:
         """Return all desired services, or None if nothing changed since the last call."""
         if self._changed_nodes or self._changed_pods:
             self._dirty_services.update(key for key in self._desired if self._has_changed_node_or_pod(key))
@@ -227,7 +229,7 @@ class Inventory:
             for endpoint in endpoint_slice.endpoints or ()
         )
 
-    def _build_desired_service(self, key: ServiceKey) -> DesiredService | None:
+    def _build_desired_service(self, key: ServiceKey) -> DiscoveredService | None:
         """Build a service from an exported Service, exported hosts, or both. With both, only the Service's
         endpoints decide its health, and clients are sent to the load balancers of the hosts.
         """
@@ -252,7 +254,7 @@ class Inventory:
 
     def _service_from_hosts(
         self, key: ServiceKey, exported_hosts: ExportedRouteHosts
-    ) -> DesiredService | None:
+    ) -> DiscoveredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
             str(backend.service): backend
@@ -263,7 +265,7 @@ class Inventory:
             error = "its hosts route only to ExternalName Services, whose health is unknown"
             self.errors[key] = (*self.errors.get(key, ()), error)
             return None
-        return DesiredService(
+        return DiscoveredService(
             key=key,
             ports=(exported_hosts.port,),
             endpoints=tuple(
@@ -283,7 +285,7 @@ class Inventory:
         service = self._services.get(key)
         return service is not None and service.spec.type == "ExternalName"
 
-    def _endpoints(self, backend: BackendServiceRef) -> tuple[DesiredEndpoint, ...]:
+    def _endpoints(self, backend: BackendServiceRef) -> tuple[DiscoveredEndpoint, ...]:
         service = self._services.get(backend.service)
         if service is None:
             return ()
@@ -297,7 +299,7 @@ class Inventory:
             backend.service.namespace, [port.name], slices, self._locality_by_node, self._labels_by_pod
         )
 
-    def _read_service(self, key: ServiceKey) -> DesiredService | None:
+    def _read_service(self, key: ServiceKey) -> DiscoveredService | None:
         service = self._services.get(key)
         labelled = service is not None and (service.metadata.labels or _NO_LABELS).get(EXPORT) == "true"
         if service is None or not (labelled or key in self._exports):
@@ -321,7 +323,7 @@ class Inventory:
             port for port in service.spec.ports if port.protocol == "TCP" and port != options.primary_port
         ]
         ports = (options.primary_port, *others)
-        return DesiredService(
+        return DiscoveredService(
             key=key,
             ports=tuple(
                 ServicePort(
@@ -345,13 +347,13 @@ class Inventory:
             else None,
         )
 
-    def _address_errors(self, service: Service) -> tuple[str, ...]:
+    def _address_errors(self, service: KubeService) -> tuple[str, ...]:
         if has_address_annotation(service) and not self._publishes_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
         return address_errors(service)
 
 
-def _cluster_service(service: Service, options: ExportOptions) -> ClusterService:
+def _cluster_service(service: KubeService, options: ExportOptions) -> ClusterService:
     spec = service.spec
     opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
     others = [
@@ -370,7 +372,7 @@ def _cluster_service(service: Service, options: ExportOptions) -> ClusterService
     )
 
 
-def _load_balancers(service: Service, port: int) -> tuple[LoadBalancerAddress, ...] | None:
+def _load_balancers(service: KubeService, port: int) -> tuple[LoadBalancerAddress, ...] | None:
     """Return a Service's load balancers: () while they are pending, and None if it will have none."""
     if service.spec.type != "LoadBalancer" and not has_address_annotation(service):
         return None
@@ -384,7 +386,7 @@ def _load_balancers(service: Service, port: int) -> tuple[LoadBalancerAddress, .
 
 
 def _build_export(
-    service: Service, export: ServiceExport | None, metadata: ValidatedExportMetadata
+    service: KubeService, export: ServiceExport | None, metadata: ValidatedExportMetadata
 ) -> Export:
     """Describe the export with all its ports, including those that gateways cannot carry."""
     origin = export or service
@@ -418,7 +420,7 @@ def _set_or_remove(mapping: dict[ServiceKey, T], key: ServiceKey, value: T | Non
 
 
 def _slices_of_ip_family(
-    service: Service, slices: Iterable[EndpointSlice], *, keep_all_ip_families: bool
+    service: KubeService, slices: Iterable[EndpointSlice], *, keep_all_ip_families: bool
 ) -> Iterator[EndpointSlice]:
     """Select one IP family, because a dual-stack Service lists each pod twice. `keep_all_ip_families`
     keeps both, for a headless Service.
@@ -445,9 +447,9 @@ def _endpoints(
     slices: Iterable[EndpointSlice],
     locality_by_node: Mapping[str, Locality],
     labels_by_pod: Mapping[ServiceKey, Mapping[str, str]],
-) -> tuple[DesiredEndpoint, ...]:
+) -> tuple[DiscoveredEndpoint, ...]:
     """Return the endpoints sorted by address. An endpoint listed in two slices gets the healthier state."""
-    by_socket: dict[tuple[str, int], DesiredEndpoint] = {}
+    by_socket: dict[tuple[str, int], DiscoveredEndpoint] = {}
     for endpoint_slice in slices:
         numbers = {
             slice_port.name or "": slice_port.port
@@ -464,7 +466,7 @@ def _endpoints(
             if port is None or not endpoint.addresses or (terminating and not serving):
                 continue
             socket = (endpoint.addresses[0], port)
-            desired = DesiredEndpoint(
+            desired = DiscoveredEndpoint(
                 address=endpoint.addresses[0],
                 port=port,
                 additional_ports_by_name=additional_ports,
@@ -479,7 +481,7 @@ def _endpoints(
     return tuple(by_socket[socket] for socket in sorted(by_socket))
 
 
-def _health_rank(endpoint: DesiredEndpoint) -> tuple[bool, bool]:
+def _health_rank(endpoint: DiscoveredEndpoint) -> tuple[bool, bool]:
     return endpoint.ready, not endpoint.draining
 
 

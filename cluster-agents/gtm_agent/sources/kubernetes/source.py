@@ -13,22 +13,22 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.kubernetes.client import KubernetesApi
 from gtm.kubernetes.informer import Informer, InformerMetrics, WatchedResource
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ClusterService
 from gtm.model.multicluster_service import ExportConflict
-from gtm_agent.kubernetes.core_types import EndpointSlice, Kind, Service
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
-from gtm_agent.services import Services
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.services import DiscoveredServices
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 from gtm_agent.sources.kubernetes.status_writer import ExportStatusWriter
 
 BATCH_WINDOW_S = 0.01
 """Changes within this time are batched, because deleting a pod changes several slices."""
 
 SERVICES = WatchedResource(
-    "services", ("/api/v1/services",), Service, keep_on_mass_deletion=True, never_empty=True
+    "services", ("/api/v1/services",), KubeService, keep_on_mass_deletion=True, never_empty=True
 )
 SLICES = WatchedResource(
     "endpointslices",
@@ -37,8 +37,8 @@ SLICES = WatchedResource(
     keep_on_mass_deletion=True,
     never_empty=True,
 )
-NODES = WatchedResource("nodes", ("/api/v1/nodes",), Object, metadata_only=True)
-PODS = WatchedResource("pods", ("/api/v1/pods",), Object, metadata_only=True)
+NODES = WatchedResource("nodes", ("/api/v1/nodes",), KubernetesObject, metadata_only=True)
+PODS = WatchedResource("pods", ("/api/v1/pods",), KubernetesObject, metadata_only=True)
 EXPORTS = WatchedResource(
     "serviceexports",
     tuple(f"/apis/multicluster.x-k8s.io/{version}/serviceexports" for version in ("v1beta1", "v1alpha1")),
@@ -89,7 +89,7 @@ class KubernetesSource:
         kinds_to_publish_addresses_of: Collection[str] = (),
     ) -> None:
         self._api = api
-        self._inventory = inventory = Inventory(
+        self._inventory = inventory = KubernetesInventory(
             publish_load_balancers="service" in kinds_to_publish_addresses_of
         )
         self.metrics = InformerMetrics(registry)
@@ -109,7 +109,7 @@ class KubernetesSource:
             "gtm_source_faults", "Services that cannot be exported as configured", registry=registry
         ).set_function(lambda: len(inventory.errors))
 
-    def service(self, key: ServiceKey) -> Service | None:
+    def service(self, key: ServiceKey) -> KubeService | None:
         """Return the last known state of a Service, whether or not it is exported."""
         return self._inventory.service(key)
 
@@ -146,7 +146,7 @@ class KubernetesSource:
             for kind, resource in ROUTES.items():
                 yield self._informer(resource, partial(route_index.update_routes, kind))
 
-    async def run(self, on_services: Callable[[Services], None]) -> None:
+    async def run(self, on_services: Callable[[DiscoveredServices], None]) -> None:
         """Report the services once they are known and after every change; never returns."""
         async with asyncio.TaskGroup() as group:
             for informer in self._informers:
@@ -177,9 +177,11 @@ class KubernetesSource:
             pods_listed.set()
 
     def _informer(
-        self, resource: WatchedResource[Kind], apply_changes: Callable[[Iterable[ObjectChange[Kind]]], None]
-    ) -> Informer[Kind]:
-        def on_changes(changes: list[ObjectChange[Kind]]) -> None:
+        self,
+        resource: WatchedResource[KubeObjectT],
+        apply_changes: Callable[[Iterable[ObjectChange[KubeObjectT]]], None],
+    ) -> Informer[KubeObjectT]:
+        def on_changes(changes: list[ObjectChange[KubeObjectT]]) -> None:
             apply_changes(changes)
             self._changed.set()
 

@@ -21,12 +21,12 @@ from gtm.kubernetes.client import (
     KubernetesApiError,
     retry_after,
 )
-from gtm.kubernetes.objects import Object
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
 from gtm.retry import Backoff
 from gtm.waiting import wait_for_event
-from gtm_agent.kubernetes.events import EventSubject, warning_event
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.kubernetes.events import KubeEventSubject, warning_event
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 
 _log = structlog.get_logger()
 
@@ -35,7 +35,7 @@ WRITE_INTERVAL_S, RETRY_DELAY_S = 1.0, 20.0
 MAX_REJECTED_WRITES = 10
 """A round stops after this many rejections, because the remaining writes would probably fail too."""
 ErrorMessages = tuple[str, ...]
-Write = tuple[str, str, object, str]
+KubeWriteRequest = tuple[str, str, object, str]
 """Method, path, body and content type."""
 
 
@@ -45,15 +45,15 @@ class ExportStatusWriter:
     """
 
     def __init__(
-        self, api: KubernetesApi, inventory: Inventory, get_exports_api_path: Callable[[], str]
+        self, api: KubernetesApi, inventory: KubernetesInventory, get_exports_api_path: Callable[[], str]
     ) -> None:
         self._api = api
         self._inventory = inventory
         self._exports_path = get_exports_api_path
         self._changed = asyncio.Event()
         self._errors: dict[ServiceKey, ErrorMessages] = {}
-        self._by_object: dict[EventSubject, ErrorMessages] = {}
-        self._pending_events: dict[EventSubject, ErrorMessages] = {}
+        self._by_object: dict[KubeEventSubject, ErrorMessages] = {}
+        self._pending_events: dict[KubeEventSubject, ErrorMessages] = {}
         self._last_error = ""
 
     def collect_errors(self) -> None:
@@ -101,7 +101,7 @@ class ExportStatusWriter:
             self._conditions(now), self._events(now)
         ):
             try:
-                await self._api.send(method, path, Object, body, content_type=content_type)
+                await self._api.send(method, path, KubernetesObject, body, content_type=content_type)
             except KubernetesApiError as error:
                 if error.retry_after_s:
                     raise
@@ -117,14 +117,18 @@ class ExportStatusWriter:
                 del self._pending_events[subject]
         return rejected
 
-    def _conditions(self, now_timestamp: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
+    def _conditions(
+        self, now_timestamp: str
+    ) -> Iterator[tuple[KubeEventSubject | None, ErrorMessages, KubeWriteRequest]]:
         base = self._exports_path().removesuffix("serviceexports")
         for key, conditions in self._inventory.pending_export_conditions(now_timestamp).items():
             status = {"status": {"conditions": msgspec.to_builtins(conditions)}}
             path = f"{base}namespaces/{key.namespace}/serviceexports/{key.name}/status"
             yield None, (), ("PATCH", path, status, MERGE)
 
-    def _events(self, now_timestamp: str) -> Iterator[tuple[EventSubject | None, ErrorMessages, Write]]:
+    def _events(
+        self, now_timestamp: str
+    ) -> Iterator[tuple[KubeEventSubject | None, ErrorMessages, KubeWriteRequest]]:
         for subject, messages in list(self._pending_events.items()):
             path = f"/api/v1/namespaces/{subject.object_key.namespace}/events"
             yield (

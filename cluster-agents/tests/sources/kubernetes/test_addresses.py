@@ -6,10 +6,10 @@ import pytest
 
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm_agent.kubernetes.core_types import Service
+from gtm_agent.kubernetes.core_types import KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 
 WEB = ServiceKey("shop", "web")
 STATUS = {"loadBalancer": {"ingress": [{"ip": "10.0.0.1"}]}}
@@ -28,7 +28,7 @@ def change(kind, name="web", address=None, *, labelled=True, annotations=None, *
 
 def put_service(inventory, address=None, *, kind="LoadBalancer", status=STATUS, **options):
     spec = {"type": kind, "ports": [{"name": "sql", "port": 80}, {"name": "admin", "port": 9000}]}
-    inventory.update_services(change(Service, address=address, spec=spec, status=status, **options))
+    inventory.update_services(change(KubeService, address=address, spec=spec, status=status, **options))
 
 
 def put_ingress(inventory, address=None, *, status=STATUS, **options):
@@ -65,7 +65,7 @@ def kinds_with_errors(inventory):
 
 @pytest.fixture
 def inventory():
-    return Inventory(publish_load_balancers=True)
+    return KubernetesInventory(publish_load_balancers=True)
 
 
 KINDS = {"Service": put_service, "Ingress": put_ingress, "Gateway": put_gateway}
@@ -157,7 +157,7 @@ def test_exported_ingress_takes_precedence_over_the_service(inventory):
 
 
 def test_services_are_not_published_by_default():
-    inventory = Inventory()
+    inventory = KubernetesInventory()
     put_service(inventory)
     assert published(inventory) is None
     assert not inventory.errors

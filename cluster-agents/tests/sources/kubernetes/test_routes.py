@@ -8,11 +8,11 @@ from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Exposure, Served
 from gtm_agent.health.summary import evaluate_endpoints, summarize
-from gtm_agent.kubernetes.core_types import EndpointSlice, Kind, Service
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
-from gtm_agent.services import DesiredService, EndpointProbeStatus, LoadBalancerAddress, ProbeKind
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.services import DiscoveredService, EndpointProbeStatus, LoadBalancerAddress, ProbeKind
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 
 Tree = dict[str, object]
 SHOP = ServiceKey("shop", "shop")
@@ -24,12 +24,12 @@ def meta(name: str, labels: Tree | None = None, namespace: str = "shop", **other
     return {"namespace": namespace, "name": name, "labels": labels, "creationTimestamp": MADE} | others
 
 
-def change(tree: Tree, kind: type[Kind]) -> ObjectChange[Kind]:
+def change(tree: Tree, kind: type[KubeObjectT]) -> ObjectChange[KubeObjectT]:
     found = msgspec.convert(tree, kind)
     return ObjectChange(found.metadata.key, found)
 
 
-def turn(made: Inventory, name: str, *ready: bool) -> None:
+def turn(made: KubernetesInventory, name: str, *ready: bool) -> None:
     """What is known of a Service's pods."""
     endpoints = [
         {"addresses": [f"10.{len(name)}.0.{index}"], "conditions": {"ready": one}}
@@ -43,12 +43,12 @@ def turn(made: Inventory, name: str, *ready: bool) -> None:
     made.update_slices([change(part, EndpointSlice)])
 
 
-def cluster(**pods: tuple[bool, ...]) -> Inventory:
+def cluster(**pods: tuple[bool, ...]) -> KubernetesInventory:
     """Services with pods that are ready or not; none of them is exported."""
-    made = Inventory()
+    made = KubernetesInventory()
     for name, ready in pods.items():
         spec = {"ports": [{"name": "http", "port": 80}], "clusterIP": "10.96.0.1"}
-        made.update_services([change({"metadata": meta(name), "spec": spec}, Service)])
+        made.update_services([change({"metadata": meta(name), "spec": spec}, KubeService)])
         turn(made, name, *ready)
     return made
 
@@ -76,19 +76,19 @@ def ingress(
     return change(tree, Ingress)
 
 
-def told(made: Inventory, key: ServiceKey = SHOP) -> DesiredService | None:
+def told(made: KubernetesInventory, key: ServiceKey = SHOP) -> DiscoveredService | None:
     """What is known of a GlobalService now."""
     made.services()
     return made._desired.get(key)
 
 
-def found(made: Inventory, key: ServiceKey = SHOP) -> DesiredService:
+def found(made: KubernetesInventory, key: ServiceKey = SHOP) -> DiscoveredService:
     service = told(made, key)
     assert service is not None, made.errors
     return service
 
 
-def counts(service: DesiredService) -> tuple[int, int]:
+def counts(service: DiscoveredService) -> tuple[int, int]:
     report = summarize(service, evaluate_endpoints(service, lambda _: None) or (), Served())
     return report.healthy, report.total
 
@@ -134,7 +134,7 @@ def test_a_host_is_as_well_as_the_service_behind_it_that_is_worst_off() -> None:
 def test_an_exported_service_of_the_name_goes_by_its_own_endpoints() -> None:
     made = cluster(shop=(True, True), api=(False,))
     spec = {"ports": [{"name": "http", "port": 80}]}
-    made.update_services([change({"metadata": meta("shop", ASKED), "spec": spec}, Service)])
+    made.update_services([change({"metadata": meta("shop", ASKED), "spec": spec}, KubeService)])
     made.route_index.update_ingresses([ingress("shop", "api")])
     service = found(made)
     assert service.export
@@ -238,7 +238,7 @@ def test_what_can_t_be_exported_is_told() -> None:
     assert told(made) is None
     assert "has no backend Service" in made.errors[SHOP][-1]
     outside = {"type": "ExternalName", "externalName": "example.net"}
-    made.update_services([change({"metadata": meta("web"), "spec": outside}, Service)])
+    made.update_services([change({"metadata": meta("web"), "spec": outside}, KubeService)])
     made.route_index.update_ingresses([ingress("web")])
     assert told(made) is None
     assert "only to ExternalName" in made.errors[SHOP][-1]

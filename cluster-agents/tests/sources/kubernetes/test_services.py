@@ -6,24 +6,29 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.kubernetes.objects import Object, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import ExportConflict
-from gtm_agent.kubernetes.core_types import EndpointSlice, Service
-from gtm_agent.kubernetes.service_export import MAX_METADATA_BYTES, Condition, ExportStatus, ServiceExport
-from gtm_agent.services import DesiredEndpoint, DesiredService, ProbeKind
-from gtm_agent.sources.kubernetes.services import Inventory
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
+from gtm_agent.kubernetes.service_export import (
+    MAX_METADATA_BYTES,
+    ExportStatus,
+    KubeStatusCondition,
+    ServiceExport,
+)
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, ProbeKind
+from gtm_agent.sources.kubernetes.services import KubernetesInventory
 
 WEB = ServiceKey("shop", "web")
 Tree = dict[str, object]
 
 
-def service(labels: Tree | None = None, annotations: Tree | None = None, **spec: object) -> Service:
+def service(labels: Tree | None = None, annotations: Tree | None = None, **spec: object) -> KubeService:
     ports = [{"name": "http", "port": 80, "targetPort": 8080}, {"name": "metrics", "port": 9090}]
     metadata = {"namespace": "shop", "name": "web", "labels": labels, "annotations": annotations}
     tree = {"metadata": metadata, "spec": {"clusterIP": "10.96.0.7", "ports": ports} | spec}
-    return msgspec.convert(tree, Service)
+    return msgspec.convert(tree, KubeService)
 
 
 def endpoint(address: str, **others: object) -> Tree:
@@ -43,9 +48,9 @@ def part(
     return msgspec.convert(tree | others, EndpointSlice)
 
 
-def thing(name: str, namespace: str = "shop", **labels: str) -> ObjectChange[Object]:
+def thing(name: str, namespace: str = "shop", **labels: str) -> ObjectChange[KubernetesObject]:
     tree = {"metadata": {"namespace": namespace, "name": name, "labels": labels}}
-    return ObjectChange(ServiceKey(namespace, name), msgspec.convert(tree, Object))
+    return ObjectChange(ServiceKey(namespace, name), msgspec.convert(tree, KubernetesObject))
 
 
 def export(name: str, **spec: Tree) -> ObjectChange[ServiceExport]:
@@ -53,8 +58,8 @@ def export(name: str, **spec: Tree) -> ObjectChange[ServiceExport]:
     return ObjectChange(ServiceKey("shop", name), msgspec.convert(tree, ServiceExport))
 
 
-def inventory(service: Service, *slices: EndpointSlice, exported: bool = True) -> Inventory:
-    made = Inventory()
+def inventory(service: KubeService, *slices: EndpointSlice, exported: bool = True) -> KubernetesInventory:
+    made = KubernetesInventory()
     made.update_services([ObjectChange(service.metadata.key, service)])
     made.update_slices([ObjectChange(one.metadata.key, one) for one in slices])
     if exported:
@@ -62,13 +67,13 @@ def inventory(service: Service, *slices: EndpointSlice, exported: bool = True) -
     return made
 
 
-def web(made: Inventory) -> DesiredService:
+def web(made: KubernetesInventory) -> DiscoveredService:
     services = made.services()
     assert services is not None
     return services[WEB]
 
 
-def addresses(made: Inventory) -> list[str]:
+def addresses(made: KubernetesInventory) -> list[str]:
     return [one.address for one in web(made).endpoints]
 
 
@@ -172,7 +177,7 @@ def test_other_clusters_endpoints_are_never_reported_as_own() -> None:
         (service(ports=[{"port": 53, "protocol": "UDP"}]), "no TCP port"),
     ],
 )
-def test_what_cannot_be_exported_is_a_fault(bad: Service, word: str) -> None:
+def test_what_cannot_be_exported_is_a_fault(bad: KubeService, word: str) -> None:
     made = inventory(bad)
     assert made.services() is None
     assert word in made.errors[WEB][0]
@@ -184,7 +189,7 @@ def test_what_cannot_be_exported_is_a_fault(bad: Service, word: str) -> None:
 def test_a_name_that_is_no_dns_label_is_a_fault() -> None:
     tree = {"metadata": {"namespace": "shop", "name": "we.b"}, "spec": {"ports": [{"port": 80}]}}
     key = ServiceKey("shop", "we.b")
-    made = inventory(msgspec.convert(tree, Service))
+    made = inventory(msgspec.convert(tree, KubeService))
     made.update_exports([export("we.b")])
     assert made.services() is None
     assert "isn't a DNS label" in made.errors[key][0]
@@ -203,7 +208,7 @@ def test_probes_are_read_and_a_slip_changes_nothing() -> None:
         assert "the last good version stays" in made.errors[WEB][0]
     made.update_services([ObjectChange(WEB, service(annotations={"gtm.internal/port": "htpp"}))])
     assert web(made).endpoints == (
-        DesiredEndpoint(address="10.1.0.1", port=8080, additional_ports_by_name={"metrics": 9100}),
+        DiscoveredEndpoint(address="10.1.0.1", port=8080, additional_ports_by_name={"metrics": 9100}),
     )
     assert "known: http, metrics" in made.errors[WEB][0]
 
@@ -251,8 +256,8 @@ def test_an_export_is_told_what_becomes_of_it() -> None:
         "Ready": ("False", "Pending", "now"),
     }
     assert told("ghost")["Valid"][1] == "NoService"
-    foreign = Condition("Programmed", "True", "Other", "", "then")
-    status = ExportStatus((Condition("Valid", "True", "Valid", "", "then"), foreign))
+    foreign = KubeStatusCondition("Programmed", "True", "Other", "", "then")
+    status = ExportStatus((KubeStatusCondition("Valid", "True", "Valid", "", "then"), foreign))
     known = msgspec.structs.replace(export("web").object, status=status)
     made.update_exports([ObjectChange(WEB, known), ObjectChange(ServiceKey("shop", "ghost"), None)])
     made.update_services([ObjectChange(WEB, service())])
@@ -266,17 +271,19 @@ def test_an_export_is_told_what_becomes_of_it() -> None:
     made.update_exports([ObjectChange(WEB, msgspec.structs.replace(known, status=ExportStatus(after)))])
     assert not made.pending_export_conditions("later")
 
-    def conflict() -> Condition | None:
+    def conflict() -> KubeStatusCondition | None:
         found = made.pending_export_conditions("later").get(WEB, ())
         return next((one for one in found if one.type == "Conflict"), None)
 
     made.set_conflicts(
         {WEB: (ExportConflict("PortConflict", "ports: 80"), ExportConflict("TypeConflict", "type: a"))}
     )
-    wanted = Condition("Conflict", "True", "PortConflict,TypeConflict", "ports: 80; type: a", "later")
+    wanted = KubeStatusCondition(
+        "Conflict", "True", "PortConflict,TypeConflict", "ports: 80; type: a", "later"
+    )
     assert conflict() == wanted
     made.set_conflicts({WEB: ()})
-    assert conflict() == Condition("Conflict", "False", "NoConflicts", "", "later")
+    assert conflict() == KubeStatusCondition("Conflict", "False", "NoConflicts", "", "later")
     made.update_exports(
         [ObjectChange(WEB, msgspec.structs.replace(known, status=ExportStatus((*after, wanted))))]
     )

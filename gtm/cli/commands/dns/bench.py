@@ -28,7 +28,7 @@ from gtm.cli.output import (
 )
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.standalone import load_zones
-from gtm.dns.tools.bench import MAX_DURATION_S, BenchOptions, BenchResult, run_bench
+from gtm.dns.tools.bench import MAX_DURATION_S, BenchResult, DnsBenchOptions, run_bench
 from gtm.model.errors import ConfigError
 
 QuestionArgument = Annotated[
@@ -99,7 +99,7 @@ async def bench(
                     )
                 ]
             )
-        plan = BenchOptions(
+        plan = DnsBenchOptions(
             server=address,
             questions=questions,
             transport="tcp" if tcp else "udp",

@@ -24,7 +24,7 @@ from gtm.cli.output import (
     show,
 )
 from gtm.dns.tools.client import QueryFailed, query
-from gtm.dns.tools.compare import Agreement, HostComparison, compare_host, planned_addresses
+from gtm.dns.tools.compare import HostComparison, LiveDnsAgreement, compare_host, planned_addresses
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 from gtm.model.syntax.ip_prefix import is_address
@@ -87,7 +87,7 @@ async def compare(
         console.print(table if comparisons else "no service has a public host")
 
     show(comparisons, output, print_table)
-    if any(row.agreement in (Agreement.DIFFERENT, Agreement.ABSENT) for row in comparisons):
+    if any(row.agreement in (LiveDnsAgreement.DIFFERENT, LiveDnsAgreement.ABSENT) for row in comparisons):
         raise typer.Exit(EXIT_FAILED)
 
 

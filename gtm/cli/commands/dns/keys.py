@@ -37,7 +37,7 @@ from gtm.dns.dnssec.key_rollover import (
     start_rollover,
 )
 from gtm.dns.dnssec.key_timing import KeyPhase, ZoneKey, phase_of
-from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, with_times
+from gtm.dns.dnssec.keyfile import ZoneKeyPair, generate_key_pair, with_times
 from gtm.dns.dnssec.records import Algorithm
 from gtm.dns.protocol.name import InvalidNameError, name_from_text, name_to_text
 from gtm.dns.tools.parent_ds import ParentDsRecords, fetch_parent_ds
@@ -82,7 +82,7 @@ def generate(
 
     gtm dns keys generate shop.example.com --keys keys --algorithm ed25519 --split
     """
-    key_algorithm = _parse_algorithm(algorithm)
+    key_algorithm = _parse_dnssec_algorithm(algorithm)
     if _read_key_pairs(keys, zone, must_exist=False):
         hint = _command_hint("keys roll", zone, keys)
         raise ConfigError([f"{zone}: already has keys in {keys}; to replace them, run: {hint}"])
@@ -176,7 +176,7 @@ def roll(
     times, changes = start_rollover([pair.key for pair in pairs], now, delays, is_ksk=not zone_key)
     replaced = list(changes) or [pair.key for pair in pairs]
     current_algorithm = Algorithm(max(replaced, key=lambda key: key.times.created).algorithm)
-    key_algorithm = _parse_algorithm(algorithm) if algorithm else current_algorithm
+    key_algorithm = _parse_dnssec_algorithm(algorithm) if algorithm else current_algorithm
     if key_algorithm is not current_algorithm and any(not pair.key.is_ksk for pair in pairs):
         raise ConfigError([f"--algorithm: {zone} has separate keys, whose algorithm must change together"])
     new_pair = generate_key_pair(zone, key_algorithm, times, is_ksk=not zone_key)
@@ -268,7 +268,7 @@ async def query_parent_ds(
     )
 
 
-def _read_key_pairs(key_dir: Path, zone: str, *, must_exist: bool = True) -> list[KeyPair]:
+def _read_key_pairs(key_dir: Path, zone: str, *, must_exist: bool = True) -> list[ZoneKeyPair]:
     """Return the zone's keys. Raises ConfigError if a file is unreadable or `must_exist` keys are missing."""
     if not must_exist and not key_dir.exists():
         return []
@@ -287,7 +287,7 @@ def _command_hint(subcommand: str, zone: str, key_dir: Path) -> str:
     return f"gtm dns {subcommand} {zone} --keys {shlex.quote(str(key_dir))}"
 
 
-def _parse_algorithm(algorithm_name: str) -> Algorithm:
+def _parse_dnssec_algorithm(algorithm_name: str) -> Algorithm:
     if algorithm_name.upper() not in Algorithm.__members__:
         raise ConfigError([f"--algorithm: {algorithm_name!r} is not one of ecdsap256sha256, ed25519"])
     return Algorithm[algorithm_name.upper()]
@@ -321,7 +321,7 @@ def _describe_rollover(state: RolloverState) -> str:
     return f"waits{until} for {state.transition.exit_condition}; then {state.transition.effect}"
 
 
-def _key_row(pair: KeyPair, now: float) -> dict[str, str]:
+def _key_row(pair: ZoneKeyPair, now: float) -> dict[str, str]:
     key = pair.key
     future_times = [at for at in key.times.all() if at > now]
     return {

@@ -62,7 +62,7 @@ async def publish(
 
     gtm dns publish corporate --once --force --reason "shop moved to another zone"
     """
-    _check_publish_flags(name, dry_run=dry_run, once=once, force=force, reason=reason)
+    _check_publish_flags(name, dry_run=dry_run, publish_now=once, force=force, reason=reason)
     async with access.connect() as client:
         if dry_run or once:
             body = {"dry_run": dry_run, "force": force, "reason": reason}
@@ -117,16 +117,16 @@ async def export_endpoints(zone: str, client_locality: str | None, output: Outpu
 
 
 def _check_publish_flags(
-    publication_name: str, *, dry_run: bool, once: bool, force: bool, reason: str
+    publication_name: str, *, dry_run: bool, publish_now: bool, force: bool, reason: str
 ) -> None:
     errors = []
-    if dry_run and once:
+    if dry_run and publish_now:
         errors.append("--dry-run: cannot be combined with --once")
-    if (dry_run or once) and not publication_name:
+    if (dry_run or publish_now) and not publication_name:
         errors.append("NAME: is required with --dry-run and --once")
-    if force and not (once or dry_run):
+    if force and not (publish_now or dry_run):
         errors.append("--force: requires --once or --dry-run")
-    if force and once and not reason.strip():
+    if force and publish_now and not reason.strip():
         errors.append("--reason: is required with --force")
     if errors:
         raise ConfigError(errors)
@@ -187,5 +187,5 @@ def _format_records(texts: list[str]) -> str:
     return "\n".join(texts) or "-"
 
 
-def _describe_deletion(held_dns_change: PublicationJson) -> str:
-    return f"{held_dns_change['name']} would lose {', '.join(held_dns_change['before'])}"
+def _describe_deletion(held_record_change: PublicationJson) -> str:
+    return f"{held_record_change['name']} would lose {', '.join(held_record_change['before'])}"

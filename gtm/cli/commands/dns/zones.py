@@ -31,13 +31,13 @@ from gtm.cli.output import (
 from gtm.dns.dnssec.algorithms import signing_functions
 from gtm.dns.dnssec.apex import SignedZones
 from gtm.dns.dnssec.key_dir import KeyDirectory
-from gtm.dns.dnssec.keyfile import KeyPair
+from gtm.dns.dnssec.keyfile import ZoneKeyPair
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.key_set import VALIDITY_S
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.tools.check_server import check_server, check_servers_agree
-from gtm.dns.tools.check_zone import Level, ZoneFinding, check_table, check_zone
+from gtm.dns.tools.check_zone import ZoneFinding, ZoneFindingLevel, check_table, check_zone
 from gtm.dns.tools.export_zone import zone_text
 from gtm.dns.zone import Zone
 from gtm.model.errors import ConfigError
@@ -62,7 +62,7 @@ DnssecKeysOption = Annotated[
 ]
 
 
-class ExportFormat(StrEnum):
+class ZoneExportFormat(StrEnum):
     """The export format of a zone."""
 
     ZONE = "zone"
@@ -149,7 +149,7 @@ async def _check_servers(
 
 
 def _report_findings(findings: Sequence[ZoneFinding], output: Output) -> None:
-    ranks = list(Level)
+    ranks = list(ZoneFindingLevel)
     ordered = sorted(findings, key=lambda finding: (ranks.index(finding.level), finding.where))
 
     def print_table(console: Console) -> None:
@@ -163,9 +163,9 @@ def _report_findings(findings: Sequence[ZoneFinding], output: Output) -> None:
 
     show(ordered, output, print_table)
     levels = {finding.level for finding in ordered}
-    if Level.FAULT in levels:
+    if ZoneFindingLevel.FAULT in levels:
         raise typer.Exit(EXIT_USAGE)
-    if Level.WARNING in levels:
+    if ZoneFindingLevel.WARNING in levels:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -176,8 +176,9 @@ async def export(
     zone: ZoneFilesOption = None,
     locality: LocalityOption = None,
     export_format: Annotated[
-        ExportFormat, typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns.")
-    ] = ExportFormat.ZONE,
+        ZoneExportFormat,
+        typer.Option("--format", help="A zone file, or DNSEndpoint objects for external-dns."),
+    ] = ZoneExportFormat.ZONE,
     dnssec_keys: DnssecKeysOption = None,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -199,7 +200,7 @@ async def export(
 
     gtm dns export shop.example.com --format dnsendpoint | kubectl apply -f -
     """
-    if export_format is ExportFormat.DNSENDPOINT:
+    if export_format is ZoneExportFormat.DNSENDPOINT:
         if zone:
             raise ConfigError(
                 ["--format: dnsendpoint needs the fleet's plan and cannot be combined with --zone"]
@@ -232,14 +233,14 @@ async def export(
         show(exported, output, lambda console: None)
 
 
-def _read_key_pairs(key_dir: Path) -> Sequence[KeyPair]:
+def _read_key_pairs(key_dir: Path) -> Sequence[ZoneKeyPair]:
     loaded = KeyDirectory(key_dir).read()
     for error in loaded.errors:
         print_stderr(f"warning: --dnssec-keys: {error}")
     return loaded.key_pairs
 
 
-def _compile_zone_files(zone_flags: Sequence[str], key_pairs: Sequence[KeyPair]) -> AnswerTable:
+def _compile_zone_files(zone_flags: Sequence[str], key_pairs: Sequence[ZoneKeyPair]) -> AnswerTable:
     zones = list[Zone]()
     errors = list[str]()
     for name, path in zone_files(zone_flags).items():

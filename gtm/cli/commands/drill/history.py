@@ -24,7 +24,7 @@ from gtm.model.errors import ConfigError
 if TYPE_CHECKING:
     from gtm.model.document.drill_plan import DrillPlan, SchedulePart
 
-DrillArgument = Annotated[str, typer.Argument(metavar="DRILL", help="A drill ID, or `latest`.")]
+DrillIdArgument = Annotated[str, typer.Argument(metavar="DRILL", help="A drill ID, or `latest`.")]
 WRITERS = {
     ".json": lambda report: msgspec.json.format(msgspec.json.encode(report), indent=2).decode() + "\n",
     ".md": markdown,
@@ -134,7 +134,7 @@ def _schedule_row(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[
 @api_command
 async def report(
     access: ApiAccess,
-    drill: DrillArgument = "latest",
+    drill: DrillIdArgument = "latest",
     file: Annotated[
         Path | None,
         typer.Option(
@@ -164,7 +164,7 @@ async def report(
 
 @api_command
 async def compare(
-    access: ApiAccess, before: DrillArgument, after: DrillArgument, output: OutputOption = Output.TABLE
+    access: ApiAccess, before: DrillIdArgument, after: DrillIdArgument, output: OutputOption = Output.TABLE
 ) -> None:
     """Compare two drills. Exits with 1 if the second has a regression.
 

@@ -41,14 +41,14 @@ ScenarioFileArgument = Annotated[
 
 def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
-    from gtm.drill.scenarios.parser import check_dates, read_scenario
+    from gtm.drill.scenarios.parser import check_schedule_dates, read_scenario
 
     try:
         text = sys.stdin.read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"{path}: can't be read: {error}"]) from error
     parsed = read_scenario(text, str(path))
-    date_errors = check_dates(parsed.spec, dt.datetime.now(dt.UTC).date())
+    date_errors = check_schedule_dates(parsed.spec, dt.datetime.now(dt.UTC).date())
     if date_errors:
         raise ConfigError([f"{path}: {message}" for message in date_errors])
     return text, parsed
@@ -118,12 +118,12 @@ async def plan(access: ApiAccess, scenario: ScenarioArgument, output: OutputOpti
     async with access.connect() as client:
         is_lab = lab_of(resolve_identity_dir(access.identity)) is not None
         response = await client.post("drills/forecast", {**scenario_fields(scenario), "lab": is_lab})
-    show(response, output, lambda console: show_forecast(response, console))
+    show(response, output, lambda console: show_drill_forecast(response, console))
     if response["refusals"]:
         raise typer.Exit(EXIT_REFUSED)
 
 
-def show_forecast(response: Row, console: Console) -> None:
+def show_drill_forecast(response: Row, console: Console) -> None:
     """Print a drill's forecast in 80 columns."""
     forecast = response["forecast"]
     console.print(Text(response["scenario"]["title"], style="bold"))

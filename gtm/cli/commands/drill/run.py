@@ -22,7 +22,7 @@ from rich.text import Text
 from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiDrillControl
 from gtm.cli.commands.drill.history import WRITERS, write_report
-from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_forecast
+from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_drill_forecast
 from gtm.cli.output import (
     EXIT_INTERRUPTED,
     EXIT_REFUSED,
@@ -32,7 +32,7 @@ from gtm.cli.output import (
     api_command,
     emit,
     fail,
-    may_write,
+    is_writable_file,
     resolve_identity_dir,
     show,
 )
@@ -87,7 +87,7 @@ async def run(
     async with access.connect() as client:
         forecast = await client.post("drills/forecast", body)
         if output is Output.TABLE:
-            show(forecast, output, lambda console: show_forecast(forecast, console))
+            show(forecast, output, lambda console: show_drill_forecast(forecast, console))
         _enforce_safety_checks(forecast, force=force)
         if not yes:
             _confirm_drill(forecast)
@@ -115,7 +115,7 @@ def _check_report_paths(paths: Sequence[Path]) -> None:
     for path in paths:
         if path.suffix not in WRITERS:
             errors.append(f"--report {path}: the extension must be .json, .md, .xml or .html")
-        elif not may_write(path):
+        elif not is_writable_file(path):
             errors.append(f"--report {path}: is not writable")
     if errors:
         raise ConfigError(errors)

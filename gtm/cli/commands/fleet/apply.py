@@ -15,14 +15,20 @@ from gtm.cli.commands.fleet.options import (
     confirm,
     print_progress,
 )
-from gtm.cli.commands.traffic.drain_wait import DrainProgress
-from gtm.cli.output import command, duration_s, may_write
+from gtm.cli.commands.traffic.drain_wait import ClusterDrainTracker
+from gtm.cli.output import command, duration_s, is_writable_file
 from gtm.installer.connection import connect_fleet
 from gtm.installer.delegation import describe_delegation
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import ChartValues, FleetFile, load_fleet_file
 from gtm.installer.images import check_image_pulls
-from gtm.installer.installation import ApplyOptions, Installation, Stage, inspect_fleet, plan_warnings
+from gtm.installer.installation import (
+    FleetApplyOptions,
+    FleetApplyStage,
+    Installation,
+    inspect_fleet,
+    plan_warnings,
+)
 from gtm.installer.layout import describe_layout
 from gtm.installer.plan import describe_plan
 from gtm.installer.releases import merge_values, parse_set_flag
@@ -51,8 +57,8 @@ _TimeoutOption = Annotated[
     str, typer.Option("--timeout", metavar="DURATION", help="The limit for each wait.")
 ]
 _StopAfterOption = Annotated[
-    Stage | None,
-    typer.Option("--stop-after", metavar="STAGE", help=f"Stop after a stage: {', '.join(Stage)}."),
+    FleetApplyStage | None,
+    typer.Option("--stop-after", metavar="STAGE", help=f"Stop after a stage: {', '.join(FleetApplyStage)}."),
 ]
 _NoWaitOption = Annotated[
     bool,
@@ -107,7 +113,7 @@ async def apply(
 
     Example: gtm fleet apply -f fleet.yaml
     """
-    options = ApplyOptions(
+    options = FleetApplyOptions(
         timeout_s=duration_s("--timeout", timeout),
         ca_import_dir=import_keys,
         stop_after=stop_after,
@@ -126,14 +132,14 @@ async def apply(
     installation = await _check_and_show_plan(fleet, options)
     if dry_run:
         return
-    if removed := ", ".join(member.name for member in installation.plan.removed_members):
+    if removed := ", ".join(member.name for member in installation.plan.removed_clusters):
         confirm(f"Remove {removed} from the fleet?", yes)
     if options.wait_for_ready and options.changes_workloads:
         await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)
     save_fleet(fleet)  # `gtm status` must also find a fleet whose upgrade stops.
     await run_stages(installation)
-    if resources_out and stop_after is not Stage.SERVICES:
-        _write_resources(installation, resources_out)
+    if resources_out and stop_after is not FleetApplyStage.SERVICES:
+        _write_fleet_resources(installation, resources_out)
     if stop_after or no_wait:
         print_progress(
             f"To finish, run the command again without {'--no-wait' if no_wait else '--stop-after'}."
@@ -155,11 +161,11 @@ async def _verify(installation: Installation, *, skip: bool) -> None:
         )
 
 
-async def _check_and_show_plan(fleet: FleetFile, options: ApplyOptions) -> Installation:
+async def _check_and_show_plan(fleet: FleetFile, options: FleetApplyOptions) -> Installation:
     api = FleetApi(
         fleet=fleet,
         connect=partial(connect_fleet, fleet),
-        track_drain=partial(DrainProgress, service_filter="", quiet=False),
+        track_drain=partial(ClusterDrainTracker, service_filter="", quiet=False),
         progress=print_progress,
         timeout_s=options.timeout_s,
     )
@@ -188,10 +194,10 @@ async def _with_set_flags(
 
 
 def _check_resources_out_path(path: Path, fleet_file: Path) -> None:
-    if not may_write(path) or path.resolve() == fleet_file.resolve():
+    if not is_writable_file(path) or path.resolve() == fleet_file.resolve():
         raise ConfigError([f"--resources-out: {path} must be a writable file other than the fleet file"])
 
 
-def _write_resources(installation: Installation, path: Path) -> None:
+def _write_fleet_resources(installation: Installation, path: Path) -> None:
     resources = fleet_resources(installation.fleet, installation.addresses)
     path.write_text(yaml.safe_dump_all(resources, sort_keys=False), encoding="utf-8")

@@ -16,7 +16,7 @@ from gtm.cli.commands.fleet.options import (
 from gtm.cli.output import command, duration_s
 from gtm.installer.addresses import read_addresses
 from gtm.installer.certificates.consumers import KubernetesConsumers, list_unmanaged_consumers
-from gtm.installer.certificates.desired import Stage
+from gtm.installer.certificates.desired import RootRotationStage
 from gtm.installer.certificates.inventory import managed_trust_domains
 from gtm.installer.certificates.rotation import describe_roots, next_stage, rotate_roots
 from gtm.installer.certificates.secret_store import SecretStore
@@ -57,17 +57,17 @@ async def rotate_ca(
         await _check_unattended(fleet, stage)
     confirm("Rotate these roots? etcd must restart, and identities from `gtm ca issue` stop working.", yes)
     consumers = KubernetesConsumers(fleet, clusters, partial(connect_fleet, fleet), print_progress, timeout_s)
-    last_stage = Stage(stop_after or Stage.REMOVE_OLD_ROOT)
+    last_stage = RootRotationStage(stop_after or RootRotationStage.REMOVE_OLD_ROOT)
     await rotate_roots(domains, secrets, consumers, print_progress, timeout_s, last_stage)
 
 
-async def _check_unattended(fleet: FleetFile, first_stage: Stage) -> None:
+async def _check_unattended(fleet: FleetFile, next_rotation_stage: RootRotationStage) -> None:
     """Raise GuardRefused if an operator has to act between the stages."""
     async with connect_fleet(fleet) as api:
         unmanaged = await list_unmanaged_consumers(fleet, api)
     if unmanaged:
         raise GuardRefused(
             f"This command cannot give the new roots to {', '.join(unmanaged)}. Nothing was changed. "
-            f"Run one stage at a time; the next is --stop-after {first_stage.value} "
+            f"Run one stage at a time; the next is --stop-after {next_rotation_stage.value} "
             "(see docs/operations/certificates.md)."
         )

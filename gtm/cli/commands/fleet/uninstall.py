@@ -61,7 +61,9 @@ async def uninstall(
     gtm fleet uninstall --delete-data --delete-keys --yes
     """
     fleet = load_fleet_file(file)
-    for warning in await _find_warnings(fleet, dial_address("--resolver", resolver) if resolver else None):
+    for warning in await _find_uninstall_warnings(
+        fleet, dial_address("--resolver", resolver) if resolver else None
+    ):
         print_progress(f"warning: {warning}")
     if fleet.etcd:
         print_progress("gtm's data and users will remain in your etcd.")
@@ -83,7 +85,7 @@ async def uninstall(
     forget_fleet(fleet)
 
 
-async def _find_warnings(fleet: FleetFile, resolver: DialAddress | None) -> list[str]:
+async def _find_uninstall_warnings(fleet: FleetFile, resolver: DialAddress | None) -> list[str]:
     states = await read_installation(fleet)
     warnings = omitted_cluster_warnings(states)
     if resolver or not fleet.zone_origin.endswith(".test"):  # RFC 6761, section 6.2: `test` is not delegated.

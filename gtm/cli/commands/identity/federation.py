@@ -152,7 +152,7 @@ async def check(
     _report_bundles(rows, output)
 
 
-async def _check_federation(document: "Federation", endpoint_bundle_json: str | None) -> Row:
+async def _check_federation(document: "Federation", endpoint_auth_bundle_json: str | None) -> Row:
     from gtm.federation.bundles.status import trust_bundle_status
 
     spec = document.spec
@@ -177,7 +177,7 @@ async def _check_federation(document: "Federation", endpoint_bundle_json: str | 
                 follow_redirects=endpoint_spec.follow_redirects,
             )
             fetched = await fetch_bundle(
-                endpoint, _endpoint_trust_bundle(endpoint_id, inline_bundle, endpoint_bundle_json)
+                endpoint, _endpoint_trust_bundle(endpoint_id, inline_bundle, endpoint_auth_bundle_json)
             )
     except (FetchFailed, WireError) as error:
         return {**row, "state": "failed", "alarm": str(error)}
@@ -186,15 +186,15 @@ async def _check_federation(document: "Federation", endpoint_bundle_json: str | 
 
 
 def _endpoint_trust_bundle(
-    endpoint_id: SpiffeId | None, inline_bundle: Bundle | None, endpoint_bundle_json: str | None
+    endpoint_id: SpiffeId | None, inline_bundle: Bundle | None, endpoint_auth_bundle_json: str | None
 ) -> Bundle | None:
     if endpoint_id is None or (
         inline_bundle is not None and inline_bundle.trust_domain == endpoint_id.trust_domain
     ):
         return inline_bundle
     return (
-        parse_bundle(endpoint_bundle_json, endpoint_id.trust_domain)
-        if endpoint_bundle_json is not None
+        parse_bundle(endpoint_auth_bundle_json, endpoint_id.trust_domain)
+        if endpoint_auth_bundle_json is not None
         else None
     )
 

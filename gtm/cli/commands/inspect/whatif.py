@@ -27,11 +27,11 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.cli.render.forecasts import problems_of, show_changes, show_problems
+from gtm.cli.render.forecasts import problems_of, show_problems, show_whole_forecast
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
-from gtm.settings.yaml_parser import read_text
+from gtm.settings.yaml_parser import parse_yaml_or_json
 
 EXTRA_TIMEOUT_S = 120.0
 """Extra time for the baseline plan and the last simulation."""
@@ -54,10 +54,10 @@ CutOption = Annotated[
     list[str] | None,
     typer.Option("--cut", metavar="CLUSTER/CLUSTER", help="Simulate a partition between two clusters."),
 ]
-AtOption = Annotated[
+ForecastTimeOption = Annotated[
     str, typer.Option("--at", metavar="TIME", help="Simulate the demand that is forecast for this time.")
 ]
-DemandOption = Annotated[
+DemandFileOption = Annotated[
     Path | None,
     typer.Option("--demand", metavar="FILE", help="Simulate this demand. '-' reads standard input."),
 ]
@@ -69,14 +69,14 @@ async def whatif(
     without: WithoutOption = None,
     drain: DrainOption = None,
     cut: CutOption = None,
-    demand: DemandOption = None,
+    demand: DemandFileOption = None,
     each_cluster: Annotated[bool, typer.Option("--each", help="Simulate the loss of each cluster.")] = False,
     pairs: Annotated[bool, typer.Option("--pairs", help="Simulate the loss of each cluster pair.")] = False,
     within: Annotated[
         str, typer.Option("--within", metavar="DURATION", help="The time limit for simulations, up to 1h.")
     ] = "5m",
     output: OutputOption = Output.TABLE,
-    at: AtOption = "",
+    at: ForecastTimeOption = "",
 ) -> None:
     """Forecast the effect of losing clusters or a link, or of more demand. Changes nothing.
 
@@ -128,7 +128,7 @@ async def whatif(
         if is_sweep:
             _print_losses(response, console)
         else:
-            show_changes(response, console, without or ())
+            show_whole_forecast(response, console, without or ())
 
     show(response, output, print_table)
     if is_sweep:
@@ -244,7 +244,7 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
         text = typer.get_text_stream("stdin").read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"--demand {path}: can't be read: {error}"]) from error
-    documents, syntax_errors = read_text(text)
+    documents, syntax_errors = parse_yaml_or_json(text)
     if syntax_errors:
         raise ConfigError(
             [

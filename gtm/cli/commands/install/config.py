@@ -14,7 +14,7 @@ from rich.console import Console
 from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.cli.output import Output, OutputOption, emit, show, sync_command
 from gtm.dns.ipc.state_dir import load_cookie_secrets, load_tsig_keys
-from gtm.dns.transport.tls import Certificate
+from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
@@ -50,7 +50,7 @@ def check(file: SettingsFileArgument) -> None:
         if settings.dns.cookies.enabled:
             loaders.append(partial(load_cookie_secrets, settings.dns.cookies.secret_files))
         if (tls := settings.dns.tls) and not errors and (tls.listen or tls.quic or tls.https):
-            errors += filter(None, [Certificate(str(tls.certificate), str(tls.key)).error])
+            errors += filter(None, [ReloadingCertificate(str(tls.certificate), str(tls.key)).error])
     for load in loaders:
         try:
             load()

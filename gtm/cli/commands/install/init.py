@@ -15,7 +15,7 @@ from gtm.model.errors import ConfigError
 DEFAULT_FILE = Path("gtm.yaml")
 
 
-class HostedProvider(StrEnum):
+class HostedDnsProviderName(StrEnum):
     CLOUDFLARE = "cloudflare"
     ROUTE53 = "route53"
 
@@ -26,7 +26,7 @@ def init(
         Path, typer.Argument(metavar="[FILE]", help="The file or directory to write to; '-' prints it.")
     ] = DEFAULT_FILE,
     publish: Annotated[
-        HostedProvider | None,
+        HostedDnsProviderName | None,
         typer.Option(help="Publish to this DNS provider, instead of serving a zone.", show_default=False),
     ] = None,
 ) -> None:

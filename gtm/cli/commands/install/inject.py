@@ -12,7 +12,7 @@ import typer
 
 from gtm.cli.output import command, emit
 from gtm.files.encoding import decode_text
-from gtm.injection.config import TEMPLATE_ANNOTATION, SidecarTemplate
+from gtm.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings
 from gtm.injection.manifests import inject_manifests
 from gtm.installer.cluster import run_program
 from gtm.model.errors import ConfigError
@@ -58,7 +58,7 @@ def _read_text(file: str) -> str:
         raise ConfigError([f"{file}: cannot be read as UTF-8 text: {error}"]) from error
 
 
-async def _fetch_template(kube_context: str) -> SidecarTemplate:
+async def _fetch_template(kube_context: str) -> ClusterSidecarSettings:
     arguments = ["kubectl", "get", "mutatingwebhookconfigurations"]
     output = await run_program(
         [*arguments, f"--context={kube_context}", "--output=json"], " ".join(arguments)
@@ -66,7 +66,7 @@ async def _fetch_template(kube_context: str) -> SidecarTemplate:
     for configuration in json.loads(output)["items"]:
         if published := configuration["metadata"].get("annotations", {}).get(TEMPLATE_ANNOTATION):
             try:
-                return msgspec.json.decode(published, type=SidecarTemplate)
+                return msgspec.json.decode(published, type=ClusterSidecarSettings)
             except msgspec.DecodeError as error:
                 raise ConfigError(
                     [f"{TEMPLATE_ANNOTATION}: {error}; use the agent's version of gtm"]

@@ -16,7 +16,7 @@ from rich.padding import Padding
 from rich.text import Text
 
 from gtm.cli.commands.inspect.explain import print_explanation
-from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, make_table, may_write, show
+from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, is_writable_file, make_table, show
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report
 from gtm.lab.demo.observer import Observer
@@ -44,7 +44,7 @@ async def run_demo(
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
     chapters = _select_chapters(TOUR if is_short_tour else CHAPTERS, chapter_names)
     for flag, path in (("--json", json_file), ("--html", html_file)):
-        if path and not may_write(path):
+        if path and not is_writable_file(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
     configure_logging("error")
     _print(_print_introduction)

@@ -27,7 +27,7 @@ from gtm.model.report import MAX_REQUEST_RATE
 _MAX_BYTES = 64 << 20
 _QUERY_TIMEOUT_S = 150
 """Longer than Prometheus's own default limit, so that its error arrives first."""
-_Samples = list[tuple[float, float]]
+_RequestRateSamples = list[tuple[float, float]]
 
 
 class _RangeSeries(msgspec.Struct):
@@ -93,7 +93,7 @@ async def seed_demand(
     if csv:
         body = _seed_request(_read_csv_samples(csv, column, timezone), shift_samples_to_now=end_now)
     elif prometheus:
-        token = _read_token(prometheus_token) if prometheus_token else ""
+        token = _read_prometheus_token(prometheus_token) if prometheus_token else ""
         body = _seed_request(
             await _query_prometheus(prometheus, query, token, prometheus_ca), shift_samples_to_now=end_now
         )
@@ -104,7 +104,7 @@ async def seed_demand(
     show_line(response, output, "removed the imported history" if clear else message)
 
 
-def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _Samples:
+def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _RequestRateSamples:
     try:
         zone = ZoneInfo(timezone)
     except (ZoneInfoNotFoundError, ValueError, OSError):
@@ -119,14 +119,14 @@ def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _Sam
         raise ConfigError([f"{path}: {message}" for message in error.faults]) from error
 
 
-def _read_token(path: Path) -> str:
+def _read_prometheus_token(path: Path) -> str:
     token = path.read_text(encoding="utf-8-sig", errors="replace").strip()
     if not (token and token.isascii() and token.isprintable()):
         raise ConfigError([f"--prometheus-token-file: {path} must hold one line with the token"])
     return token
 
 
-async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | None) -> _Samples:
+async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | None) -> _RequestRateSamples:
     """Return the last value of each step. Raises ConfigError unless the query yields one series of rates."""
     end = step_at(time.time()) * STEP_S
     time_range = {"start": end - (HISTORY_STEPS - 1) * STEP_S, "end": end, "step": STEP_S}
@@ -166,7 +166,7 @@ async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | No
     return samples
 
 
-def _seed_request(samples: _Samples, *, shift_samples_to_now: bool) -> dict[str, object]:
+def _seed_request(samples: _RequestRateSamples, *, shift_samples_to_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
     from gtm.forecast.series import resample
 

@@ -19,7 +19,7 @@ from gtm.cli.commands.resources.documents import (
     ReasonOption,
     existing_findings,
     explain_lost_response,
-    show_changes,
+    show_applied_changes,
 )
 from gtm.cli.manifests import read_file
 from gtm.cli.output import (
@@ -30,8 +30,8 @@ from gtm.cli.output import (
     OutputOption,
     api_command,
     break_glass_command,
+    is_writable_file,
     make_table,
-    may_write,
     show,
 )
 from gtm.cli.watch import Row
@@ -148,7 +148,7 @@ def _print_restored_changes(
     response: Row, preexisting_findings: set[str], console: Console, *, dry_run: bool
 ) -> None:
     changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
-    show_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
+    show_applied_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
 
 
 @break_glass_command
@@ -167,7 +167,7 @@ async def backup(
 
     gtm backup - | gzip > gtm-backup.json.gz
     """
-    if str(file) != "-" and not may_write(file):
+    if str(file) != "-" and not is_writable_file(file):
         raise ConfigError([f"{file}: is not writable"])
     async with access.connect() as client:
         snapshot = await client.get("backup")

@@ -157,19 +157,21 @@ async def _send_manifests(
         known_findings = await existing_findings(client, output, timeout_s)
         with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run):
             if is_large:
-                response = await _post_large(client, body, len(keys))
+                response = await _post_large_apply(client, body, len(keys))
             else:
                 response = await client.post("documents", body, within_s=timeout_s)
 
     show(
         response,
         output,
-        lambda console: show_changes(response, known_findings, keys, "written", console, dry_run=dry_run),
+        lambda console: show_applied_changes(
+            response, known_findings, keys, "written", console, dry_run=dry_run
+        ),
     )
     return response
 
 
-def show_changes(
+def show_applied_changes(
     response: Row,
     preexisting_findings: set[str],
     changed_resource_keys: set[str],
@@ -208,7 +210,7 @@ def explain_lost_response(check_command: str, *, dry_run: bool) -> Iterator[None
         ) from error
 
 
-async def _post_large(client: ApiClient, body: dict[str, object], resource_count: int) -> Row:
+async def _post_large_apply(client: ApiClient, body: dict[str, object], resource_count: int) -> Row:
     with _progress(resource_count) as advance:
         try:
             response: Row = await client.post(

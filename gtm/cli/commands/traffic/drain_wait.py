@@ -16,7 +16,7 @@ from gtm.api.client import ApiClient
 from gtm.cli.output import emit, invalid_value
 from gtm.model.errors import GtmError
 from gtm.model.plan import ServicePlan
-from gtm.model.syntax.target_address import canonical_address, target_name
+from gtm.model.syntax.target_address import address_in_target_key, canonical_address
 from gtm.routing.answered_addresses import answered_targets
 
 _Row = dict[str, Any]
@@ -65,7 +65,7 @@ def unsynced_gateways(gateways: list[_Row], *, nacked_only: bool) -> list[str]:
     return [f"{row['gateway']} ({row['state']})" for row in gateways if row["state"] in ("NACK", "PENDING")]
 
 
-class DrainProgress:
+class ClusterDrainTracker:
     """Tracks the drain of a cluster, for one service or all, and prints its progress."""
 
     def __init__(
@@ -164,7 +164,7 @@ class DrainProgress:
         self._last_message = text
 
 
-class AddressDrainProgress(DrainProgress):
+class AddressDrainTracker(ClusterDrainTracker):
     """Tracks the drain of a target's address or host name. Only DNS sends traffic to a target."""
 
     async def poll(self) -> int:
@@ -174,7 +174,7 @@ class AddressDrainProgress(DrainProgress):
         polled_at = time.monotonic()
         addresses_by_service = dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):
-            if row["service"] and address in (row["address"], target_name(row["target"])):
+            if row["service"] and address in (row["address"], address_in_target_key(row["target"])):
                 addresses_by_service.setdefault(row["service"], set()).add(row["address"])
         count = 0
         for service, drained in addresses_by_service.items():

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from gtm.api.client import ApiClient
 from gtm.cli.commands.inspect.status import overrides_table
-from gtm.cli.commands.traffic.drain_wait import AddressDrainProgress, DrainProgress
+from gtm.cli.commands.traffic.drain_wait import AddressDrainTracker, ClusterDrainTracker
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import (
@@ -150,7 +150,7 @@ async def drain(
             response = await client.post("overrides", {**body, **options})
             show_dry_run(response | await _demand_advice(client, cluster, service, options["for_s"]), output)
             return
-        progress_class = AddressDrainProgress if is_address_or_host_name(cluster) else DrainProgress
+        progress_class = AddressDrainTracker if is_address_or_host_name(cluster) else ClusterDrainTracker
         progress = progress_class(client, cluster, service, quiet=output is not Output.TABLE)
         if wait:
             await progress.poll()  # DNS answers from before the drain may still be cached
@@ -183,7 +183,7 @@ async def _demand_advice(
         return {}
 
 
-async def _wait_until_drained(progress: DrainProgress, timeout_s: float | None) -> None:
+async def _wait_until_drained(progress: ClusterDrainTracker, timeout_s: float | None) -> None:
     try:
         async with asyncio.timeout(timeout_s):
             await progress.wait_until_drained()

@@ -11,7 +11,7 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ResponseLost
-from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutWaiter, Row
+from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutJson, RolloutWaiter
 from gtm.cli.completion import complete_rollout
 from gtm.cli.names import NamespaceOption, split_name, unique_namespace
 from gtm.cli.output import (
@@ -37,7 +37,7 @@ app = typer.Typer(no_args_is_help=True)
 _NAME = typer.Argument(
     metavar="[NAMESPACE/]NAME", autocompletion=complete_rollout, help="The name of a Rollout."
 )
-NameArgument = Annotated[str, _NAME]
+RolloutNameArgument = Annotated[str, _NAME]
 ReasonOption = Annotated[str, typer.Option("--reason", help="The reason. It is audited and shown in status.")]
 ForceOption = Annotated[
     bool, typer.Option("--force", help="Override the safety checks. Requires the admin role and --reason.")
@@ -64,7 +64,7 @@ _STALE_WARNING = "etcd is unreachable, so this is the last known state"
 @api_command
 async def start(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     reason: ReasonOption = "",
     trigger: Annotated[
         str,
@@ -141,7 +141,7 @@ async def status(
 @break_glass_command
 async def pause(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     reason: ReasonOption = "",
     namespace: NamespaceOption = "",
     output: OutputOption = Output.TABLE,
@@ -159,7 +159,7 @@ async def pause(
 @api_command
 async def resume(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     reason: ReasonOption = "",
     force: ForceOption = False,
     namespace: NamespaceOption = "",
@@ -179,7 +179,7 @@ async def resume(
 @api_command
 async def promote(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     reason: ReasonOption = "",
     force: ForceOption = False,
     full: Annotated[bool, typer.Option("--full", help="Skip all remaining steps. Requires --force.")] = False,
@@ -209,7 +209,7 @@ async def promote(
 @break_glass_command
 async def abort(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     reason: ReasonOption = "",
     namespace: NamespaceOption = "",
     output: OutputOption = Output.TABLE,
@@ -229,7 +229,7 @@ async def abort(
 @api_command
 async def wait_for(
     access: ApiAccess,
-    name: NameArgument,
+    name: RolloutNameArgument,
     timeout: TimeoutOption = None,
     max_pause: MaxPauseWaitOption = None,
     namespace: NamespaceOption = "",
@@ -271,9 +271,9 @@ async def _rollout_path(client: ApiClient, rollout_name: str, namespace: str) ->
     return f"rollouts/{quote(namespace, safe='')}/{quote(name, safe='')}"
 
 
-async def _post_idempotent(client: ApiClient, path: str, body: Mapping[str, object]) -> Row:
+async def _post_idempotent(client: ApiClient, path: str, body: Mapping[str, object]) -> RolloutJson:
     """Send a command that is safe to repeat, and repeat it if the manager dies before it responds."""
-    row: Row = await Backoff(0.2, 1.0).call(
+    row: RolloutJson = await Backoff(0.2, 1.0).call(
         partial(client.post, path, body), retry_on=ResponseLost, max_attempts=3
     )
     return row
@@ -285,14 +285,14 @@ async def _wait(
     namespace: str,
     output: Output,
     wait_limits_s: Mapping[str, float | None],
-    started_run: Row | None,
+    started_run: RolloutJson | None,
 ) -> None:
     path = ""
 
-    async def fetch() -> Row:
+    async def fetch() -> RolloutJson:
         nonlocal path
         path = path or await _rollout_path(client, rollout_name, namespace)
-        row: Row = await client.get(path, _POLL_TIMEOUT_S)
+        row: RolloutJson = await client.get(path, _POLL_TIMEOUT_S)
         return row
 
     on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else print_stderr
@@ -303,18 +303,18 @@ async def _wait(
         fail(result.exit_code, result.message)
 
 
-def _show_result(rollout: Row, output: Output) -> None:
+def _show_result(rollout: RolloutJson, output: Output) -> None:
     show_line(rollout, output, f"{rollout['name']}: {rollout['phase']}: {rollout['message']}")
 
 
-def _describe_position(rollout: Row) -> str:
+def _describe_position(rollout: RolloutJson) -> str:
     if not rollout["run_id"]:
         return "-"
     wave = f"wave {rollout['wave']}/{len(rollout['waves'])}, " if len(rollout["waves"]) > 1 else ""
     return f"{wave}step {rollout['step']}/{len(rollout['steps'])}"
 
 
-def _print_rollouts(rows: list[Row], console: Console) -> None:
+def _print_rollouts(rows: list[RolloutJson], console: Console) -> None:
     table = make_table("rollout", "service", "from", "to", "phase", "position", "weight")
     for row in rows:
         versions = (row["old"]["name"], row["new"]["name"])
@@ -329,7 +329,7 @@ def _print_rollouts(rows: list[Row], console: Console) -> None:
     console.print(table if rows else "there are no rollouts")
 
 
-def _print_details(rollout: Row, console: Console) -> None:
+def _print_details(rollout: RolloutJson, console: Console) -> None:
     facts = [
         ("rollout", rollout["name"]),
         ("service", f"{rollout['service']}, from {rollout['old']['name']} to {rollout['new']['name']}"),

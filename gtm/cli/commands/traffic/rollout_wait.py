@@ -10,7 +10,7 @@ from gtm.cli.output import EXIT_FAILED, EXIT_UNREACHABLE, EXIT_USAGE
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.rollout import PauseCause, RolloutPhase
 
-Row = dict[str, Any]
+RolloutJson = dict[str, Any]
 """A `gtm.control.views.rollouts.RolloutRow`."""
 EXIT_ROLLED_BACK = 4
 EXIT_PAUSED = 7
@@ -34,7 +34,7 @@ class WaitResult:
     """The exit code, the run as last seen, and an explanation for any code but 0."""
 
     exit_code: int
-    last_seen_run: Row | None
+    last_seen_run: RolloutJson | None
     message: str = ""
 
 
@@ -43,7 +43,7 @@ class RolloutWaiter:
 
     def __init__(
         self,
-        fetch_run: Callable[[], Awaitable[Row]],
+        fetch_run: Callable[[], Awaitable[RolloutJson]],
         on_event: Callable[[str], object],
         *,
         timeout_s: float | None = None,
@@ -53,12 +53,12 @@ class RolloutWaiter:
         self._on_event = on_event
         self._timeout_s = timeout_s
         self._max_pause_s = max_pause_s
-        self._last_seen_run: Row | None = None
+        self._last_seen_run: RolloutJson | None = None
         self._outage_reason = ""
         self._last_event_number = 0
         self._paused_at: float | None = None
 
-    async def wait(self, started_run: Row | None = None) -> WaitResult:
+    async def wait(self, started_run: RolloutJson | None = None) -> WaitResult:
         """Follow the run `started_run`, or else the latest run. Raises ConfigError for an unknown rollout."""
         self._last_seen_run = started_run
         try:
@@ -86,9 +86,9 @@ class RolloutWaiter:
                 return WaitResult(EXIT_UNREACHABLE, self._last_seen_run, self._outage_reason)
             await asyncio.sleep(_POLL_S)
 
-    async def _poll(self) -> Row | None:
+    async def _poll(self) -> RolloutJson | None:
         """Return the current row, or None during an outage. A stale row could be that of an earlier run."""
-        row: Row | None = None
+        row: RolloutJson | None = None
         try:
             row = await self._fetch()
         except ConfigError:
@@ -102,7 +102,7 @@ class RolloutWaiter:
         self._outage_reason = outage
         return None if outage else row
 
-    def _evaluate(self, row: Row, now: float) -> WaitResult | None:
+    def _evaluate(self, row: RolloutJson, now: float) -> WaitResult | None:
         if self._last_seen_run is not None and row["run_id"] != self._last_seen_run["run_id"]:
             return WaitResult(
                 EXIT_FAILED, self._last_seen_run, "the run was replaced or removed, so its result is unknown"
@@ -124,7 +124,7 @@ class RolloutWaiter:
         message = f"{row['name']}: {row['phase']}: {row['message']}" if code else ""
         return None if code is None else WaitResult(code, row, message)
 
-    def _pause_limit_s(self, row: Row) -> float:
+    def _pause_limit_s(self, row: RolloutJson) -> float:
         if self._max_pause_s is not None:
             return self._max_pause_s
         return 0.0 if row["pause_cause"] in (None, PauseCause.OPERATOR) else AUTOMATIC_PAUSE_S

@@ -30,7 +30,7 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.model.locality import Locality
 from gtm.model.syntax.quantity import parse_bytes
 from gtm.policy.envoy_filter.type_registry import import_named_types
-from gtm.xds.gateway.bootstrap import SpireAgent, render_bootstrap, render_file_secrets
+from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 from gtm.xds.gateway.overload_manager import MIN_MEMORY_LIMIT_BYTES
 from gtm.xds.resource import SECRET
 from gtm.xds.server.config_dump import (
@@ -39,7 +39,7 @@ from gtm.xds.server.config_dump import (
     NOT_SENT,
     STALE,
     DumpedResource,
-    ResourceStatus,
+    XdsResourceSyncStatus,
     describe_difference,
     parse_config_dump,
 )
@@ -107,7 +107,7 @@ async def configuration(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _resource_row(status: ResourceStatus, config_dump: DumpedResources | None) -> dict[str, str]:
+def _resource_row(status: XdsResourceSyncStatus, config_dump: DumpedResources | None) -> dict[str, str]:
     state_descriptions = {ERROR: "refused", STALE: "not acknowledged yet", NOT_SENT: "not sent yet"}
     difference = status.nack_message or state_descriptions.get(status.sync_state, "")
     if config_dump is not None and status.sync_state != ERROR and status.type_url in DUMPED:
@@ -159,7 +159,7 @@ GatewayIdentityOption = Annotated[
         help=f"The gateway's identity directory. The default is {_DEFAULT_IDENTITY}.",
     ),
 ]
-MountedSecretFlag = Annotated[
+IdentityIsMountedSecretFlag = Annotated[
     bool,
     typer.Option("--mounted-secret", help="The directory is a mounted Secret: tls.crt, tls.key and ca.crt."),
 ]
@@ -241,7 +241,7 @@ def bootstrap(
     agent: AgentOption = "",
     region: Annotated[str, typer.Option("--region", help="The default is the cluster name.")] = "",
     identity: GatewayIdentityOption = None,
-    mounted: MountedSecretFlag = False,
+    mounted: IdentityIsMountedSecretFlag = False,
     spire: SpireOption = None,
     zone: Annotated[str, typer.Option("--zone", help="The gateway's zone.")] = "",
     admin: AdminOption = "127.0.0.1:9901",
@@ -249,7 +249,7 @@ def bootstrap(
     load_reports: LoadOption = True,
     metrics: MetricsOption = "",
     public_sds: PublicSdsSocketOption = None,
-    sidecar: xds_sidecar.SidecarFlag = False,
+    sidecar: xds_sidecar.SidecarBootstrapFlag = False,
     bundle: xds_sidecar.BundleOption = None,
     workload_token: xds_sidecar.WorkloadTokenOption = None,
     service: xds_sidecar.ServiceOption = "",
@@ -327,13 +327,13 @@ def _memory_limit_bytes(text: str) -> int:
 
 def _write_secrets(
     sds_output_dir: Path | None,
-    identity_source: Path | SpireAgent,
+    identity_source: Path | SpireAgentSocket,
     cluster: str,
     trust_domain: str,
     *,
     is_kubernetes_secret: bool,
 ) -> None:
-    if sds_output_dir is None or isinstance(identity_source, SpireAgent):
+    if sds_output_dir is None or isinstance(identity_source, SpireAgentSocket):
         return
     files = render_file_secrets(
         cluster=cluster,
@@ -351,7 +351,7 @@ def _announce_default(flag: str, value: str, note: str = "") -> str:
     return value
 
 
-def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
+def _trust_domain(identity_source: Path | SpireAgentSocket, cluster: str) -> str:
     """Return the identity's trust domain, or a guess, because the bootstrap may be for another machine."""
     reason = "SPIRE is not queried"
     if isinstance(identity_source, Path):
@@ -369,11 +369,11 @@ def _trust_domain(identity_source: Path | SpireAgent, cluster: str) -> str:
 
 def _identity_source(
     identity_dir: Path | None, spire_socket: Path | None, *, needs_identity_dir: bool
-) -> Path | SpireAgent:
+) -> Path | SpireAgentSocket:
     """Return the source of the identity, given whether other options refer to identity files."""
     if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
         return identity_dir or Path(_announce_default("--identity", _DEFAULT_IDENTITY, note))
     if identity_dir is not None or needs_identity_dir:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
-    return SpireAgent(spire_socket)
+    return SpireAgentSocket(spire_socket)

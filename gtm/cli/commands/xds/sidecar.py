@@ -11,7 +11,7 @@ from gtm.model.errors import ConfigError, WireError
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
 from gtm.xds.sidecar.node import DEFAULT_INBOUND, DEFAULT_OUTBOUND, SidecarOptions
 
-SidecarFlag = Annotated[
+SidecarBootstrapFlag = Annotated[
     bool,
     typer.Option(
         "--sidecar",

@@ -14,7 +14,7 @@ from gtm.model.document_base import (
     raise_validation_errors,
 )
 from gtm.model.ids import FilePath
-from gtm.model.syntax.ip_prefix import Prefix, parse_prefix
+from gtm.model.syntax.ip_prefix import ParsedIpPrefix, parse_prefix
 
 MAX_PREFIXES = 1_000_000
 
@@ -61,7 +61,7 @@ class ClientMapSpec(Part):
             errors.append("localities: names must be unique")
         if self.default not in names:
             errors.append(f"default: {self.default!r} isn't among the localities ({', '.join(names)})")
-        seen: dict[Prefix, str] = {}
+        seen: dict[ParsedIpPrefix, str] = {}
         errors += self._geoip_errors()
         for locality in self.localities:
             for cidr in locality.cidrs:

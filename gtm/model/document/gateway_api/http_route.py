@@ -19,7 +19,14 @@ from gtm.model.document.istio.http_route_fields import (
     PathText,
     SentValue,
 )
-from gtm.model.document_base import Label, NamespacedBase, ObjectName, Part, Port, raise_validation_errors
+from gtm.model.document_base import (
+    Label,
+    NamespacedBase,
+    ObjectName,
+    Part,
+    ValidPortNumber,
+    raise_validation_errors,
+)
 from gtm.model.syntax.re2 import re2_error
 
 GATEWAY_GROUP = "gateway.networking.k8s.io"
@@ -55,7 +62,7 @@ class ParentRefPart(Part):
     """Name of the parent. Every Gateway refers to the public listener."""
     section_name: str | None = Field(default=None, max_length=253)
     """For a Gateway, the listener whose hosts the route applies to. The default is all listeners."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """The Service port or Gateway listener port that the route applies to. The default is all ports."""
 
 
@@ -72,7 +79,7 @@ class BackendRefPart(Part):
     """Namespace of the backend. The default is the route's namespace."""
     name: ObjectName
     """The service's name, or the host."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """Service port. The default is the port that the caller used, if the service has it, or else its first.
     """
 
@@ -138,7 +145,7 @@ class RequestRedirectPart(Part):
     """Host to redirect to."""
     path: PathReplacementPart | None = None
     """Path to redirect to."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """Port to redirect to."""
     status_code: Literal[301, 302, 303, 307, 308] = 302
     """HTTP status of the redirect."""

@@ -23,7 +23,14 @@ from gtm.model.document.istio.http_route_fields import (
     RewritePart,
     StringMatchPart,
 )
-from gtm.model.document_base import Label, ObjectName, Part, Port, at_most_bytes, raise_validation_errors
+from gtm.model.document_base import (
+    Label,
+    ObjectName,
+    Part,
+    ValidPortNumber,
+    at_most_bytes,
+    raise_validation_errors,
+)
 
 QueryName = Annotated[str, Field(min_length=1), at_most_bytes(1024)]
 Weight = Annotated[int, Field(ge=0, le=1_000_000)]
@@ -32,7 +39,7 @@ Weight = Annotated[int, Field(ge=0, le=1_000_000)]
 class PortSelectorPart(Part):
     """A port of a service."""
 
-    number: Port
+    number: ValidPortNumber
     """Port number."""
 
 
@@ -71,7 +78,7 @@ class HttpMatchPart(Part):
     """Query parameter matches. `{}` only requires the parameter to be present."""
     ignore_uri_case: bool = False
     """Make an exact or prefix `uri` match case-insensitive."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """Port in the authority. An authority without a port means the service's first port."""
     gateways: tuple[str, ...] = ()
     """Overrides the VirtualService's `gateways` for this match."""

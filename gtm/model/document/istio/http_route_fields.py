@@ -10,7 +10,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Base64Bytes, BeforeValidator, Field, PlainSerializer, model_validator
 
-from gtm.model.document_base import Part, Port, at_most_bytes, raise_validation_errors
+from gtm.model.document_base import Part, ValidPortNumber, at_most_bytes, raise_validation_errors
 from gtm.model.syntax.quantity import parse_duration
 from gtm.model.syntax.re2 import re2_error
 
@@ -25,7 +25,7 @@ CLAIMS = "@request.auth.claims"
 """Istio's prefix for matching a JWT claim instead of a header."""
 
 
-def render_go_duration(seconds: float) -> str:
+def render_seconds_duration(seconds: float) -> str:
     """Format seconds as Istio's tools do: `90s`, `0.5s`."""
     return f"{seconds:.9f}".rstrip("0").rstrip(".") + "s"
 
@@ -75,7 +75,7 @@ def _check_header_operators(header_value: str) -> str:
 
 _TOKEN = r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$"  # noqa: S105  # a header's name (RFC 9110, 5.6.2)
 _PRINTABLE = r"^[^\x00-\x08\x0a-\x1f\x7f]*$"
-GoDuration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(render_go_duration)]
+GoDuration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(render_seconds_duration)]
 """Seconds, written as Go writes durations."""
 Expression = Annotated[str, Field(min_length=1), AfterValidator(_check_regex)]
 HeaderName = Annotated[str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_check_unreserved_header)]
@@ -192,7 +192,7 @@ class RedirectPart(Part):
     """Replacement for the matched path prefix."""
     authority: Authority | None = None
     """Authority to redirect to."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """Port to redirect to."""
     derive_port: Literal["FROM_PROTOCOL_DEFAULT", "FROM_REQUEST_PORT"] | None = None
     """Use the scheme's default port or the port of the request."""

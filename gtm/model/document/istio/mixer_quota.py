@@ -12,7 +12,7 @@ from pydantic import AfterValidator, AliasChoices, Field, model_validator
 
 from gtm.model.document.istio.http_route_fields import GoDuration, StringMatchPart
 from gtm.model.document_base import NamespacedBase, Part
-from gtm.model.syntax.mixer_expression import parse_condition, parse_value
+from gtm.model.syntax.mixer_expression import parse_mixer_condition, parse_mixer_value
 
 MIXER_VERSION = "config.istio.io/v1alpha2"
 _QUOTA_CLAUSES = frozenset({"request.path", "request.url_path", "request.method", "request.host"})
@@ -27,9 +27,9 @@ def _parse_validator(parse: Callable[[str], object]) -> Callable[[str], str]:
 
 
 Expression = Annotated[
-    str, Field(min_length=1, max_length=1024), AfterValidator(_parse_validator(parse_value))
+    str, Field(min_length=1, max_length=1024), AfterValidator(_parse_validator(parse_mixer_value))
 ]
-Condition = Annotated[str, Field(max_length=1024), AfterValidator(_parse_validator(parse_condition))]
+Condition = Annotated[str, Field(max_length=1024), AfterValidator(_parse_validator(parse_mixer_condition))]
 Amount = Annotated[int, Field(ge=1, le=1_000_000_000)]
 Window = Annotated[GoDuration, Field(ge=0.05, le=86400)]
 Name = Annotated[str, Field(min_length=1, max_length=253)]
@@ -137,7 +137,7 @@ class ClausePart(Part):
             raise ValueError(f"clause: gateways don't know {', '.join(unknown)}")
         for name in self.clause:
             try:
-                parse_value(name)
+                parse_mixer_value(name)
             except ValueError as error:
                 raise ValueError(
                     f'clause: {name!r} names no header; write request.headers["name"]'

@@ -17,7 +17,7 @@ from gtm.model.document_base import (
     NamespacedBase,
     ObjectName,
     Part,
-    Port,
+    ValidPortNumber,
     reject_duplicates,
     require_single_line,
 )
@@ -134,7 +134,7 @@ class PeerAuthenticationSpec(Part):
     namespaces if the resource is in `istio-system`."""
     mtls: MtlsPart | None = None
     """Mutual TLS mode for all ports."""
-    port_level_mtls: dict[Port, MtlsPart] = Field(default={})
+    port_level_mtls: dict[ValidPortNumber, MtlsPart] = Field(default={})
     """Mutual TLS mode per service port. Applies only with `selector`."""
 
 

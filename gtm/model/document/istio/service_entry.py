@@ -11,7 +11,7 @@ from pydantic import BeforeValidator, Field, model_validator
 
 from gtm.model.document.export_to import ExportTo
 from gtm.model.document.istio.destination_rule import NetworkingDocument, lowercase_host, uppercase_protocol
-from gtm.model.document_base import HOST_OR_WILDCARD, Part, Port, raise_validation_errors
+from gtm.model.document_base import HOST_OR_WILDCARD, Part, ValidPortNumber, raise_validation_errors
 from gtm.model.syntax.ip_prefix import is_address
 
 
@@ -43,13 +43,13 @@ EntryProtocol = Annotated[
 class EntryPortPart(Part):
     """A port, as callers see it."""
 
-    number: Port
+    number: ValidPortNumber
     """Port number."""
     name: str = Field(min_length=1, max_length=253)
     """Port name, which endpoints can map to a different number."""
     protocol: EntryProtocol = "TCP"
     """Protocol that callers use. With `HTTPS` and `TLS`, gateways see only the server name (SNI)."""
-    target_port: Port | None = None
+    target_port: ValidPortNumber | None = None
     """Port on the endpoints. The default is `number`."""
 
 
@@ -58,7 +58,7 @@ class EntryEndpointPart(Part):
 
     address: str = Field(min_length=1, max_length=253, pattern=r"^[A-Za-z0-9._:-]+$")
     """An IP address, or a host name with `resolution: DNS`."""
-    ports: dict[str, Port] = Field(default={})
+    ports: dict[str, ValidPortNumber] = Field(default={})
     """The endpoint's port number for each port name."""
     labels: dict[str, str] = Field(default={})
     """Labels, for subsets."""

@@ -7,7 +7,7 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
 from gtm.model.document.istio.destination_rule import NetworkingDocument, lowercase_host, uppercase_protocol
-from gtm.model.document_base import Part, Port, raise_validation_errors
+from gtm.model.document_base import Part, ValidPortNumber, raise_validation_errors
 
 _EGRESS_HOST = re.compile(r"([a-z0-9][a-z0-9-]*|[.*~])/(\*|(\*\.)?[a-z0-9_][a-z0-9_.-]*)")
 _ENDPOINT = re.compile(r"(127\.0\.0\.1|0\.0\.0\.0|\[::1?\]|):([0-9]{1,5})")
@@ -48,7 +48,7 @@ class SidecarSelectorPart(Part):
 class SidecarPortPart(Part):
     """A port on which a sidecar listens."""
 
-    number: Port
+    number: ValidPortNumber
     """Port number."""
     protocol: Annotated[
         Literal["HTTP", "HTTP2", "GRPC", "GRPC-WEB", "HTTPS", "TLS", "TCP", "MONGO", "MYSQL", "REDIS"],

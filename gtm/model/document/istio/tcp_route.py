@@ -7,7 +7,7 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.istio.http_route import DestinationPart, Weight
-from gtm.model.document_base import Part, Port
+from gtm.model.document_base import Part, ValidPortNumber
 
 
 def _canonical_cidr(text: str) -> str:
@@ -28,7 +28,7 @@ class ConnectionMatchPart(Part):
     """Subnets for the address that the caller connected to, which is a gateway's. Never matches in `tls`."""
     source_subnet: Block | None = None
     """Subnet that contains the caller's address."""
-    port: Port | None = None
+    port: ValidPortNumber | None = None
     """The service's port."""
     gateways: tuple[str, ...] = ()
     """Overrides the VirtualService's `gateways` for this match."""

@@ -16,7 +16,7 @@ from gtm.model.document_base import (
     ClusterWideBase,
     NamespacedBase,
     Part,
-    Port,
+    ValidPortNumber,
     reject_duplicates,
 )
 from gtm.model.syntax import access_log_format, cel
@@ -276,7 +276,7 @@ class CollectorPart(Part):
 
     service: str = Field(pattern=r"^([a-z0-9-]+/)?[A-Za-z0-9_:][A-Za-z0-9._:-]{0,252}$")
     """An IP address, or a name that every gateway can resolve. A `namespace/` prefix is ignored."""
-    port: Port
+    port: ValidPortNumber
     """Port of the collector."""
 
 

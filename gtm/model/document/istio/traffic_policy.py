@@ -10,7 +10,7 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.istio.locality_lb import LocalityLbSettingPart
-from gtm.model.document_base import Label, Part, Port, reject_duplicates
+from gtm.model.document_base import Label, Part, ValidPortNumber, reject_duplicates
 from gtm.model.syntax.quantity import Duration
 
 Count = Annotated[int, Field(ge=0, le=2**31 - 1)]
@@ -295,7 +295,7 @@ class RetryBudgetPart(Part):
 class PortNumberPart(Part):
     """A port."""
 
-    number: Port
+    number: ValidPortNumber
     """Port number, as callers see it."""
 
 

@@ -17,7 +17,7 @@ from google.protobuf import struct_pb2
 
 from gtm.model.document.istio.traffic_policy import ClientTlsPart, EndpointPolicyPart
 from gtm.model.ids import ClusterName
-from gtm.xds.ir.port import Port
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, service_entries, wildcard_hosts
@@ -50,7 +50,7 @@ _UNACKNOWLEDGED_MS = 4000
 
 
 def build_egress_and_local_clusters(
-    service: Service, port: Port, peers: Sequence[ClusterName], subset: str = ""
+    service: Service, port: ServicePortConfig, peers: Sequence[ClusterName], subset: str = ""
 ) -> tuple[Resource, Resource]:
     base, base_copy = _build_base_cluster(service, port, subset), cluster_pb2.Cluster()
     base_copy.CopyFrom(base)
@@ -59,7 +59,7 @@ def build_egress_and_local_clusters(
     )
 
 
-def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
+def local_cluster_name(service: Service, port: ServicePortConfig, subset: str = "") -> str:
     """Return the name of the Envoy cluster that holds only the local endpoints of a port."""
     if port.protocol == "http":
         return names.local_cluster(service.key, subset, port.id)
@@ -67,7 +67,11 @@ def local_cluster_name(service: Service, port: Port, subset: str = "") -> str:
 
 
 def _build_egress_cluster(
-    cluster: cluster_pb2.Cluster, service: Service, port: Port, peers: Sequence[ClusterName], subset: str
+    cluster: cluster_pb2.Cluster,
+    service: Service,
+    port: ServicePortConfig,
+    peers: Sequence[ClusterName],
+    subset: str,
 ) -> Resource:
     """Build the cluster that holds the local endpoints and the gateways of all peers.
 
@@ -120,7 +124,9 @@ def _local_socket_match(
     return bytes(cluster.SerializeToString())
 
 
-def _add_sidecar_socket(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> None:
+def _add_sidecar_socket(
+    cluster: cluster_pb2.Cluster, service: Service, port: ServicePortConfig, subset: str
+) -> None:
     """Use mutual TLS to the HTTP ports of injected pods, unless a DestinationRule sets the TLS mode."""
     if service.callers.workload_trust is None or service.is_external:
         return
@@ -133,7 +139,7 @@ def _add_sidecar_socket(cluster: cluster_pb2.Cluster, service: Service, port: Po
 
 
 def _endpoint_settings(
-    service: Service, port: Port, subset: str
+    service: Service, port: ServicePortConfig, subset: str
 ) -> tuple[ClientTlsPart | None, tuple[str, ...], tuple[str, ...]]:
     """Return the TLS settings, the ALPN protocols and, under ISTIO_MUTUAL, the endpoints' SPIFFE IDs."""
     tls, ids = _upstream_tls_settings(port, subset), tuple[str, ...]()
@@ -163,7 +169,9 @@ def _peer_socket_match(peer: ClusterName, alpn_protocols: tuple[str, ...], sni_o
     return bytes(cluster.SerializeToString())
 
 
-def _build_local_cluster(cluster: cluster_pb2.Cluster, service: Service, port: Port, subset: str) -> Resource:
+def _build_local_cluster(
+    cluster: cluster_pb2.Cluster, service: Service, port: ServicePortConfig, subset: str
+) -> Resource:
     """Build the cluster of local endpoints, which the ingress listener routes to."""
     name = local_cluster_name(service, port, subset)
     cluster.name = name
@@ -173,18 +181,18 @@ def _build_local_cluster(cluster: cluster_pb2.Cluster, service: Service, port: P
     return make_resource(CLUSTER, name, cluster)
 
 
-def _upstream_tls_settings(port: Port, subset: str) -> ClientTlsPart | None:
+def _upstream_tls_settings(port: ServicePortConfig, subset: str) -> ClientTlsPart | None:
     """Return the upstream TLS settings. TLS passthrough traffic is not encrypted a second time."""
     return port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
 
 
-def _uses_http2(port: Port, subset: str) -> bool:
+def _uses_http2(port: ServicePortConfig, subset: str) -> bool:
     return port.protocol == "http" and destination_rule.endpoints_use_http2(
         port.backend.endpoint_policy(subset), port.backend.use_http2
     )
 
 
-def _alpn_protocols(port: Port, subset: str) -> transport_socket.Protocols:
+def _alpn_protocols(port: ServicePortConfig, subset: str) -> transport_socket.AlpnProtocols:
     if port.protocol != "http":
         return ()
     return ("h2",) if _uses_http2(port, subset) else ("http/1.1",)
@@ -235,7 +243,7 @@ def _default_cluster(*, enable_panic_mode: bool) -> bytes:
     return bytes(cluster.SerializeToString())
 
 
-def _build_base_cluster(service: Service, port: Port, subset: str) -> cluster_pb2.Cluster:
+def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster.FromString(_default_cluster(enable_panic_mode=port.backend.fail_open))
     traffic_policy, http2 = port.backend.endpoint_policy(subset), _uses_http2(port, subset)
     is_external = port.backend.external_endpoints is not None

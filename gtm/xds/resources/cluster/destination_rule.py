@@ -21,11 +21,11 @@ from gtm.model.document.istio.traffic_policy import (
 )
 from gtm.xds.resources.proto import seconds, uint32
 
-_Cluster = cluster_pb2.Cluster
+_EnvoyCluster = cluster_pb2.Cluster
 _SIMPLE = {
-    "RANDOM": _Cluster.RANDOM,
-    "LEAST_REQUEST": _Cluster.LEAST_REQUEST,
-    "LEAST_CONN": _Cluster.LEAST_REQUEST,
+    "RANDOM": _EnvoyCluster.RANDOM,
+    "LEAST_REQUEST": _EnvoyCluster.LEAST_REQUEST,
+    "LEAST_CONN": _EnvoyCluster.LEAST_REQUEST,
 }
 _LONGEST_EJECTION_S = 30.0
 
@@ -99,13 +99,13 @@ def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart)
     if balancer.consistent_hash is not None:
         _set_consistent_hash(cluster, balancer.consistent_hash)
         return
-    cluster.lb_policy = _SIMPLE.get(balancer.simple or "", _Cluster.ROUND_ROBIN)
+    cluster.lb_policy = _SIMPLE.get(balancer.simple or "", _EnvoyCluster.ROUND_ROBIN)
     warmup = balancer.effective_warmup
-    if warmup is None or cluster.lb_policy == _Cluster.RANDOM:
+    if warmup is None or cluster.lb_policy == _EnvoyCluster.RANDOM:
         return
     config = (
         cluster.least_request_lb_config
-        if cluster.lb_policy == _Cluster.LEAST_REQUEST
+        if cluster.lb_policy == _EnvoyCluster.LEAST_REQUEST
         else cluster.round_robin_lb_config
     )
     config.slow_start_config.CopyFrom(_slow_start(warmup))
@@ -113,11 +113,11 @@ def _set_load_balancer(cluster: cluster_pb2.Cluster, balancer: LoadBalancerPart)
 
 def _set_consistent_hash(cluster: cluster_pb2.Cluster, hashing: ConsistentHashPart) -> None:
     if hashing.maglev is not None:
-        cluster.lb_policy = _Cluster.MAGLEV
+        cluster.lb_policy = _EnvoyCluster.MAGLEV
         if hashing.maglev.table_size is not None:
             cluster.maglev_lb_config.table_size.value = hashing.maglev.table_size
         return
-    cluster.lb_policy = _Cluster.RING_HASH
+    cluster.lb_policy = _EnvoyCluster.RING_HASH
     ring_size = hashing.ring_hash.minimum_ring_size if hashing.ring_hash is not None else None
     size = ring_size or hashing.minimum_ring_size
     if size is not None:
@@ -125,7 +125,7 @@ def _set_consistent_hash(cluster: cluster_pb2.Cluster, hashing: ConsistentHashPa
 
 
 def _slow_start(warmup: WarmupPart) -> cluster_pb2.Cluster.SlowStartConfig:
-    config = _Cluster.SlowStartConfig(slow_start_window=seconds(warmup.duration))
+    config = _EnvoyCluster.SlowStartConfig(slow_start_window=seconds(warmup.duration))
     config.min_weight_percent.value = 10.0 if warmup.minimum_percent is None else warmup.minimum_percent
     if warmup.aggression is not None:
         aggression = base_pb2.RuntimeDouble(default_value=warmup.aggression, runtime_key="gtm.warmup")

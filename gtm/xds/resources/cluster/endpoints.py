@@ -47,7 +47,7 @@ class GatewayAddress(NamedTuple):
     port: int
 
 
-Gateways = tuple[GatewayAddress, ...]
+PeerGatewayAddresses = tuple[GatewayAddress, ...]
 
 
 class ShareReason(NamedTuple):
@@ -57,7 +57,7 @@ class ShareReason(NamedTuple):
     fallback_rank: int = 0
 
 
-class ClusterLocality:
+class LocalityEndpoints:
     """The locality of the local cluster, or of a peer's gateways, in load assignments.
 
     It is serialised once for each priority and weight, and shared by all services and source clusters.
@@ -73,7 +73,7 @@ class ClusterLocality:
         self._message = message
         self._serialised_cache: dict[tuple[int, int, ShareReason], bytes] = {}
         self.addresses = addresses
-        self.as_fallback = _FallbackCache(self)
+        self.as_fallback = _SerialisedFallbackCache(self)
 
     def serialise(self, priority: int, weight: int, reason: ShareReason) -> bytes:
         """Return a serialised partial assignment with this locality at the given priority and weight."""
@@ -93,7 +93,7 @@ class ClusterLocality:
             )
         return serialised
 
-    def without(self, excluded_addresses: Collection[GatewayAddress]) -> "ClusterLocality | None":
+    def without(self, excluded_addresses: Collection[GatewayAddress]) -> "LocalityEndpoints | None":
         """Return the locality without `excluded_addresses`, or None if no address remains."""
         if self.addresses.isdisjoint(excluded_addresses):
             return self
@@ -106,13 +106,13 @@ class ClusterLocality:
             if endpoint_address(endpoint) not in excluded_addresses
         )
         addresses = self.addresses.difference(excluded_addresses)
-        return ClusterLocality(remaining, addresses) if addresses else None
+        return LocalityEndpoints(remaining, addresses) if addresses else None
 
 
-class _FallbackCache(dict[int, bytes]):
+class _SerialisedFallbackCache(dict[int, bytes]):
     """Caches a locality's serialised form as the only fallback at each priority."""
 
-    def __init__(self, locality: ClusterLocality) -> None:
+    def __init__(self, locality: LocalityEndpoints) -> None:
         self._locality = locality
 
     def __missing__(self, fallback_rank: int) -> bytes:
@@ -124,24 +124,24 @@ class _FallbackCache(dict[int, bytes]):
 
 class WeightedLocality(NamedTuple):
     weight: int
-    locality: ClusterLocality
+    locality: LocalityEndpoints
     reason: ShareReason = ShareReason()
 
 
 @lru_cache(maxsize=1 << 12)
-def local_cluster_locality(region: str) -> ClusterLocality:
+def local_cluster_locality(region: str) -> LocalityEndpoints:
     """Return the placeholder for the local cluster. The agent fills in its endpoints."""
     locality = base_pb2.Locality(region=region, zone=LOCAL_ZONE)
-    return ClusterLocality(endpoint_components_pb2.LocalityLbEndpoints(locality=locality))
+    return LocalityEndpoints(endpoint_components_pb2.LocalityLbEndpoints(locality=locality))
 
 
 @lru_cache(maxsize=1 << 12)
 def peer_cluster_locality(
-    cluster: ClusterName, region: str, zone: str, gateways: Gateways
-) -> ClusterLocality:
+    cluster: ClusterName, region: str, zone: str, gateways: PeerGatewayAddresses
+) -> LocalityEndpoints:
     """Return a peer's locality, with equal weights for its gateway addresses."""
     addresses = tuple(dict.fromkeys(gateways))
-    return ClusterLocality(
+    return LocalityEndpoints(
         endpoint_components_pb2.LocalityLbEndpoints(
             # The sub-zone distinguishes the peer from local endpoints and other peers in the same zone.
             locality=base_pb2.Locality(region=region, zone=zone, sub_zone=f"@{cluster}"),

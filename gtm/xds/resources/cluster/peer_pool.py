@@ -28,7 +28,7 @@ _PRECONNECT_RATIO = 3.0
 """Opens the replacement connection while the old one still takes requests."""
 
 
-class PeerPool(NamedTuple):
+class PeerConnectionPool(NamedTuple):
     """Services share a pool unless a DestinationRule gives them a longer connect timeout."""
 
     peer: ClusterName
@@ -49,9 +49,9 @@ def is_pool_cluster(envoy_cluster_name: str) -> bool:
 
 
 @lru_cache(maxsize=1 << 12)
-def pool_resources(pool: PeerPool) -> tuple[Resource, ...]:
+def pool_resources(pool: PeerConnectionPool) -> tuple[Resource, ...]:
     """Build the peer's internal listener, which is the same for all of its pools, and the two clusters."""
-    default_name = PeerPool(pool.peer).name
+    default_name = PeerConnectionPool(pool.peer).name
     http1_name = f"{default_name}-http1"
     # An external gateway may not support WebSockets over HTTP/2 (RFC 8441).
     upgrade = internal.route_to(http1_name)
@@ -68,7 +68,7 @@ def pool_resources(pool: PeerPool) -> tuple[Resource, ...]:
     )
 
 
-def _cluster(pool: PeerPool, envoy_cluster_name: str, *, http2: bool) -> Resource:
+def _cluster(pool: PeerConnectionPool, envoy_cluster_name: str, *, http2: bool) -> Resource:
     cluster = internal.original_destination(envoy_cluster_name)
     cluster.connect_timeout.CopyFrom(seconds(pool.connect_timeout_s))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())

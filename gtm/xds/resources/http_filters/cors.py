@@ -5,7 +5,7 @@ from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.http.cors.v3 import cors_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
-from gtm.model.traffic import Rule
+from gtm.model.traffic import HttpRoutingRule
 from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, HttpFeature
 from gtm.xds.resources.proto import boolean, pack
 from gtm.xds.resources.route.route_actions import string_match
@@ -17,7 +17,7 @@ def build_cors_filter() -> hcm_pb2.HttpFilter:
     return hcm_pb2.HttpFilter(name=CORS_FILTER, typed_config=pack(cors_pb2.Cors()))
 
 
-def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
+def configure_route(route: route_components_pb2.Route, rule: HttpRoutingRule) -> None:
     cors = rule.cors
     if cors is None:
         return

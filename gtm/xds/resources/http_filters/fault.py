@@ -7,7 +7,7 @@ from envoy.extensions.filters.http.fault.v3 import fault_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.type.v3 import percent_pb2
 
-from gtm.model.traffic import Rule
+from gtm.model.traffic import HttpRoutingRule
 from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, HttpFeature
 from gtm.xds.resources.proto import pack, seconds
 from gtm.xds.resources.route.route_actions import parts_per_million
@@ -25,7 +25,7 @@ def build_fault_filter() -> hcm_pb2.HttpFilter:
     return hcm_pb2.HttpFilter(name=FAULT_FILTER, typed_config=pack(config))
 
 
-def configure_route(route: route_components_pb2.Route, rule: Rule) -> None:
+def configure_route(route: route_components_pb2.Route, rule: HttpRoutingRule) -> None:
     fault = rule.fault
     if fault is None:
         return

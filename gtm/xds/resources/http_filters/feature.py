@@ -12,18 +12,18 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from gtm.model.ids import ClusterName
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
-from gtm.model.traffic import Rule
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import HttpRoutingRule
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route.client_locality import CountedLocalities
+from gtm.xds.resources.route.client_locality import TaggedClientLocalities
 
 ALL_LISTENERS = frozenset(ListenerName)
 OUTBOUND_LISTENERS = frozenset({ListenerName.EGRESS, ListenerName.PUBLIC})
 """The listeners that receive a request first, and that apply the routing rules."""
 
 
-class IngressChain(Enum):
+class IngressCallerKind(Enum):
     """The HTTP filter chains of the ingress listener, named after their callers."""
 
     GATEWAYS = auto()
@@ -31,7 +31,7 @@ class IngressChain(Enum):
     PLAINTEXT = auto()
 
 
-class ChainContext(NamedTuple):
+class SharedChainContext(NamedTuple):
     """The input for one HTTP filter chain. It names no service, because a change drains the chain."""
 
     listener: ListenerName
@@ -42,11 +42,11 @@ class ChainContext(NamedTuple):
     """The security policies of all services that validate JWTs on this listener."""
     telemetry: FleetTelemetry
     """The access logs, metrics and tracer of all services."""
-    ingress_chain: IngressChain | None = None
+    ingress_chain: IngressCallerKind | None = None
     """Which chain of the ingress listener this is. None on the other listeners."""
     gateway_spiffe_ids: tuple[str, ...] = ()
     """The SPIFFE IDs of the fleet's gateways. Only the ingress listener has them."""
-    client_localities: CountedLocalities = CountedLocalities()
+    client_localities: TaggedClientLocalities = TaggedClientLocalities()
     """The localities of clients. Only the public listener has them."""
 
 
@@ -57,13 +57,13 @@ class HostContext(NamedTuple):
     """The listener whose route configuration gets the virtual host."""
     service: Service
     """The service that the virtual host belongs to."""
-    port: Port
+    port: ServicePortConfig
     """The port of `service` that the routes serve."""
     is_attached_host: bool = False
-    """The virtual host serves one of `Hosts.attached`, not the service's own domains."""
+    """The virtual host serves one of `ServiceHostNames.attached`, not the service's own domains."""
 
 
-RouteHook = Callable[[route_components_pb2.Route, Rule], None]
+RouteHook = Callable[[route_components_pb2.Route, HttpRoutingRule], None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,9 +72,9 @@ class HttpFeature:
 
     listeners: frozenset[ListenerName]
     """The listeners for which the builders call the hooks."""
-    build_filters: Callable[[ChainContext], list[hcm_pb2.HttpFilter]] | None = None
+    build_filters: Callable[[SharedChainContext], list[hcm_pb2.HttpFilter]] | None = None
     """Returns the feature's HTTP filters for one filter chain."""
-    configure_manager: Callable[[hcm_pb2.HttpConnectionManager, ChainContext], None] | None = None
+    configure_manager: Callable[[hcm_pb2.HttpConnectionManager, SharedChainContext], None] | None = None
     """Changes other fields of the connection manager."""
     configure_virtual_host: Callable[[route_components_pb2.VirtualHost, HostContext], None] | None = None
     """Changes a virtual host, which already has all its routes."""

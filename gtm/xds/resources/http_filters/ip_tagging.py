@@ -5,13 +5,13 @@ from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.model.telemetry import WorkloadMode
-from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import HostContext, HttpFeature, SharedChainContext
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route import client_locality
 
 
-def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+def _build_filters(context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
     localities = context.client_localities
     filters = []
     if localities.ip_tags:

@@ -48,7 +48,7 @@ from gtm.model.security import (
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import peer_rbac, rbac_rewrites
-from gtm.xds.resources.http_filters.rbac_rewrites import RequestRewrite, RouteTarget
+from gtm.xds.resources.http_filters.rbac_rewrites import RequestRewrite, RouteOrWeightedCluster
 from gtm.xds.resources.proto import pack, pack_into, seconds, set_endpoints
 from gtm.xds.resources.tls import transport_socket
 
@@ -144,7 +144,7 @@ def with_security_of(serialised_old_host: bytes, serialised_new_host: bytes) -> 
     return bytes(old.SerializeToString(deterministic=True))
 
 
-def _security_config(target: route_components_pb2.VirtualHost | RouteTarget) -> dict[str, bytes]:
+def _security_config(target: route_components_pb2.VirtualHost | RouteOrWeightedCluster) -> dict[str, bytes]:
     prefixes = (JWT_FILTER, ACCESS_FILTER, peer_rbac.PARTNERS_FILTER, names.WASM_FILTERS)
     return {
         name: config.value
@@ -162,7 +162,9 @@ def _route_security_configs(host: route_components_pb2.VirtualHost) -> set[tuple
     return {item for target in targets for item in _security_config(target).items()}
 
 
-def apply_security(target: route_components_pb2.VirtualHost | RouteTarget, security: ServiceSecurity) -> None:
+def apply_security(
+    target: route_components_pb2.VirtualHost | RouteOrWeightedCluster, security: ServiceSecurity
+) -> None:
     """Set the JWT requirement and RBAC rules on a virtual host, route or weighted cluster."""
     if security.jwt_issuers:
         # The requirement name never changes, so connections with an older filter config still find it.
@@ -189,7 +191,7 @@ def _per_route_rbac(security: ServiceSecurity) -> any_pb2.Any:
 
 
 def override_route_security(
-    target: RouteTarget,
+    target: RouteOrWeightedCluster,
     route_security: ServiceSecurity,
     host_security: ServiceSecurity,
     rewrite: RequestRewrite,

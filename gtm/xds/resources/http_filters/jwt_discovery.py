@@ -39,7 +39,7 @@ from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, make_r
 from gtm.xds.resources.http_filters.fault import FAULT_FILTER
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
 from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
-from gtm.xds.resources.http_filters.rbac_rewrites import RouteTarget
+from gtm.xds.resources.http_filters.rbac_rewrites import RouteOrWeightedCluster
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import ads_config_source, pack
 
@@ -136,7 +136,7 @@ def _replace_jwt_filters_with_ecds(
 
 def _config_levels(
     host: VirtualHost,
-) -> Iterator[tuple[VirtualHost | RouteTarget, _JwtFilterNames, _JwtFilterNames]]:
+) -> Iterator[tuple[VirtualHost | RouteOrWeightedCluster, _JwtFilterNames, _JwtFilterNames]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
     on_host = _enabled_filter_names(host, frozenset())
     yield host, on_host, frozenset()
@@ -148,7 +148,7 @@ def _config_levels(
 
 
 def _enabled_filter_names(
-    host_or_route: VirtualHost | RouteTarget, inherited_filter_names: _JwtFilterNames
+    host_or_route: VirtualHost | RouteOrWeightedCluster, inherited_filter_names: _JwtFilterNames
 ) -> _JwtFilterNames:
     disabled = {
         name: PerRouteConfig.FromString(config.value).disabled
@@ -160,7 +160,7 @@ def _enabled_filter_names(
 
 def _configure_host(
     host: VirtualHost,
-    configs_by_filter: _JwtAuthnConfigsByFilter,
+    original_configs_by_filter: _JwtAuthnConfigsByFilter,
     requirements_by_filter: Mapping[str, set[_JwtFilterNames]],
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
@@ -187,7 +187,9 @@ def _configure_host(
                     else {"disabled": True}
                 )
                 level.typed_per_filter_config[name].CopyFrom(pack(PerRouteConfig(**chosen)))
-    configs = (config for sets in used for name in sets for config in configs_by_filter.get(name, ()))
+    configs = (
+        config for sets in used for name in sets for config in original_configs_by_filter.get(name, ())
+    )
     headers = {
         name
         for config in configs
@@ -208,14 +210,14 @@ def _output_headers(provider: JwtProvider) -> list[str]:
     return [name.lower() for name in names if name]
 
 
-def _internal_header_for(claim_header_name: str) -> str:
-    return f"x-gtm-jwt-{sha256(claim_header_name.lower().encode()).hexdigest()[:16]}"
+def _internal_header_for(output_header_name: str) -> str:
+    return f"x-gtm-jwt-{sha256(output_header_name.lower().encode()).hexdigest()[:16]}"
 
 
-def _move_claims_to_headers(claim_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
+def _move_claims_to_headers(output_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
     config = header_mutation_pb2.HeaderMutationPerRoute()
     steps = config.mutations.request_mutations
-    for name in claim_header_names:
+    for name in output_header_names:
         steps.add(remove=name)
         option = steps.add().append
         option.header.key, option.header.value = name, f"%REQ({_internal_header_for(name)})%"
@@ -226,16 +228,18 @@ def _move_claims_to_headers(claim_header_names: Sequence[str]) -> header_mutatio
 
 def _merge_filters(
     required_filter_sets: set[_JwtFilterNames],
-    configs_by_filter: _JwtAuthnConfigsByFilter,
+    original_configs_by_filter: _JwtAuthnConfigsByFilter,
     *,
     runs_after_reroute: bool,
 ) -> JwtAuthentication:
     """Build one config with these requirements. One that lacks a filter is omitted, so it fails closed."""
     merged = JwtAuthentication(bypass_cors_preflight=True)
-    for filter_names in (sets for sets in required_filter_sets if sets <= configs_by_filter.keys()):
+    for filter_names in (sets for sets in required_filter_sets if sets <= original_configs_by_filter.keys()):
         name, requirements = _requirement_name(filter_names), []
         for index, config in enumerate(
-            config for filter_name in sorted(filter_names) for config in configs_by_filter[filter_name]
+            config
+            for filter_name in sorted(filter_names)
+            for config in original_configs_by_filter[filter_name]
         ):
             (requirement,) = config.requirement_map.values()
             requirements.append(JwtRequirement.FromString(requirement.SerializeToString()))

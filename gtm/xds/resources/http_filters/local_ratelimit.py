@@ -15,8 +15,8 @@ from envoy.extensions.filters.http.local_ratelimit.v3 import local_rate_limit_pb
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
-from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceLimits, Side
-from gtm.model.traffic import FieldMatch
+from gtm.model.rate_limit import ADDRESS, RateLimitListener, RateLimitRule, ServiceLimits
+from gtm.model.traffic import HeaderOrQueryMatch
 from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
 from gtm.xds.resources.proto import boolean, pack, seconds, uint32
 from gtm.xds.resources.route import route_actions
@@ -36,7 +36,7 @@ def build_rate_limit_filter() -> hcm_pb2.HttpFilter:
     return hcm_pb2.HttpFilter(name=LIMIT_FILTER, typed_config=pack(config))
 
 
-def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: Side) -> None:
+def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: RateLimitListener) -> None:
     applicable = [limit for limit in limits.limits if listener in limit.listeners]
     if not applicable:
         return
@@ -102,7 +102,11 @@ def _actions(limit: RateLimitRule) -> Iterator[parts.RateLimit.Action]:
 
 
 def _header_match_action(
-    descriptor_key: str, descriptor_value: str, header_matches: tuple[FieldMatch, ...], *, expect_match: bool
+    descriptor_key: str,
+    descriptor_value: str,
+    header_matches: tuple[HeaderOrQueryMatch, ...],
+    *,
+    expect_match: bool,
 ) -> parts.RateLimit.Action:
     return _Action(
         header_value_match=_Action.HeaderValueMatch(

@@ -19,7 +19,12 @@ from google.protobuf.message import Message
 from xds.core.v3 import extension_pb2
 from xds.type.matcher.v3 import matcher_pb2
 
-from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, HttpFeature, IngressChain
+from gtm.xds.resources.http_filters.feature import (
+    HostContext,
+    HttpFeature,
+    IngressCallerKind,
+    SharedChainContext,
+)
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack, pack_into
 
@@ -88,10 +93,10 @@ def _action(action_name: str, rbac_action: int) -> extension_pb2.TypedExtensionC
     )
 
 
-def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
-    if context.ingress_chain is IngressChain.PLAINTEXT:
+def _build_filters(context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
+    if context.ingress_chain is IngressCallerKind.PLAINTEXT:
         return []  # these callers have no identity; the security feature denies them by default
-    if context.ingress_chain is IngressChain.PARTNER:
+    if context.ingress_chain is IngressCallerKind.PARTNER:
         return [build_partner_filter()]
     return [build_peer_filter(context.gateway_spiffe_ids)]
 

@@ -35,7 +35,9 @@ from gtm.model.security import (
 from gtm.xds.resources.names import PATH_HEADER, REWRITTEN_HEADER_PREFIX
 from gtm.xds.resources.proto import pack
 
-RouteTarget: TypeAlias = route_components_pb2.Route | route_components_pb2.WeightedCluster.ClusterWeight
+RouteOrWeightedCluster: TypeAlias = (
+    route_components_pb2.Route | route_components_pb2.WeightedCluster.ClusterWeight
+)
 _WHOLE_PATH = r"^[^?]*"
 """The pattern that gtm.xds.resources.route.route_actions uses to replace the whole path."""
 _DOT_SEGMENTS = r"(?:.*/)?(?:[.]|%2[eE]){1,2}(?:/.*)?"
@@ -166,7 +168,9 @@ def rewritten_header_name(name: str) -> str:
     return f"{REWRITTEN_HEADER_PREFIX}{name}"
 
 
-def request_rewrite_of(route: route_components_pb2.Route, route_or_cluster: RouteTarget) -> RequestRewrite:
+def request_rewrite_of(
+    route: route_components_pb2.Route, route_or_cluster: RouteOrWeightedCluster
+) -> RequestRewrite:
     """Return the changes that a route and one of its weighted clusters make to a request."""
     steps: dict[str, list[HeaderMutationStep]] = {}
     levels = (route,) if route_or_cluster is route else (route_or_cluster, route)
@@ -183,7 +187,9 @@ def request_rewrite_of(route: route_components_pb2.Route, route_or_cluster: Rout
     return RequestRewrite(path, rewrite, headers, computed)
 
 
-def _header_mutation_steps(route_or_cluster: RouteTarget) -> Iterator[tuple[str, HeaderMutationStep]]:
+def _header_mutation_steps(
+    route_or_cluster: RouteOrWeightedCluster,
+) -> Iterator[tuple[str, HeaderMutationStep]]:
     """Yield the header mutations in Envoy's order, except those of gtm's internal headers."""
     for name in route_or_cluster.request_headers_to_remove:
         if not name.startswith(RESERVED_HEADER_PREFIX):
@@ -233,7 +239,7 @@ def build_rewrite_filters() -> list[hcm_pb2.HttpFilter]:
     ]
 
 
-def precompute_rewrite(route_or_cluster: RouteTarget, rewrite: RequestRewrite) -> None:
+def precompute_rewrite(route_or_cluster: RouteOrWeightedCluster, rewrite: RequestRewrite) -> None:
     """Configure the two filters to compute the rewritten request for a route or weighted cluster."""
     per_route = header_mutation_pb2.HeaderMutationPerRoute()
     steps = per_route.mutations.request_mutations

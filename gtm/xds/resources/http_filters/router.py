@@ -4,11 +4,11 @@
 from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
-from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, ChainContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HttpFeature, SharedChainContext
 from gtm.xds.resources.proto import pack
 
 
-def _build_filters(_context: ChainContext) -> list[hcm_pb2.HttpFilter]:
+def _build_filters(_context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
     config = router_pb2.Router(suppress_envoy_headers=True)
     return [hcm_pb2.HttpFilter(name="envoy.filters.http.router", typed_config=pack(config))]
 

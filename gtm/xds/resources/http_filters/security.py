@@ -14,21 +14,21 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust, for_egress, for_ingress
-from gtm.xds.ir.port import Port
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.http_filters.feature import (
     ALL_LISTENERS,
-    ChainContext,
     HostContext,
     HttpFeature,
-    IngressChain,
+    IngressCallerKind,
+    SharedChainContext,
 )
 from gtm.xds.resources.http_filters.rbac_rewrites import (
     UNCHANGED,
     RequestRewrite,
-    RouteTarget,
+    RouteOrWeightedCluster,
     request_rewrite_of,
 )
 from gtm.xds.resources.names import ListenerName
@@ -37,8 +37,8 @@ from gtm.xds.resources.route import route_actions
 _NO_SECURITY = ServiceSecurity()
 
 
-def _build_filters(context: ChainContext) -> list[hcm_pb2.HttpFilter]:
-    if context.ingress_chain is IngressChain.PLAINTEXT:
+def _build_filters(context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
+    if context.ingress_chain is IngressCallerKind.PLAINTEXT:
         return jwt_authn_rbac.build_plaintext_auth_filters(context.jwt_policies)
     is_last_gateway = context.listener is ListenerName.INGRESS
     return jwt_authn_rbac.build_auth_filters(context.jwt_policies, is_last_hop=is_last_gateway)
@@ -55,7 +55,9 @@ def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: Hos
         route_actions.remove_forbidden_mirrors(host, partial(may_mirror, context))
 
 
-def _secure_ingress_host(host: route_components_pb2.VirtualHost, service: Service, port: Port) -> None:
+def _secure_ingress_host(
+    host: route_components_pb2.VirtualHost, service: Service, port: ServicePortConfig
+) -> None:
     jwt_authn_rbac.apply_security(host, for_ingress(port.security.requests, service.callers.workload_trust))
     if port.security.accepts_plaintext:
         for route in host.routes:
@@ -82,7 +84,7 @@ def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostC
 
 def _route_targets(
     host: route_components_pb2.VirtualHost,
-) -> Iterator[tuple[str, RouteTarget, RequestRewrite]]:
+) -> Iterator[tuple[str, RouteOrWeightedCluster, RequestRewrite]]:
     """Yield the cluster name, the route or weighted cluster, and the request changes of each route target."""
     for route in host.routes:
         if route.route.cluster:
@@ -91,7 +93,7 @@ def _route_targets(
             yield weighted_cluster.name, weighted_cluster, request_rewrite_of(route, weighted_cluster)
 
 
-def has_security_policy(service: Service, port: Port) -> bool:
+def has_security_policy(service: Service, port: ServicePortConfig) -> bool:
     """Return whether any security policy applies to a port or to its route destinations."""
     if service.destinations.security or service.destinations.security_by_cluster:
         return True

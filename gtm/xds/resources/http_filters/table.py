@@ -22,7 +22,7 @@ from gtm.xds.resources.http_filters import (
     security,
     telemetry,
 )
-from gtm.xds.resources.http_filters.feature import ChainContext, HostContext, RouteHook
+from gtm.xds.resources.http_filters.feature import HostContext, RouteHook, SharedChainContext
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route import session_affinity
 
@@ -53,7 +53,7 @@ ROUTE_HOOKS: dict[ListenerName, list[RouteHook]] = {
 """For each listener, the functions that add the settings of its features to a route."""
 
 
-def configure_manager(connection_manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
+def configure_manager(connection_manager: hcm_pb2.HttpConnectionManager, context: SharedChainContext) -> None:
     """Add the filters and settings of the listener's features to a connection manager."""
     for feature in _FEATURES_BY_LISTENER[context.listener]:
         if feature.build_filters is not None:

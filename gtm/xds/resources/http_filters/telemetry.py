@@ -4,11 +4,13 @@
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
-from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, ChainContext, HostContext, HttpFeature
+from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature, SharedChainContext
 from gtm.xds.resources.telemetry import access_logs_metrics
 
 
-def _configure_manager(connection_manager: hcm_pb2.HttpConnectionManager, context: ChainContext) -> None:
+def _configure_manager(
+    connection_manager: hcm_pb2.HttpConnectionManager, context: SharedChainContext
+) -> None:
     access_logs_metrics.add_listener_telemetry(
         connection_manager, context.listener, context.cluster, context.telemetry
     )

@@ -26,7 +26,7 @@ from gtm.xds.resources.proto import ads_config_source, pack
 PLUGIN_PREFIX = f"{WASM_FILTERS}/"
 _SETTINGS = "plugin"
 
-NamespaceAndName = str
+NamespacedNameText = str
 """A resource's name, as `namespace/name`."""
 JsonText = str
 """A value encoded as JSON."""
@@ -35,7 +35,7 @@ JsonText = str
 class PluginSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a WasmPlugin that agents need. `key` is `namespace/name`, and `config` is JSON."""
 
-    key: NamespaceAndName
+    key: NamespacedNameText
     url: str
     sha256: str = ""
     pull_always: bool = False

@@ -49,6 +49,6 @@ def undrained_name(chain_name: str) -> str:
 
 
 @lru_cache(maxsize=1 << 10)
-def is_drained_listener(listener: Resource) -> bool:
+def has_drain_chain_prefix(listener: Resource) -> bool:
     chains = listener_pb2.Listener.FromString(listener.body).filter_chains
     return any(chain.name.startswith(_DRAIN_PREFIX) for chain in chains)

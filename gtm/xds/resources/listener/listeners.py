@@ -23,7 +23,7 @@ from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.federation import Partner
 from gtm.xds.resources.http_filters import table
-from gtm.xds.resources.http_filters.feature import ChainContext, IngressChain
+from gtm.xds.resources.http_filters.feature import IngressCallerKind, SharedChainContext
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import build_local_reply_config
 from gtm.xds.resources.names import (
@@ -65,12 +65,12 @@ def build_ingress_listener(
     An unknown SNI or a missing client certificate closes the connection. Trusted identities that are not
     gateways can reach only the readiness check.
     """
-    context = ChainContext(
+    context = SharedChainContext(
         ListenerName.INGRESS,
         cluster,
         tuple(jwt_policies),
         telemetry,
-        IngressChain.GATEWAYS,
+        IngressCallerKind.GATEWAYS,
         tuple(gateway_spiffe_ids),
     )
     manager = _peer_manager(context)
@@ -78,7 +78,7 @@ def build_ingress_listener(
     listener.filter_chains[0].filter_chain_match.server_names.append(gateway_host(cluster))
     for partner in partners:
         if partner.callers:
-            partner_context = context._replace(ingress_chain=IngressChain.PARTNER)
+            partner_context = context._replace(ingress_chain=IngressCallerKind.PARTNER)
             manager = _peer_manager(partner_context, partner.document.spec.reconnect)
             manager.stat_prefix = "partner"
             socket = transport_socket.ingress_downstream_socket(partner_caller_trust_secret(partner.name))
@@ -86,14 +86,14 @@ def build_ingress_listener(
             chain.filter_chain_match.server_names.append(federated_server_name(partner.trust_domain))
             listener.filter_chains.append(chain)
     if accepts_plaintext:
-        manager = _plaintext_manager(context._replace(ingress_chain=IngressChain.PLAINTEXT))
+        manager = _plaintext_manager(context._replace(ingress_chain=IngressCallerKind.PLAINTEXT))
         chain = _listener(ListenerName.INGRESS, manager, None).filter_chains[0]
         chain.filter_chain_match.transport_protocol = "raw_buffer"
         listener.filter_chains.append(chain)
     return make_resource(LISTENER, ListenerName.INGRESS, listener)
 
 
-def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
+def _plaintext_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionManager:
     """Build the connection manager for plaintext callers, whose identity headers are not trusted."""
     manager = _connection_manager(context)
     manager.stat_prefix = "plaintext"
@@ -114,7 +114,7 @@ def _plaintext_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
 
 
 def _peer_manager(
-    context: ChainContext, max_connection_duration_s: float = PEER_CONNECTION_S
+    context: SharedChainContext, max_connection_duration_s: float = PEER_CONNECTION_S
 ) -> hcm_pb2.HttpConnectionManager:
     manager = _connection_manager(context)
     # Path policies must see the path as the endpoint will interpret it.
@@ -133,7 +133,7 @@ def _peer_manager(
 
 def build_public_listener(
     cluster: ClusterName,
-    client_localities: client_locality.CountedLocalities,
+    client_localities: client_locality.TaggedClientLocalities,
     jwt_policies: Iterable[ServiceSecurity],
     telemetry: FleetTelemetry,
 ) -> Resource:
@@ -142,7 +142,7 @@ def build_public_listener(
     If client localities are configured, the listener tags each request with its locality.
     """
     manager = _connection_manager(
-        ChainContext(
+        SharedChainContext(
             ListenerName.PUBLIC, cluster, tuple(jwt_policies), telemetry, client_localities=client_localities
         )
     )
@@ -156,7 +156,9 @@ def build_egress_listener(
     cluster: ClusterName, jwt_policies: Iterable[ServiceSecurity], telemetry: FleetTelemetry
 ) -> Resource:
     """Build the egress listener, which serves callers inside the cluster in plaintext."""
-    manager = _connection_manager(ChainContext(ListenerName.EGRESS, cluster, tuple(jwt_policies), telemetry))
+    manager = _connection_manager(
+        SharedChainContext(ListenerName.EGRESS, cluster, tuple(jwt_policies), telemetry)
+    )
     # Without this, /a/../admin would pass policies here that deny it at the ingress listener.
     manager.normalize_path.value = True
     manager.use_remote_address.value = True
@@ -192,7 +194,7 @@ def _listener(
     )
 
 
-def _connection_manager(context: ChainContext) -> hcm_pb2.HttpConnectionManager:
+def _connection_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionManager:
     name = context.listener
     manager = hcm_pb2.HttpConnectionManager(
         stat_prefix=name,

@@ -22,8 +22,8 @@ from google.protobuf.message import Message
 
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import WorkloadMode
-from gtm.model.traffic import ConnectionRule, Destination, PortChoice
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, wildcard_hosts
@@ -56,7 +56,7 @@ class TcpListenerParts:
 
 
 def build_tcp_listeners(
-    service: Service, port: Port, gateway_spiffe_ids: Collection[str]
+    service: Service, port: ServicePortConfig, gateway_spiffe_ids: Collection[str]
 ) -> TcpListenerParts:
     """Build a port's listener and filter chains for all clusters.
 
@@ -84,7 +84,7 @@ def build_tcp_listeners(
     )
 
 
-def passes_tls_through(service: Service, port: Port, subset: str = "") -> bool:
+def passes_tls_through(service: Service, port: ServicePortConfig, subset: str = "") -> bool:
     """Return whether workload TLS is passed through. It is not if the gateway originates TLS itself."""
     tls = port.backend.endpoint_policy(subset).tls if port.protocol != "tls" else None
     plain_modes = {"DISABLE"} if service.callers.workload_trust is not None else {"DISABLE", "ISTIO_MUTUAL"}
@@ -102,7 +102,7 @@ def _serialise_chains(*chains: FilterChain) -> bytes:
     return body
 
 
-def _port_listener(service: Service, port: Port) -> Resource:
+def _port_listener(service: Service, port: ServicePortConfig) -> Resource:
     """Build a service's dedicated listener. The IP address is a placeholder, but the port is real."""
     public = bool(service.hosts.public)
     name = names.port_listener(port.gateway_port)
@@ -119,14 +119,16 @@ def _port_listener(service: Service, port: Port) -> Resource:
 
 
 def _routing_chains(
-    service: Service, port: Port, sni_names: Sequence[str], *, is_public_listener: bool
+    service: Service, port: ServicePortConfig, sni_names: Sequence[str], *, is_public_listener: bool
 ) -> list[FilterChain]:
     """Build the filter chains for these server names ("" means no SNI), ending with the default route.
 
     Envoy matches the destination CIDR first and never backtracks, so each CIDR needs chains for every rule
     that can apply to it. Envoy rejects two chains with the same match, so only the first rule is kept.
     """
-    default_rule = ConnectionRule(destinations=(Destination(service=service.key, port=PortChoice(port.id)),))
+    default_rule = ConnectionRule(
+        destinations=(Destination(service=service.key, port=DestinationPort(port.id)),)
+    )
     listener_rules = [
         rule
         for rule in port.tcp_routes
@@ -168,12 +170,14 @@ def _routing_chains(
     return chains
 
 
-def _wildcard_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
+def _wildcard_filters(
+    service: Service, port: ServicePortConfig, destinations: Sequence[Destination]
+) -> list[Filter]:
     resolver = wildcard_hosts.build_sni_resolver(service, port, destinations)
     return [] if resolver is None else [_gtm_network_filter("sni_dynamic_forward_proxy", resolver)]
 
 
-def _shares_port(service: Service, port: Port) -> bool:
+def _shares_port(service: Service, port: ServicePortConfig) -> bool:
     """Return whether local callers and public clients share a port and so cannot be distinguished."""
     return port.protocol == "tcp" and bool(service.hosts.public)
 
@@ -185,10 +189,10 @@ def _is_within(inner_cidr: str, outer_cidr: str) -> bool:
     return isinstance(inner, IPv6Network) and isinstance(outer, IPv6Network) and inner.subnet_of(outer)
 
 
-def _matches_server_name(name: str, patterns: Sequence[str]) -> bool:
-    return not patterns or any(
+def _matches_server_name(name: str, rule_sni_patterns: Sequence[str]) -> bool:
+    return not rule_sni_patterns or any(
         name == pattern or (pattern.startswith("*") and name.endswith(pattern.removeprefix("*")))
-        for pattern in patterns
+        for pattern in rule_sni_patterns
     )
 
 
@@ -203,7 +207,7 @@ def _filter_chain_match(
     return match
 
 
-def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain:
+def _passthrough_chain(service: Service, port: ServicePortConfig, subset: str) -> FilterChain:
     """Build the filter chain that passes mesh TLS through to an endpoint, matching Istio's SNI format."""
     key = service.key
     hosts = (
@@ -221,7 +225,7 @@ def _passthrough_chain(service: Service, port: Port, subset: str) -> FilterChain
 
 
 def _authorized_ingress_chain(
-    service: Service, port: Port, subset: str, gateway_spiffe_ids: Collection[str]
+    service: Service, port: ServicePortConfig, subset: str, gateway_spiffe_ids: Collection[str]
 ) -> FilterChain:
     """Build a dedicated version of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
@@ -266,7 +270,7 @@ def _peer_gateway_chain(
     )
 
 
-def _rbac_filters(port: Port, *, caller_has_certificate: bool = False) -> list[Filter]:
+def _rbac_filters(port: ServicePortConfig, *, caller_has_certificate: bool = False) -> list[Filter]:
     """Build the RBAC filter for callers outside the cluster."""
     if not port.security.connections.has_access_policies:
         return []
@@ -289,7 +293,9 @@ def _blackhole_denied_ports(service: Service, destinations: Sequence[Destination
     ]
 
 
-def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[Destination]) -> list[Filter]:
+def _egress_rbac_filters(
+    service: Service, port: ServicePortConfig, destinations: Sequence[Destination]
+) -> list[Filter]:
     """Build the caller-independent RBAC filter for local callers, unless a rule routes to another service."""
     if not port.security.connections.has_access_policies or any(
         target.service is not None and (target.service, target.port.number) != (service.key, port.id)
@@ -303,14 +309,18 @@ def _egress_rbac_filters(service: Service, port: Port, destinations: Sequence[De
     return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
-def _proxy_to_local(service: Service, port: Port, subset: str) -> Filter:
+def _proxy_to_local(service: Service, port: ServicePortConfig, subset: str) -> Filter:
     return _gtm_network_filter(
         "tcp_proxy", _tcp_proxy_config(str(service.key), local_cluster_name(service, port, subset))
     )
 
 
 def _proxy_to_destinations(
-    service: Service, port: Port, destinations: Sequence[Destination], *, is_public_listener: bool
+    service: Service,
+    port: ServicePortConfig,
+    destinations: Sequence[Destination],
+    *,
+    is_public_listener: bool,
 ) -> Filter:
     proxy = _tcp_proxy_config(str(service.key), "")
     listener = names.ListenerName.PUBLIC if is_public_listener else names.ListenerName.EGRESS

@@ -169,13 +169,13 @@ def record_sidecar_caller(
 
 def _record_caller(
     connection_manager: hcm_pb2.HttpConnectionManager,
-    caller_header_format: str,
+    metadata_input_format: str,
     metadata_rules: Sequence[_Rule],
     *headers: base_pb2.HeaderValueOption,
 ) -> None:
     """Overwrite the workload header, apply the rules to it and remove it, before any filter."""
     mutation = early_pb2.HeaderMutation()
-    for header in (header_value_option(WORKLOAD_HEADER, caller_header_format, _OVERWRITE), *headers):
+    for header in (header_value_option(WORKLOAD_HEADER, metadata_input_format, _OVERWRITE), *headers):
         mutation.mutations.add().append.CopyFrom(header)
     connection_manager.early_header_mutation_extensions.add(
         name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)

@@ -33,7 +33,7 @@ MAX_TAGGED_PREFIXES = 50_000
 _COARSEST = 25
 
 Network = IPv4Network | IPv6Network
-Tags = tuple[tuple[str, tuple[Network, ...]], ...]
+NetworksByLocality = tuple[tuple[str, tuple[Network, ...]], ...]
 
 
 LocalityRange = tuple[int, int, str]
@@ -50,7 +50,7 @@ class ClientAddressRanges:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CountedLocalities:
+class TaggedClientLocalities:
     """The client localities that gateways count separately. The last of `locality_names` is the default.
 
     `ip_tags` holds disjoint prefixes for all but the default. If `locality_names` is empty, `disabled_reason`
@@ -58,7 +58,7 @@ class CountedLocalities:
     """
 
     locality_names: tuple[str, ...] = (DEFAULT,)
-    ip_tags: Tags = ()
+    ip_tags: NetworksByLocality = ()
     disabled_reason: str = ""
     client_map: ClientMap | None = None
     client_ranges: ClientAddressRanges | None = None
@@ -67,8 +67,8 @@ class CountedLocalities:
 def read_client_localities(
     client_map: ClientMap | None,
     client_ranges: ClientAddressRanges | None = None,
-    previous_localities: CountedLocalities | None = None,
-) -> CountedLocalities:
+    previous_localities: TaggedClientLocalities | None = None,
+) -> TaggedClientLocalities:
     """Compute the client localities for gateways. Return `previous_localities` if the inputs are unchanged.
 
     The longest prefix wins, as in DNS. A map with a MaxMind file needs `client_ranges`.
@@ -80,25 +80,25 @@ def read_client_localities(
     ):
         return previous_localities
     if client_map is None:
-        return CountedLocalities()
+        return TaggedClientLocalities()
     spec = client_map.spec
     if spec.maxmind and client_ranges is None:
         finding = (
             f"{client_map.key}: {spec.maxmind} is not loaded, so client requests count as demand "
             "of the cluster that receives them"
         )
-        return CountedLocalities(locality_names=(), disabled_reason=finding, client_map=client_map)
+        return TaggedClientLocalities(locality_names=(), disabled_reason=finding, client_map=client_map)
     spans = client_ranges.by_ip_version if client_ranges is not None else _ranges_by_longest_prefix(spec)
     tags = _fit_prefix_limit(
         {family: [span for span in spans[family] if span[2] != spec.default] for family in spans}
     )
     localities = (*(name for name, _ in tags), spec.default)
-    return CountedLocalities(
+    return TaggedClientLocalities(
         locality_names=localities, ip_tags=tags, client_map=client_map, client_ranges=client_ranges
     )
 
 
-def _fit_prefix_limit(address_ranges: LocalityRanges) -> Tags:
+def _fit_prefix_limit(address_ranges: LocalityRanges) -> NetworksByLocality:
     """Convert ranges to prefixes by locality, rounding their boundaries until they fit the limit."""
     for coarseness in range(_COARSEST):
         # Try exact boundaries, then IPv4 /24 and IPv6 /56, and then double the block size each time.
@@ -167,7 +167,7 @@ def _networks(ip_version: int, first_address: int, last_address: int) -> Iterato
     return summarize_address_range(IPv6Address(first_address), IPv6Address(last_address))
 
 
-def build_ip_tagging(networks_by_locality: Tags) -> ip_tagging_pb2.IPTagging:
+def build_ip_tagging(networks_by_locality: NetworksByLocality) -> ip_tagging_pb2.IPTagging:
     """Build the ip_tagging config that sets the locality header, replacing any value from the client."""
     config = ip_tagging_pb2.IPTagging()
     config.ip_tag_header.header = names.CLIENTS_HEADER

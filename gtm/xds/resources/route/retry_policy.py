@@ -18,7 +18,7 @@ from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
 from envoy.extensions.retry.priority.previous_priorities.v3 import previous_priorities_config_pb2
 
 from gtm.model.document.resilience import SAFE_METHODS
-from gtm.model.traffic import FieldMatch, Match, Retry, Rule
+from gtm.model.traffic import HeaderOrQueryMatch, HttpRoutingRule, Match, Retry
 from gtm.xds.ir.port import ServiceTimeouts
 from gtm.xds.resources.names import HEDGED_METADATA, RESET_HEADER, UNSERVED_HEADER
 from gtm.xds.resources.proto import pack, seconds, set_seconds, uint32
@@ -45,7 +45,7 @@ def set_route_timeouts(action: RouteAction, timeout_s: float, idle_timeout_s: fl
 
 
 def outbound_retry_routes(
-    timeouts: ServiceTimeouts, rule: Rule, match: Match
+    timeouts: ServiceTimeouts, rule: HttpRoutingRule, match: Match
 ) -> tuple[tuple[str, bytes], ...]:
     """Return a name and a serialised partial route for each group of methods that the match lets through.
 
@@ -191,7 +191,7 @@ def _for_methods(route: Route, methods: Iterable[str]) -> Route:
     return route
 
 
-def _is_exact_method(header_match: FieldMatch) -> bool:
+def _is_exact_method(header_match: HeaderOrQueryMatch) -> bool:
     return (
         header_match.name == ":method"
         and header_match.value_match.kind == "exact"

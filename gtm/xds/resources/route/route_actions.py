@@ -16,13 +16,13 @@ from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
     Destination,
-    FieldMatch,
     HeaderChange,
+    HeaderOrQueryMatch,
+    HttpRoutingRule,
     Match,
     Mirror,
     Redirect,
     Rewrite,
-    Rule,
     TextMatch,
 )
 from gtm.xds.resources import names
@@ -58,7 +58,7 @@ def fill_route_match(message: parts.RouteMatch, match: Match) -> None:
         message.case_sensitive.value = False
 
 
-def header_matcher(field: FieldMatch) -> parts.HeaderMatcher:
+def header_matcher(field: HeaderOrQueryMatch) -> parts.HeaderMatcher:
     message = parts.HeaderMatcher(name=field.name, invert_match=field.invert)
     if field.value_match.kind == "present":
         message.present_match = True
@@ -70,10 +70,10 @@ def header_matcher(field: FieldMatch) -> parts.HeaderMatcher:
 
 
 def authority_matcher(authority_regex: str) -> parts.HeaderMatcher:
-    return header_matcher(FieldMatch(":authority", TextMatch("regex", authority_regex)))
+    return header_matcher(HeaderOrQueryMatch(":authority", TextMatch("regex", authority_regex)))
 
 
-def _query_parameter_matcher(parameter_match: FieldMatch) -> parts.QueryParameterMatcher:
+def _query_parameter_matcher(parameter_match: HeaderOrQueryMatch) -> parts.QueryParameterMatcher:
     if parameter_match.value_match.kind == "present":
         return parts.QueryParameterMatcher(name=parameter_match.name, present_match=True)
     return parts.QueryParameterMatcher(
@@ -92,7 +92,10 @@ def string_match(text: TextMatch) -> string_pb2.StringMatcher:
 
 
 def set_route_destinations(
-    route: parts.Route, rule: Rule, destinations: Sequence[Destination], host_owner: ServiceKey | None
+    route: parts.Route,
+    rule: HttpRoutingRule,
+    destinations: Sequence[Destination],
+    host_owner: ServiceKey | None,
 ) -> None:
     """Set the route's clusters, mirrors and rewrites. `host_owner` is None for an attached host."""
     action = route.route
@@ -118,7 +121,9 @@ def set_route_destinations(
         _apply_rewrite(action, rule.rewrite)
 
 
-def _needs_service_header(rule: Rule, destination: Destination, host_owner: ServiceKey | None) -> bool:
+def _needs_service_header(
+    rule: HttpRoutingRule, destination: Destination, host_owner: ServiceKey | None
+) -> bool:
     return destination.service != host_owner or (
         rule.rewrite is not None and rule.rewrite.authority is not None
     )

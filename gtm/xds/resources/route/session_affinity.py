@@ -13,8 +13,8 @@ from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2 as parts
 
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
-from gtm.model.traffic import FieldMatch, TextMatch
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.destination_rule import hash_policies
@@ -46,7 +46,7 @@ def configure_virtual_host(host: parts.VirtualHost, context: HostContext) -> Non
         host.routes.extend(routes)
 
 
-def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None:
+def _hash_inbound(host: parts.VirtualHost, service: Service, port: ServicePortConfig) -> None:
     """Hash the first gateway's header if there is one. Other callers get Envoy's own hash policy."""
     for route in host.routes:
         for _, policy in _hashed_targets(route, service, port):
@@ -55,7 +55,9 @@ def _hash_inbound(host: parts.VirtualHost, service: Service, port: Port) -> None
             route.route.hash_policy.append(policy)
 
 
-def consistent_hash_of(service: Service, port: Port, envoy_cluster_name: str) -> ConsistentHashPart | None:
+def consistent_hash_of(
+    service: Service, port: ServicePortConfig, envoy_cluster_name: str
+) -> ConsistentHashPart | None:
     """Return the consistent hash settings of an Envoy cluster that a port routes to."""
     if names.service_of(envoy_cluster_name) == service.key:
         return port.backend.consistent_hash(names.subset_of(envoy_cluster_name))
@@ -65,7 +67,9 @@ def consistent_hash_of(service: Service, port: Port, envoy_cluster_name: str) ->
     )
 
 
-def _hashed_targets(route: parts.Route, service: Service, port: Port) -> Iterator[tuple[_Target, _Hash]]:
+def _hashed_targets(
+    route: parts.Route, service: Service, port: ServicePortConfig
+) -> Iterator[tuple[_Target, _Hash]]:
     """Yield each destination of a route that uses consistent hashing, with its hash policy."""
     weighted = [(cluster, cluster.name) for cluster in route.route.weighted_clusters.clusters]
     for target, cluster in weighted or [(route, route.route.cluster)]:
@@ -73,7 +77,9 @@ def _hashed_targets(route: parts.Route, service: Service, port: Port) -> Iterato
             yield target, hash_policies(settings)[0]
 
 
-def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> Iterator[parts.Route]:
+def _hashed_route_variants(
+    route: parts.Route, service: Service, port: ServicePortConfig
+) -> Iterator[parts.Route]:
     """Yield a copy of the route for requests that lack a generated cookie, and then the route itself."""
     cookies = {
         policy.cookie.name: policy.cookie
@@ -84,7 +90,7 @@ def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> 
         first_request = _with_hash_policies(route, service, port, new_cookie_name=name)
         cookie_match = TextMatch("regex", rf"(?:.*[;,])?\s*{re.escape(name)}=[^;].*")
         first_request.match.headers.append(
-            route_actions.header_matcher(FieldMatch("cookie", cookie_match, invert=True))
+            route_actions.header_matcher(HeaderOrQueryMatch("cookie", cookie_match, invert=True))
         )
         first_request.response_headers_to_add.append(
             route_actions.header_value_option(
@@ -96,7 +102,7 @@ def _hashed_route_variants(route: parts.Route, service: Service, port: Port) -> 
 
 
 def _with_hash_policies(
-    original: parts.Route, service: Service, port: Port, new_cookie_name: str = ""
+    original: parts.Route, service: Service, port: ServicePortConfig, new_cookie_name: str = ""
 ) -> parts.Route:
     route = parts.Route()
     route.CopyFrom(original)

@@ -17,8 +17,15 @@ from gtm.model.ids import ClusterName
 from gtm.model.rate_limit import ServiceLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
-from gtm.model.traffic import Destination, FieldMatch, Match, PortChoice, Rule, TextMatch
-from gtm.xds.ir.port import Port
+from gtm.model.traffic import (
+    Destination,
+    DestinationPort,
+    HeaderOrQueryMatch,
+    HttpRoutingRule,
+    Match,
+    TextMatch,
+)
+from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
 from gtm.xds.resources import multi_port, names, session_persistence, wildcard_hosts
@@ -38,12 +45,13 @@ from gtm.xds.resources.names import (
 )
 from gtm.xds.resources.proto import as_field, boolean
 from gtm.xds.resources.route import retry_policy, route_actions
+from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
 
 _HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
 _LOOP = 508
 _NOT_FOUND = 404
 _MISDIRECTED = 421
-_DEFAULT_RULE = Rule(name="")
+_DEFAULT_RULE = HttpRoutingRule(name="")
 """The default rule, which routes every request to the service itself."""
 
 _Append = base_pb2.HeaderValueOption
@@ -119,11 +127,13 @@ def _attached_domains(service: Service) -> list[str]:
     return [domain for domain in service.hosts.attached if domain in with_public_rules]
 
 
-def _attached_virtual_host(service: Service, domain: str) -> route_components_pb2.VirtualHost:
+def _attached_virtual_host(service: Service, attached_public_host: str) -> route_components_pb2.VirtualHost:
     context = HostContext(ListenerName.PUBLIC, service, service.ports[0], is_attached_host=True)
-    rule_groups = _applicable_rules(context, (domain,))
-    host = _virtual_host(domain, (domain,), _outbound_routes(context, rule_groups))
-    if domain in service.hosts.without_backend:
+    rule_groups = _applicable_rules(context, (attached_public_host,))
+    host = _virtual_host(
+        attached_public_host, (attached_public_host,), _outbound_routes(context, rule_groups)
+    )
+    if attached_public_host in service.hosts.without_backend:
         context = _without_own_policies(context, host)
     table.configure_virtual_host(host, context)
     session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
@@ -153,7 +163,7 @@ def _without_own_policies(context: HostContext, host: route_components_pb2.Virtu
 _Hosts = dict[ListenerName, route_components_pb2.VirtualHost]
 
 
-def _hosts_for_port(service: Service, port: Port) -> _Hosts:
+def _hosts_for_port(service: Service, port: ServicePortConfig) -> _Hosts:
     if port.protocol != "http":
         return _non_http_hosts(service, port)
     egress = HostContext(ListenerName.EGRESS, service, port)
@@ -180,7 +190,7 @@ def _hosts_for_port(service: Service, port: Port) -> _Hosts:
     return hosts
 
 
-def _non_http_hosts(service: Service, port: Port) -> _Hosts:
+def _non_http_hosts(service: Service, port: ServicePortConfig) -> _Hosts:
     """Build the virtual hosts of a non-HTTP port, which respond with 421.
 
     The remaining routes are unreachable. They reference the service's Envoy clusters, so that a gateway
@@ -247,11 +257,11 @@ def build_public_routes(service_hosts: Iterable[VirtualHosts], cluster: ClusterN
 
 
 def build_ingress_routes(
-    service_hosts: Iterable[VirtualHosts], cluster: ClusterName, gateway_spiffe_ids: Iterable[str] = ()
+    service_hosts: Iterable[VirtualHosts], cluster: ClusterName, allowed_spiffe_ids: Iterable[str] = ()
 ) -> Resource:
     """Build the ingress route configuration, which allows the gateways with these SPIFFE IDs."""
     message = _bare_configuration(ListenerName.INGRESS)
-    peer_rbac.allow_peers(message, gateway_spiffe_ids)
+    peer_rbac.allow_peers(message, allowed_spiffe_ids)
     # The listener sets this header to the authority unless the first gateway has set it.
     message.vhost_header = SERVICE_HEADER
     message.request_headers_to_remove.append(CALLER_HEADER)
@@ -309,8 +319,7 @@ def _virtual_host(
     return host
 
 
-_AuthorityMatchers = list[route_components_pb2.HeaderMatcher]
-_RulesByAuthority = list[tuple[_AuthorityMatchers, list[tuple[Rule, Match]]]]
+_RulesByAuthority = list[tuple[AuthorityMatchers, list[tuple[HttpRoutingRule, Match]]]]
 """Groups of (rule, match) pairs, each with the matchers that select its hosts. No matchers means all."""
 
 
@@ -327,7 +336,7 @@ def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RulesB
             if _applies_on_listener(match, context.listener, port.number)
         ]
         if matched_domains and matches:
-            groups += [(matchers, matches) for matchers in _select_domains(matched_domains, domains)]
+            groups += [(matchers, matches) for matchers in select_domains(matched_domains, domains)]
     return groups
 
 
@@ -360,36 +369,8 @@ def _applies_on_listener(route_match: Match, listener: ListenerName, service_por
     )
 
 
-def _select_domains(rule_domains: list[str], all_host_domains: tuple[str, ...]) -> list[_AuthorityMatchers]:
-    """Return alternative lists of matchers for the authorities whose most specific domain is selected.
-
-    A wildcard excludes the domains below it that are not selected, as it would between virtual hosts.
-    """
-    unselected = [domain for domain in all_host_domains if domain not in rule_domains]
-    if not unselected:
-        return [[]]
-    selected_by_exclusions: dict[tuple[str, ...], list[str]] = {}
-    for domain in rule_domains:
-        below = [other for other in unselected if other.endswith(domain[1:])] if domain[0] == "*" else []
-        selected_by_exclusions.setdefault(tuple(below), []).append(domain)
-    alternatives = []
-    for excluded, included in selected_by_exclusions.items():
-        matchers = [_domains_matcher(included)]
-        if excluded:
-            matchers.append(_domains_matcher(excluded))
-            matchers[-1].invert_match = True
-        alternatives.append(matchers)
-    return alternatives
-
-
-def _domains_matcher(domains: Iterable[str]) -> route_components_pb2.HeaderMatcher:
-    """Match an authority against these hosts and wildcards, with or without a port."""
-    escaped = "|".join(domain.replace(".", "[.]").replace("*", ".+") for domain in domains)
-    return route_actions.authority_matcher(f"(?i:{escaped})(?::[0-9]+)?")
-
-
 def _add_rule_routes(
-    host: route_components_pb2.VirtualHost, context: HostContext, rule: Rule, match: Match
+    host: route_components_pb2.VirtualHost, context: HostContext, rule: HttpRoutingRule, match: Match
 ) -> None:
     """Append the routes for one match of a rule. Envoy uses the first route that matches."""
     service, port = context.service, context.port
@@ -403,7 +384,7 @@ def _add_rule_routes(
         response = _direct_response("", rule.direct_response.status, rule.direct_response.body)
         host.routes.append(_apply_rule(response, rule, match, hooks))
         return
-    destinations = rule.destinations or (Destination(service=service.key, port=PortChoice(port.id)),)
+    destinations = rule.destinations or (Destination(service=service.key, port=DestinationPort(port.id)),)
     resolved = [destination for destination in destinations if destination.service is not None]
     if len(resolved) < len(destinations):
         rejection = _direct_response(
@@ -434,7 +415,7 @@ def _add_rule_routes(
 
 
 def _apply_rule(
-    route: route_components_pb2.Route, rule: Rule, match: Match, hooks: Iterable[RouteHook]
+    route: route_components_pb2.Route, rule: HttpRoutingRule, match: Match, hooks: Iterable[RouteHook]
 ) -> route_components_pb2.Route:
     route.name = rule.name
     route_actions.fill_route_match(route.match, match)
@@ -444,7 +425,7 @@ def _apply_rule(
     return route
 
 
-def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualHost:
+def _ingress_host(service: Service, port: ServicePortConfig) -> route_components_pb2.VirtualHost:
     timeouts_s = [port.timeouts.request_s]
     if service.longest_route_timeout_s is not None:
         timeouts_s.append(service.longest_route_timeout_s)
@@ -461,7 +442,9 @@ def _ingress_host(service: Service, port: Port) -> route_components_pb2.VirtualH
         route.match.prefix = "/"
         if subset:
             subset_match = TextMatch("exact", names.subset_header_value(subset, port.id))
-            route.match.headers.append(route_actions.header_matcher(FieldMatch(SUBSET_HEADER, subset_match)))
+            route.match.headers.append(
+                route_actions.header_matcher(HeaderOrQueryMatch(SUBSET_HEADER, subset_match))
+            )
         action = route.route
         action.cluster = local_cluster_name(service, port, subset)
         action.retry_policy.MergeFromString(
@@ -487,7 +470,7 @@ def loop_guard() -> route_components_pb2.Route:
         _LOOP,
         f"routing loop detected: the request already has the {SOURCE_HEADER} header\n",
     )
-    present = route_actions.header_matcher(FieldMatch(SOURCE_HEADER, TextMatch("present")))
+    present = route_actions.header_matcher(HeaderOrQueryMatch(SOURCE_HEADER, TextMatch("present")))
     route.match.CopyFrom(route_components_pb2.RouteMatch(prefix="/", headers=[present]))
     return route
 

@@ -56,12 +56,12 @@ def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
         "reporter": reporter,
         "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
         "destination_cluster": chosen_cluster if at_source else own_cluster,
-        "destination_workload": _destination_metric_label("workload"),
-        "destination_workload_namespace": _destination_metric_label("namespace"),
-        "destination_service": _destination_metric_label("host"),
-        "destination_service_name": _destination_metric_label("name"),
-        "destination_service_namespace": _destination_metric_label("namespace"),
-        "destination_version": _destination_metric_label("version"),
+        "destination_workload": _destination_label_format("workload"),
+        "destination_workload_namespace": _destination_label_format("namespace"),
+        "destination_service": _destination_label_format("host"),
+        "destination_service_name": _destination_label_format("name"),
+        "destination_service_namespace": _destination_label_format("namespace"),
+        "destination_version": _destination_label_format("version"),
         "request_protocol": f"%CEL({_IS_GRPC} ? 'grpc' : 'http')%",
         "response_code": "%RESPONSE_CODE%",
         "response_flags": "%RESPONSE_FLAGS%",
@@ -75,10 +75,10 @@ def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
     return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
 
 
-def _destination_metric_label(label_name: str) -> str:
+def _destination_label_format(metadata_key: str) -> str:
     return (
         f"%CEL(has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
-        f" ? {_DESTINATIONS}[xds.cluster_name]['{label_name}'] : '{_UNKNOWN}')%"
+        f" ? {_DESTINATIONS}[xds.cluster_name]['{metadata_key}'] : '{_UNKNOWN}')%"
     )
 
 

@@ -26,12 +26,12 @@ from gtm.xds.resources.names import (
 )
 from gtm.xds.resources.proto import ads_config_source, boolean, pack, uint32
 
-Protocols = Sequence[str]
+AlpnProtocols = Sequence[str]
 """The ALPN protocols to offer. An empty sequence turns ALPN off."""
 
 
 def peer_upstream_socket(
-    cluster: ClusterName, alpn_protocols: Protocols, sni_override: str = ""
+    cluster: ClusterName, alpn_protocols: AlpnProtocols, sni_override: str = ""
 ) -> base_pb2.TransportSocket:
     """Build the upstream mutual TLS socket that accepts only one cluster's gateways.
 
@@ -50,7 +50,7 @@ SYSTEM_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 
 
 def endpoint_upstream_socket(
-    tls: ClientTlsPart | None, alpn_protocols: Protocols
+    tls: ClientTlsPart | None, alpn_protocols: AlpnProtocols
 ) -> base_pb2.TransportSocket:
     """Build the socket for a service's endpoints: plaintext, or TLS if a DestinationRule requires it."""
     if tls is None or tls.mode not in {"SIMPLE", "MUTUAL"}:
@@ -79,7 +79,7 @@ _ISTIO_PROTOCOLS = {"h2": "istio-h2", "http/1.1": "istio-http/1.1"}
 
 
 def workload_upstream_socket(
-    spiffe_id_regexes: Sequence[str], sni: str, alpn_protocols: Protocols
+    spiffe_id_regexes: Sequence[str], sni: str, alpn_protocols: AlpnProtocols
 ) -> base_pb2.TransportSocket:
     """Build the ISTIO_MUTUAL socket. The endpoint's SPIFFE ID must match one of `spiffe_id_regexes`."""
     # An Istio sidecar in PERMISSIVE mode terminates TLS only if the client offers one of Istio's protocols.
@@ -178,7 +178,9 @@ def _socket(context: tls_pb2.UpstreamTlsContext | tls_pb2.DownstreamTlsContext) 
     return base_pb2.TransportSocket(name="envoy.transport_sockets.tls", typed_config=pack(context))
 
 
-def _mutual_upstream(trust_secret_name: str, sni: str, alpn_protocols: Protocols) -> base_pb2.TransportSocket:
+def _mutual_upstream(
+    trust_secret_name: str, sni: str, alpn_protocols: AlpnProtocols
+) -> base_pb2.TransportSocket:
     common = _common_tls_context(
         certificate_secret_name=GATEWAY_CERTIFICATE,
         trust_secret_name=trust_secret_name,

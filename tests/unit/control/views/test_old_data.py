@@ -6,7 +6,7 @@ from immutables import Map
 
 from gtm.control.views.flows import flows
 from gtm.control.views.service_metrics import ServiceMetrics
-from gtm.control.views.share_history import Samples
+from gtm.control.views.share_history import ShareSamples
 from gtm.control.views.traffic import TrafficTable
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
@@ -62,7 +62,7 @@ def metrics_after(*cycles):
 
 def arrivals_after(*cycles):
     """Return the clients' latest measured shares, from the flows and from the history."""
-    samples = Samples()
+    samples = ShareSamples()
     for state, plan in cycles:
         samples.add(0, plan, demand_of(state))
     return (

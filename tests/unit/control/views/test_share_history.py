@@ -3,7 +3,7 @@
 
 from immutables import Map
 
-from gtm.control.views.share_history import MAX_SAMPLES, Samples
+from gtm.control.views.share_history import MAX_SAMPLES, ShareSamples
 from gtm.model.document import Routing
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
@@ -15,7 +15,7 @@ from tests.unit.routing.worlds import world
 SERVICE, CLIENTS = str(WEB), "clients:default"
 
 
-def sample(samples: Samples, at_s: float, now: World) -> None:
+def sample(samples: ShareSamples, at_s: float, now: World) -> None:
     samples.add(at_s, compute_plan(now)[0], demand_of(now))
 
 
@@ -31,7 +31,7 @@ def landing(**rates: float) -> DemandByCluster:
 
 
 def test_planned_and_measured_stand_side_by_side() -> None:
-    samples, even = Samples(), Routing(strategy="weighted", weights={"eu": 1, "us": 1})
+    samples, even = ShareSamples(), Routing(strategy="weighted", weights={"eu": 1, "us": 1})
     sample(samples, 10.0, world(even))
     samples.add(40.0, compute_plan(world(even, healthy={"ap": 1, "eu": 0, "us": 1}))[0], landing(eu=3, us=1))
     past = samples.of(SERVICE, CLIENTS)
@@ -46,7 +46,7 @@ def test_planned_and_measured_stand_side_by_side() -> None:
 
 def test_an_hour_is_kept_and_who_is_gone_is_forgotten() -> None:
     samples, plans = (
-        Samples(),
+        ShareSamples(),
         [compute_plan(world(Routing(strategy="failover", order=(name,))))[0] for name in ("eu", "us")],
     )
     samples.add(0.0, plans[0], {})
@@ -60,6 +60,6 @@ def test_an_hour_is_kept_and_who_is_gone_is_forgotten() -> None:
 
 
 def test_of_too_many_series_clients_are_kept() -> None:
-    samples = Samples(max_series=3)
+    samples = ShareSamples(max_series=3)
     sample(samples, 0.0, world(Routing(strategy="weighted", weights={"ap": 1, "eu": 1, "us": 1})))
     assert {each.source for each in samples.of(SERVICE).series} == {CLIENTS}

@@ -10,7 +10,7 @@ from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError, RecordError, StoreUnavailable
 from gtm.model.world import World
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Committed, Compare, Operation
+from gtm.store.protocol import Committed, Compare, WriteOperation
 from tests.support.records import cluster
 from tests.unit.api.mutation_cases import *  # noqa: F403
 from tests.unit.api.mutation_cases import Followed, following
@@ -25,7 +25,7 @@ async def world_of() -> AsyncIterator[Followed]:
 class FullStore(MemoryStore):
     """Takes nothing, for its size."""
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         raise RecordError("etcd rejected the request: too many operations; write less at once")
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from gtm.dns.answer_table.lazy_dict import LazyDict
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError, Node
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from tests.support.dns import table
 
 
@@ -47,14 +47,14 @@ def test_a_table_read_is_the_table_compiled() -> None:
 def test_the_family_that_differs_in_addresses_alone_says_only_those() -> None:
     made = table()
     node = next(node for node in made.zones[b"\7example\3com\0"].nodes.values() if is_down(made, node))
-    assert len(node.steered[Type.AAAA]) < len(node.steered[Type.A]) / 4
-    found = made.steered(node, Type.AAAA)
+    assert len(node.steered[RRType.AAAA]) < len(node.steered[RRType.A]) / 4
+    found = made.steered(node, RRType.AAAA)
     assert found is not None
     assert found.service == "shop/down"
 
 
 def is_down(made: AnswerTable, node: Node) -> bool:
-    found = made.steered(node, Type.A)
+    found = made.steered(node, RRType.A)
     return found is not None and found.service == "shop/down"
 
 

@@ -9,7 +9,7 @@ import dns.message
 import msgspec
 import pytest
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.steering import interleave, reduce_weights, steered_cycle
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.cache.response_cache import ResponseCache
@@ -232,7 +232,7 @@ def test_answers_are_counted_by_cluster_and_reason() -> None:
     )
     open_to_all = Because(Reason.FAIL_OPEN)
     steered = service(near, route("west", open_to_all, eu=50, us=50))
-    hot = ResponseCache(table(plan(web=steered)), Secrets(), lambda _: 0)
+    hot = ResponseCache(table(plan(web=steered)), ResponderSettings(), lambda _: 0)
     query = dns.message.make_query("web.shop.example.com", "A").to_wire()
     for client in ("10.1.1.1", "192.0.2.1"):
         for _ in range(10):
@@ -244,6 +244,6 @@ def test_answers_are_counted_by_cluster_and_reason() -> None:
         ("steered", "us fail-open"): 5,
     }
     fallen = service(route("east", Because(Reason.ALL_DOWN_FALLBACK)), fallback_addresses=("192.0.2.200",))
-    hot = ResponseCache(table(plan(web=fallen)), Secrets(), lambda _: 0)
+    hot = ResponseCache(table(plan(web=fallen)), ResponderSettings(), lambda _: 0)
     hot.answer(query, "10.1.1.1")
     assert [kind[2:] for kind, _ in hot.counts()] == [("fallback", "(fallback) all-down-fallback")]

@@ -11,7 +11,7 @@ import dns.rcode
 import dns.rdatatype
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.service_inputs import ServiceDns, service_dns
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import ResponseCache
@@ -191,7 +191,7 @@ def test_affinity_shares_are_the_weights_and_a_leaving_cluster_moves_only_its_ow
 
 def test_affinity_holds_on_the_fast_path_too() -> None:
     table = build(plan(web=both()), services=AFFINE)
-    hot = ResponseCache(table, Secrets(), lambda _: 0)
+    hot = ResponseCache(table, ResponderSettings(), lambda _: 0)
     query = dns.message.make_query("web.shop.example.com", "A", use_edns=-1).to_wire()
     for host in ("198.51.100.7", "10.9.8.7", "203.0.113.77"):
         expected = answer(query, ip_address(host), table)
@@ -275,7 +275,7 @@ def test_names_of_a_zone_that_could_not_be_loaded_rfc8914_4_25() -> None:
     zones = [parse_zone(ZONE, "example.com")]
     table = compile_table(zones, missing=["bad.example.com", "Other.test", "example.com"])
     assert AnswerTable.from_bytes(table.to_bytes()).missing_origins == table.missing_origins
-    hot = ResponseCache(table, Secrets(), lambda _: 0)
+    hot = ResponseCache(table, ResponderSettings(), lambda _: 0)
     for name, rcode, codes in (
         ("x.bad.example.com", dns.rcode.SERVFAIL, [24]),
         ("bad.example.com", dns.rcode.SERVFAIL, [24]),

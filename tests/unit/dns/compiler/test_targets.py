@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets
+from gtm.dns.answer import ResponderSettings
 from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.answer_table.service_inputs import ServiceDns, service_dns
 from gtm.dns.answer_table.table import AnswerTable
@@ -63,7 +63,7 @@ def compiled(web, zone=ZONE, other=None, **options):
 
 def answers(table, name, rtype="A", count=20, client="10.1.1.1"):
     """Count the responses of a worker's cache."""
-    cache = ResponseCache(AnswerTable.from_bytes(table.to_bytes()), Secrets(), lambda _: 0)
+    cache = ResponseCache(AnswerTable.from_bytes(table.to_bytes()), ResponderSettings(), lambda _: 0)
     query, found = dns.message.make_query(name, rtype).to_wire(), Counter()
     for _ in range(count):
         reply = dns.message.from_wire(cache.answer(query, client))

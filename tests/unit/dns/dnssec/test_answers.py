@@ -11,7 +11,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.dnssec.records import Algorithm, nsec_rdata
@@ -38,7 +38,7 @@ def make_table(zones: str = ZONE + MORE) -> AnswerTable:
 
 
 TABLE = make_table()
-SECRETS = Secrets(signer=signer(PAIRS))
+SECRETS = ResponderSettings(signer=signer(PAIRS))
 
 
 def ask(
@@ -47,7 +47,7 @@ def ask(
     flags: int = DO,
     *,
     table: AnswerTable = TABLE,
-    secrets: Secrets = SECRETS,
+    secrets: ResponderSettings = SECRETS,
     transport: str = "tcp",
     draw: int = 0,
     payload: int = 1232,
@@ -170,7 +170,7 @@ def test_a_childs_missing_ds_is_denied_by_its_parent_though_we_serve_both() -> N
     pairs = [*PAIRS, active_pair("other.example.com")]
     for zones in ([child], signed([child], pairs)):
         table = compile_table([*signed([parse_zone(ZONE, "example.com")], PAIRS), *zones])
-        reply = ask("other.example.com", "DS", table=table, secrets=Secrets(signer=signer(pairs)))
+        reply = ask("other.example.com", "DS", table=table, secrets=ResponderSettings(signer=signer(pairs)))
         assert check_signatures(reply, KEYS) == {
             ("example.com.", "SOA"): 1,
             ("other.example.com.", "NSEC"): 1,
@@ -216,7 +216,7 @@ def test_rotations_share_one_signature_and_clusters_have_their_own() -> None:
     hands = signer(PAIRS)
     seen = set()
     for draw in range(20):
-        reply = ask("web.shop.example.com", "A", draw=draw, secrets=Secrets(signer=hands))
+        reply = ask("web.shop.example.com", "A", draw=draw, secrets=ResponderSettings(signer=hands))
         check_signatures(reply, KEYS)
         seen.add(reply.answer[1][0].to_text())
     assert len(seen) == hands.cache.created_count <= 4
@@ -230,7 +230,7 @@ def test_all_servers_return_identical_bytes(algorithm: Algorithm) -> None:
         query = dns.message.make_query(name, rtype, want_dnssec=True).to_wire()
         hands = signer([pair], NOW), signer([pair], NOW + 1000)  # in the same hour
         first, second = (
-            answer(query, CLIENT, table, now=NOW, secrets=Secrets(signer=each)) for each in hands
+            answer(query, CLIENT, table, now=NOW, secrets=ResponderSettings(signer=each)) for each in hands
         )
         assert first == second
 
@@ -255,7 +255,7 @@ def test_ed25519_and_separate_keys_sign_as_well() -> None:
             active_pair("a.test", is_entry_point=False, algorithm=algorithm),
         ]
         table = compile_table(signed([parse_zone(CHILD, "a.test")], pairs))
-        secrets = Secrets(signer=signer(pairs))
+        secrets = ResponderSettings(signer=signer(pairs))
         reply = ask("a.test", "DNSKEY", table=table, secrets=secrets)
         keys = keys_of(reply, "a.test.")
         assert len(keys) == 2
@@ -267,7 +267,7 @@ def test_ed25519_and_separate_keys_sign_as_well() -> None:
 
 
 def test_without_its_key_a_server_refuses_rather_than_lies() -> None:
-    for secrets in (Secrets(), Secrets(signer=signer([active_pair("example.com")]))):
+    for secrets in (ResponderSettings(), ResponderSettings(signer=signer([active_pair("example.com")]))):
         reply = ask("www.example.com", "A", secrets=secrets)
         assert (reply.rcode(), reply.options[0].code) == (2, 10)
         assert ask("www.example.com", "A", 0, secrets=secrets).rcode() == 0
@@ -276,7 +276,7 @@ def test_without_its_key_a_server_refuses_rather_than_lies() -> None:
 
 def test_names_that_do_not_exist_have_an_allowance() -> None:
     hands = Signer(signer(PAIRS).keys, NOW, None, (SigningBudget(12), SigningBudget(8)))
-    secrets = Secrets(signer=hands)
+    secrets = ResponderSettings(signer=hands)
     replies = [
         ask(f"n{number}.www.example.com", "A", secrets=secrets, transport="udp") for number in range(5)
     ]
@@ -291,7 +291,7 @@ def test_names_that_do_not_exist_have_an_allowance() -> None:
 def test_missing_names_are_signed_for_and_forgotten() -> None:
     """A flood takes no room from what exists."""
     hands = signer(PAIRS)
-    hot = ResponseCache(TABLE, Secrets(signer=hands), lambda _: 0)
+    hot = ResponseCache(TABLE, ResponderSettings(signer=hands), lambda _: 0)
     kept = dns.message.make_query("mail.example.com", "A", want_dnssec=True).to_wire()
     first = hot.answer(kept, "192.0.2.1")
     gc.collect()
@@ -323,14 +323,14 @@ def test_an_nsec_denies_its_owner_alone(labels: list[bytes], below: bytes) -> No
 
 def test_a_flood_is_sent_to_tcp_by_the_fast_path_too() -> None:
     hands = Signer(signer(PAIRS).keys, NOW, None, (SigningBudget(4), SigningBudget(4)))
-    hot = ResponseCache(TABLE, Secrets(signer=hands), lambda _: 0)
+    hot = ResponseCache(TABLE, ResponderSettings(signer=hands), lambda _: 0)
     hot.now = NOW
     queries = [
         dns.message.make_query(f"n{number}.www.example.com", "A", want_dnssec=True) for number in range(6)
     ]
     replies = [dns.message.from_wire(hot.answer(query.to_wire(), "192.0.2.1") or b"") for query in queries]
     assert [bool(reply.flags & dns.flags.TC) for reply in replies] == [False] * 4 + [True] * 2
-    wire = answer(queries[5].to_wire(), CLIENT, TABLE, now=NOW, secrets=Secrets(signer=hands))
+    wire = answer(queries[5].to_wire(), CLIENT, TABLE, now=NOW, secrets=ResponderSettings(signer=hands))
     assert wire == hot.answer(queries[5].to_wire(), "192.0.2.1")
     assert hot.answer(queries[5].to_wire(), "192.0.2.1", "tcp") is not None
     hot.now = NOW + 1
@@ -343,7 +343,7 @@ def test_the_root_zone_can_be_signed() -> None:
     pair = active_pair(".")
     text = "@ 60 SOA a. h. 1 2 3 4 5\n@ 60 NS a.\na. 60 A 192.0.2.1\ntest. 60 NS ns.test.\n"
     table = compile_table(signed([parse_zone(text, ".")], [pair]))
-    secrets = Secrets(signer=signer([pair]))
+    secrets = ResponderSettings(signer=signer([pair]))
     keys = keys_of(ask(".", "DNSKEY", table=table, secrets=secrets), ".")
     hot = ResponseCache(table, secrets, lambda _: 0)
     for name, rtype in (

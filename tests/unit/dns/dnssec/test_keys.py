@@ -19,8 +19,8 @@ from gtm.dns.dnssec.key_rollover import (
     start_rollover,
 )
 from gtm.dns.dnssec.key_timing import (
+    DnssecKeySets,
     KeyPhase,
-    KeySets,
     KeyTimes,
     ZoneKey,
     key_expiry_warning,
@@ -29,7 +29,7 @@ from gtm.dns.dnssec.key_timing import (
     phase_of,
     signing_ends_at,
 )
-from gtm.dns.dnssec.keyfile import KeyPair, generate_key_pair, private_file_text, read_pair, with_times
+from gtm.dns.dnssec.keyfile import ZoneKeyPair, generate_key_pair, private_file_text, read_pair, with_times
 from gtm.dns.dnssec.records import Algorithm, ds_rdata, key_tag
 from gtm.dns.dnssec.signer_loader import SignerLoader
 from gtm.dns.table import compile_table
@@ -125,7 +125,7 @@ def successor(times: KeyTimes, *, entry: bool, algorithm: Algorithm = Algorithm.
     return generate_key_pair("a.test", algorithm, times, is_ksk=entry).key
 
 
-def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[int, KeySets]]:
+def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[int, DnssecKeySets]]:
     """The published sets whenever they change."""
     at: int | None = since
     while at is not None and at <= until:
@@ -133,7 +133,7 @@ def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[in
         at = next_change(keys, at)
 
 
-def always_validates(history: Sequence[tuple[int, KeySets]], ds: Sequence[tuple[int, bytes]]) -> None:
+def always_validates(history: Sequence[tuple[int, DnssecKeySets]], ds: Sequence[tuple[int, bytes]]) -> None:
     """Whatever a validator holds in its caches, of whichever age up to the TTLs, fits together.
 
     `ds`: from when on the parent has which DS.
@@ -265,7 +265,7 @@ def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
 
 
 def test_keys_of_two_algorithms_both_sign_everything() -> None:
-    pairs: list[KeyPair] = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519)]
+    pairs: list[ZoneKeyPair] = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519)]
     sets = key_sets([with_times(pair, pair.key.times).key for pair in pairs], NOW)
     assert [(key.entry, key.data) for key in sets.signing_keys] == [(True, True)] * 2
 

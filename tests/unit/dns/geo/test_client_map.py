@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from pydantic import ValidationError
 
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, compile_client_map, places_of
-from gtm.dns.geo.maxmind import GeographyFile, read_geography
+from gtm.dns.geo.maxmind import GeographyCache, read_geography
 from gtm.dns.geo.ranges import AddressIntervals
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
@@ -75,7 +75,7 @@ def test_localities_by_place_and_scopes_as_wide_as_they_hold_rfc7871_7_2_1(
     """RFC 7871 section 7.2.1: the scope is the widest prefix for which the answer is the same."""
     write_mmdb(tmp_path / "c.mmdb", NETWORKS)
     document = spec(tmp_path / "c.mmdb")
-    found = compile_client_map(document, GeographyFile().read(document))
+    found = compile_client_map(document, GeographyCache().read(document))
     address = ip_address(client)
     assert found.names[found.locate(address)] == locality
     assert found.scope(address) == scope
@@ -84,7 +84,7 @@ def test_localities_by_place_and_scopes_as_wide_as_they_hold_rfc7871_7_2_1(
 def test_the_file_is_read_again_only_when_it_changed(tmp_path: Path) -> None:
     path = tmp_path / "c.mmdb"
     write_mmdb(path, NETWORKS)
-    file = GeographyFile()
+    file = GeographyCache()
     first = file.read(spec(path))
     assert file.read(spec(path)) is first
     new = tmp_path / "n.mmdb"
@@ -100,9 +100,9 @@ def test_a_bad_file_is_said_and_not_fatal(content: bytes, tmp_path: Path) -> Non
     path = tmp_path / "c.mmdb"
     path.write_bytes(content)
     with pytest.raises(ConfigError, match="put a MaxMind file there"):
-        GeographyFile().read(spec(path))
+        GeographyCache().read(spec(path))
     with pytest.raises(ConfigError, match="can't be read"):
-        GeographyFile().read(spec(tmp_path / "none"))
+        GeographyCache().read(spec(tmp_path / "none"))
 
 
 def test_places_need_a_file_and_have_one_locality() -> None:

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.table import compile_table
 from tests.support.mmdb import write_mmdb
 from tests.unit.dns.geo.test_client_map import place, spec
@@ -13,7 +13,7 @@ from tests.unit.dns.geo.test_client_map import place, spec
 
 def table_for(path, record):
     write_mmdb(path, {"11.0.0.0/8": record})
-    return compile_table([], None, spec(path), geography=GeographyFile().read(spec(path)))
+    return compile_table([], None, spec(path), geography=GeographyCache().read(spec(path)))
 
 
 @pytest.mark.parametrize(

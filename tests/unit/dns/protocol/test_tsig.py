@@ -8,13 +8,13 @@ import dns.rcode
 import dns.tsig
 import pytest
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_keys
 from gtm.model.errors import ConfigError
 from tests.support.dns import CLIENT, table
 
 SECRET = b"0123456789abcdef0123456789abcdef"
-SECRETS = Secrets(
+SECRETS = ResponderSettings(
     tsig_keys=keys_by_name(
         [
             TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET),

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.dns.answer_table.service_inputs import ServiceDns
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.publish.desired import (
     DesiredRecords,
@@ -31,7 +31,7 @@ def desired(inputs: PublicationInputs = INPUTS, **spec: object) -> DesiredRecord
     return desired_records(DnsPublicationSpec.model_validate(EMPTY | spec), inputs)
 
 
-def texts(found: DesiredRecords, rtype: int = Type.A) -> dict[str, list[str]]:
+def texts(found: DesiredRecords, rtype: int = RRType.A) -> dict[str, list[str]]:
     return {
         name_to_text(name): [str(ip_address(rdata)) for rdata in wanted.rrsets[rtype].rdatas]
         for name, wanted in found.names.items()
@@ -46,16 +46,16 @@ def test_the_default_locality_is_published_and_a_host_that_is_down_keeps_its_nam
     found = desired()
     assert texts(found) == {WEB: ["203.0.113.11"]}
     down = found.names[name_from_text("down.shop.example.com.")]
-    assert (down.rrsets, down.owned_types, down.service) == ({}, (Type.A, Type.AAAA), "shop/down")
+    assert (down.rrsets, down.owned_types, down.service) == ({}, (RRType.A, RRType.AAAA), "shop/down")
 
 
 def test_another_locality_is_published_on_demand_one_address_of_each_cluster_in_turn() -> None:
     found = desired(clientLocality="east")
     assert texts(found) == {WEB: ["203.0.113.1", "203.0.113.2", "203.0.113.11"]}
-    assert texts(found, Type.AAAA) == {WEB: ["2001:db8:1::1"]}
+    assert texts(found, RRType.AAAA) == {WEB: ["2001:db8:1::1"]}
     assert texts(desired(clientLocality="east", maxAnswers=2)) == {WEB: ["203.0.113.1", "203.0.113.11"]}
-    assert found.names[name_from_text(WEB)].rrsets[Type.A].ttl == 20
-    assert desired(ttl="5m").names[name_from_text(WEB)].rrsets[Type.A].ttl == 300
+    assert found.names[name_from_text(WEB)].rrsets[RRType.A].ttl == 20
+    assert desired(ttl="5m").names[name_from_text(WEB)].rrsets[RRType.A].ttl == 300
 
 
 @pytest.mark.parametrize(
@@ -98,15 +98,15 @@ def test_hosts_outside_the_zone_and_of_other_namespaces_are_left_out() -> None:
 def test_named_ports_are_published_as_srv() -> None:
     inputs = replace(INPUTS, services={"shop/web": ServiceDns(ports=(("http", 80),))})
     wanted = desired(inputs).names[name_from_text("_http._tcp." + WEB)]
-    assert wanted.owned_types == (Type.SRV,)
-    assert wanted.rrsets[Type.SRV].rdatas == (b"\0\0\0\0\0\x50" + name_from_text(WEB),)
+    assert wanted.owned_types == (RRType.SRV,)
+    assert wanted.rrsets[RRType.SRV].rdatas == (b"\0\0\0\0\0\x50" + name_from_text(WEB),)
 
 
 def test_static_records_are_published_on_demand_but_never_the_servers_own_apex() -> None:
     own = parse_zone(ZONE, "example.com")
     inputs = replace(INPUTS, zones={own.key: own})
     apex = desired(inputs, staticRecords=True).names[own.key]
-    assert set(apex.rrsets) == {Type.MX}
+    assert set(apex.rrsets) == {RRType.MX}
     assert name_from_text("www.example.com.") in desired(inputs, staticRecords=True).names
     assert name_from_text("www.example.com.") not in desired(inputs).names
     assert "there is no DnsZone" in desired(staticRecords=True).findings[0]

@@ -7,15 +7,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import NameChangeKind, PublicationDiff, apply, compare, is_mass_deletion
 from gtm.dns.publish.report import proposal_of
 from gtm.dns.publish.rfc2136_messages import batches, render_update
 from gtm.dns.publish.txt_registry import (
-    Contents,
     OwnerClaim,
+    ZoneContents,
     parse_claim,
     registrations,
     registry_name,
@@ -30,17 +30,17 @@ ADDRESS = Records(60, (b"\x0a\0\0\1",))
 
 def wanted(*addresses: int, ttl: int = 60) -> DesiredName:
     rdatas = tuple(bytes((10, 0, 0, number)) for number in addresses)
-    sets = {int(Type.A): Records(ttl, rdatas)} if rdatas else {}
-    return DesiredName(rrsets=sets, owned_types=(Type.A, Type.AAAA), service="shop/web")
+    sets = {int(RRType.A): Records(ttl, rdatas)} if rdatas else {}
+    return DesiredName(rrsets=sets, owned_types=(RRType.A, RRType.AAAA), service="shop/web")
 
 
 def differ(
-    want: dict[bytes, DesiredName], contents: Contents, owner: str = "prod", **options: bool
+    want: dict[bytes, DesiredName], contents: ZoneContents, owner: str = "prod", **options: bool
 ) -> PublicationDiff:
     return compare(want, contents, owner_id=owner, registry_label="_gtm", **options)
 
 
-def published(want: dict[bytes, DesiredName], owner: str = "prod") -> Contents:
+def published(want: dict[bytes, DesiredName], owner: str = "prod") -> ZoneContents:
     return apply({}, differ(want, {}, owner).changes)
 
 
@@ -51,20 +51,20 @@ RECORDS = st.builds(
 WANTED = st.dictionaries(
     st.sampled_from(NAMES),
     st.builds(
-        lambda sets: DesiredName(rrsets=sets, owned_types=(int(Type.A), int(Type.AAAA))),
-        st.dictionaries(st.sampled_from([int(Type.A), int(Type.AAAA)]), RECORDS),
+        lambda sets: DesiredName(rrsets=sets, owned_types=(int(RRType.A), int(RRType.AAAA))),
+        st.dictionaries(st.sampled_from([int(RRType.A), int(RRType.AAAA)]), RECORDS),
     ),
 )
 STRANGERS = st.dictionaries(
     st.sampled_from(NAMES),
-    st.dictionaries(st.sampled_from([int(Type.A), int(Type.MX), int(Type.CNAME)]), RECORDS, min_size=1),
+    st.dictionaries(st.sampled_from([int(RRType.A), int(RRType.MX), int(RRType.CNAME)]), RECORDS, min_size=1),
 )
 
 
 @given(WANTED, WANTED, STRANGERS)
 @settings(max_examples=tries(150))
 def test_one_round_is_enough_and_strangers_keep_their_records(
-    first: dict[bytes, DesiredName], second: dict[bytes, DesiredName], strangers: Contents
+    first: dict[bytes, DesiredName], second: dict[bytes, DesiredName], strangers: ZoneContents
 ) -> None:
     contents = strangers
     for want in (first, second):
@@ -88,7 +88,7 @@ def test_two_owners_never_fight(
     first: dict[bytes, DesiredName], second: dict[bytes, DesiredName], turns: list[str]
 ) -> None:
     wants, held = {"one": first, "two": second}, dict[bytes, str]()
-    contents: Contents = {}
+    contents: ZoneContents = {}
     for owner in [*turns, "one", "two"]:
         contents = apply(contents, differ(wants[owner], contents, owner).changes)
         for name, found in registrations(contents, "_gtm").items():
@@ -101,16 +101,16 @@ def test_two_owners_never_fight(
 
 
 def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
-    contents = {NAMES[0]: {int(Type.A): ADDRESS}}
+    contents = {NAMES[0]: {int(RRType.A): ADDRESS}}
     found = differ({NAMES[0]: wanted(2)}, contents)
     assert "has A records without an owner" in str(found.foreign_names[0])
     (change,) = differ({NAMES[0]: wanted(2)}, contents, adopt_existing=True).changes
     assert (change.kind, change.old_rrsets, change.required_absent_types) == (
         NameChangeKind.CLAIM,
-        {Type.A: ADDRESS},
+        {RRType.A: ADDRESS},
         (),
     )
-    alias = {NAMES[0]: {int(Type.CNAME): Records(5, (NAMES[1],))}}
+    alias = {NAMES[0]: {int(RRType.CNAME): Records(5, (NAMES[1],))}}
     assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt_existing=True).foreign_names[0])
 
 
@@ -124,7 +124,7 @@ def test_owner_records_that_are_not_ours_forbid_everything() -> None:
         ),
         (b"\x05hello", "can't be read"),
     ):
-        contents = {registry: {int(Type.TXT): Records(1, (rdata,))}, NAMES[0]: {int(Type.A): ADDRESS}}
+        contents = {registry: {int(RRType.TXT): Records(1, (rdata,))}, NAMES[0]: {int(RRType.A): ADDRESS}}
         found = differ({NAMES[0]: wanted(2)}, contents, adopt_existing=True, allow_mass_deletion=True)
         assert not found.changes
         assert reason in str(found.foreign_names[0])
@@ -205,11 +205,11 @@ def test_batches_are_bounded_and_whole() -> None:
 
 def test_records_are_shown_as_people_write_them() -> None:
     sets = {
-        int(Type.A): ADDRESS,
-        int(Type.MX): Records(5, (b"\0\x0a" + NAMES[0],)),
-        int(Type.TXT): Records(5, (b"\x02hi\x02yo",)),
-        int(Type.CNAME): Records(5, (NAMES[1],)),
-        int(Type.SRV): Records(5, (b"\0\1\0\2\0\x50" + NAMES[2],)),
+        int(RRType.A): ADDRESS,
+        int(RRType.MX): Records(5, (b"\0\x0a" + NAMES[0],)),
+        int(RRType.TXT): Records(5, (b"\x02hi\x02yo",)),
+        int(RRType.CNAME): Records(5, (NAMES[1],)),
+        int(RRType.SRV): Records(5, (b"\0\1\0\2\0\x50" + NAMES[2],)),
         65280: Records(5, (b"\1\2",)),
     }
     want = {ORIGIN: DesiredName(rrsets=sets, owned_types=tuple(sets))}

@@ -2,8 +2,8 @@
 """The rules for Route 53's change batches that moto does not enforce."""
 
 from gtm.dns.answer_table.table import Records
-from gtm.dns.protocol.message import Type
-from gtm.dns.publish.desired import WeightedRecords, WeightedSet
+from gtm.dns.protocol.message import RRType
+from gtm.dns.publish.desired import WeightedClusterRecords, WeightedRecords
 from gtm.dns.publish.diff import NameChange, NameChangeKind
 from gtm.dns.publish.route53_records import parse_name, render_change, render_name, render_record_sets
 from gtm.dns.publish.txt_registry import OwnerClaim
@@ -14,23 +14,23 @@ SWAP_OWNER_RECORD = ["DELETE TXT", "CREATE TXT"]
 
 def weighted(ttl, **weights):
     return WeightedRecords.of(
-        ttl, (WeightedSet(name, weight, (ADDRESS,)) for name, weight in weights.items())
+        ttl, (WeightedClusterRecords(name, weight, (ADDRESS,)) for name, weight in weights.items())
     )
 
 
 def actions(before, after, kind=NameChangeKind.CHANGE):
     zone = {
-        (WEB, Type.A): render_record_sets(WEB, Type.A, before),
-        (OWNER_RECORD, Type.TXT): render_record_sets(OWNER_RECORD, Type.TXT, Records(300, (b"\3old",))),
+        (WEB, RRType.A): render_record_sets(WEB, RRType.A, before),
+        (OWNER_RECORD, RRType.TXT): render_record_sets(OWNER_RECORD, RRType.TXT, Records(300, (b"\3old",))),
     }
     change = NameChange(
         kind=kind,
         name=WEB,
         registry_name=OWNER_RECORD,
         expected_registry_rdatas=(),
-        new_claim=OwnerClaim(owner_id="prod", owned_types=(Type.A,), write_counter=2),
-        old_rrsets={Type.A: before},
-        new_rrsets={Type.A: after},
+        new_claim=OwnerClaim(owner_id="prod", owned_types=(RRType.A,), write_counter=2),
+        old_rrsets={RRType.A: before},
+        new_rrsets={RRType.A: after},
     )
     return [
         f"{action} {body.get('SetIdentifier', body['Type']).partition('/')[0]}"

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.protocol.cookies import CookieSecrets, make_cookie
@@ -155,7 +155,7 @@ def test_what_slips_is_the_question_with_tc(edns: int) -> None:
 
 def limited(limits: RateLimits, nocookie_size=0) -> tuple[RateLimitedResponder, CookieSecrets]:
     known = CookieSecrets((bytes(16),))
-    hot = ResponseCache(TABLE, Secrets(cookies=known, nocookie_size=nocookie_size), lambda _: 0)
+    hot = ResponseCache(TABLE, ResponderSettings(cookies=known, nocookie_size=nocookie_size), lambda _: 0)
     hot.now = 1000.0
     return RateLimitedResponder(hot, limits), known
 

@@ -8,7 +8,7 @@ import pytest
 
 from gtm.dns.table import compile_table
 from gtm.dns.tools.check_server import ServerCheckResult, check_servers_agree
-from gtm.dns.tools.check_zone import Level, check_table, check_zone, document_findings
+from gtm.dns.tools.check_zone import ZoneFindingLevel, check_table, check_zone, document_findings
 from gtm.dns.tools.export_zone import rdata_text, zone_text
 from gtm.dns.tools.trace import TraceInputs, trace
 from gtm.dns.zone import parse_zone
@@ -54,7 +54,7 @@ def test_what_is_legal_and_rarely_meant(head: str, lines: str, reason: str) -> N
 
 def test_warnings_of_a_zone_and_a_table_are_told() -> None:
     zone = parse_zone(SOUND + "a CNAME b\nb CNAME a\n", "e.test")
-    assert [finding.level for finding in check_zone(zone)] == [Level.WARNING]
+    assert [finding.level for finding in check_zone(zone)] == [ZoneFindingLevel.WARNING]
     taken = plan(web=service(route("east", eu=1), hosts=("c.e.test",)))
     cut = parse_zone(SOUND + "c CNAME x\n", "e.test")
     assert "CNAME there" in check_table(compile_table([cut], taken, CLIENT_MAP))[0].message

@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.table import compile_table
-from gtm.dns.transfer.journal import Journal, serial_of
+from gtm.dns.transfer.journal import ZoneJournals, serial_of
 from gtm.dns.transfer.notify import Notifier
 from gtm.dns.transfer.secondary_state import GRACE_S, SecondaryPollResult, SecondaryState
-from gtm.dns.transfer.serials import ZoneSerials, ZoneVersion, is_after, next_serial
+from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneVersion, is_after, next_serial
 from gtm.model.ids import Position
 from tests.support.dns import CLIENT_MAP, ZONE, plan, route, service
 from tests.support.dns_transfer import content, fresh, transfer_into, zone_of
@@ -34,14 +34,14 @@ def assign(serials, compiled, now, minimum=None, **options):
 
 
 def test_each_change_raises_the_serial_whatever_the_clock_does():
-    serials = ZoneSerials()
+    serials = ZoneSerialAssigner()
     times = [NOW, NOW, NOW, NOW - 86400, 0, NOW + 50]
     assigned = [assign(serials, table(("eu", "us")[step % 2]), now) for step, now in enumerate(times)]
     assert assigned == [NOW, NOW + 1, NOW + 2, NOW + 3, NOW + 4, NOW + 50]
 
 
 def test_quiet_nodes_keep_their_serials_and_agree_at_the_next_hour():
-    nodes = [ZoneSerials(), ZoneSerials()]
+    nodes = [ZoneSerialAssigner(), ZoneSerialAssigner()]
     for offset, node in enumerate(nodes):
         assert assign(node, table(), NOW + offset) == NOW + offset
         assert assign(node, table(serial=99), NOW + 900) == NOW + offset
@@ -49,7 +49,7 @@ def test_quiet_nodes_keep_their_serials_and_agree_at_the_next_hour():
 
 
 def test_a_new_soa_timer_is_a_change():
-    serials = ZoneSerials()
+    serials = ZoneSerialAssigner()
     assign(serials, table(), NOW)
     records = {**ZONES[True].records, KEY: dict(ZONES[True].records[KEY])}
     soa = records[KEY][6]
@@ -58,7 +58,7 @@ def test_a_new_soa_timer_is_a_change():
 
 
 def test_signatures_raise_a_serial_that_is_ahead_of_the_clock():
-    (zone,), serials = signed([ZONES[True]], [active_pair("example.com")]), ZoneSerials()
+    (zone,), serials = signed([ZONES[True]], [active_pair("example.com")]), ZoneSerialAssigner()
     assert assign(serials, table(zone=zone), NOW, 2026122601) == 2026122601
     assert assign(serials, table(zone=zone), NOW + 1) == 2026122601
     assert assign(serials, table(zone=zone), NOW + 3600) == 2026122602
@@ -68,16 +68,16 @@ def test_signatures_raise_a_serial_that_is_ahead_of_the_clock():
 @pytest.mark.parametrize("epoch", range(17))
 def test_the_serial_follows_that_of_an_earlier_release(epoch, saved):
     old = Position(epoch, 513).serial
-    serials = ZoneSerials(AnswerTable.from_bytes(table(serial=old).to_bytes()) if saved else None)
+    serials = ZoneSerialAssigner(AnswerTable.from_bytes(table(serial=old).to_bytes()) if saved else None)
     assert is_after(assign(serials, table("us", serial=old), NOW), old)
 
 
 def test_a_zone_file_keeps_its_serial_until_a_secondary_needs_a_change():
-    serials, own = ZoneSerials(), serial_of(table(derived=False).soas[KEY])
+    serials, own = ZoneSerialAssigner(), serial_of(table(derived=False).soas[KEY])
     assert assign(serials, table(derived=False), NOW) == own
     assert assign(serials, table(derived=False), NOW + 7200) == own
     saved = serials.assign(table("us", derived=False), NOW, {})
-    restarted = ZoneSerials(AnswerTable.from_bytes(saved.to_bytes()))
+    restarted = ZoneSerialAssigner(AnswerTable.from_bytes(saved.to_bytes()))
     assert assign(restarted, table("us", derived=False), NOW) == own + 1
     assert assign(restarted, table(derived=False), NOW) == own + 2
 
@@ -90,7 +90,7 @@ def test_the_serial_wraps_around_and_skips_zero():
 
 def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
     (zone,) = signed([ZONES[True]], [active_pair("example.com")])
-    cut_off, connected = ZoneSerials(), ZoneSerials()
+    cut_off, connected = ZoneSerialAssigner(), ZoneSerialAssigner()
     last = assign(cut_off, table(zone=zone), NOW)
     for now in range(NOW + 3600, NOW + 5 * 3600, 3600):
         before, last = last, assign(cut_off, table(zone=zone), now, is_local_state_outdated=True)
@@ -98,16 +98,16 @@ def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
 
 
 def test_ixfr_never_builds_on_a_version_from_another_node():
-    first, second, journal = ZoneSerials(), ZoneSerials(), Journal()
+    first, second, journal = ZoneSerialAssigner(), ZoneSerialAssigner(), ZoneJournals()
     copy = fresh()
-    whole = transfer_into(copy, first.assign(table("us"), NOW, {}), Journal())
+    whole = transfer_into(copy, first.assign(table("us"), NOW, {}), ZoneJournals())
     journal.record_table(second.assign(table("eu"), NOW, {}))  # the same serial, with other addresses
     for step, is_incremental in enumerate((False, True)):
         latest = second.assign(table(zone=zone_of(f"{ZONE}new TXT {step}\n")), NOW, {})
         journal.record_table(latest)
         assert (transfer_into(copy, latest, journal, serial=NOW + step) < whole) is is_incremental
         expected = fresh()
-        transfer_into(expected, latest, Journal())
+        transfer_into(expected, latest, ZoneJournals())
         assert content(copy) == content(expected)
 
 

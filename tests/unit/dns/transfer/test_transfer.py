@@ -17,12 +17,12 @@ import dns.xfr
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.answer import Secrets, answer
+from gtm.dns.answer import ResponderSettings, answer
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.tsig import TsigKey, keys_by_name
 from gtm.dns.table import compile_table
 from gtm.dns.transfer.flatten import zone_records
-from gtm.dns.transfer.journal import Journal, serial_of
+from gtm.dns.transfer.journal import ZoneJournals, serial_of
 from gtm.dns.transfer.notify import Notifier
 from gtm.dns.zone import parse_zone
 from gtm.model.document import TransferPart
@@ -40,7 +40,7 @@ from tests.support.dns_transfer import (
 from tests.support.dnssec import NOW, active_pair, signed, signer
 
 SECRET = b"0123456789abcdef0123456789abcdef"
-SECRETS = Secrets(tsig_keys=keys_by_name([TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET)]))
+SECRETS = ResponderSettings(tsig_keys=keys_by_name([TsigKey(b"\3ns2\4test\0", "hmac-sha256", SECRET)]))
 KEY = dns.tsig.Key("ns2.test", SECRET, "hmac-sha256")
 
 
@@ -48,7 +48,7 @@ def test_a_whole_zone_with_steered_names_as_a_picture_rfc5936_2_2() -> None:
     """RFC 5936 section 2.2: SOA first and last, everything else once. Steered names have every address that
     clients of the map's default locality may get."""
     copy = fresh()
-    assert transfer_into(copy, worker_table(ZONE, plan(), 7), Journal())
+    assert transfer_into(copy, worker_table(ZONE, plan(), 7), ZoneJournals())
     found = content(copy)
     assert of_type(found, "web.shop.example.com.", "A") == {"203.0.113.11"}
     assert of_type(found, "www.example.com.", "A") == {"192.0.2.80", "192.0.2.81"}
@@ -61,7 +61,7 @@ def test_another_locality_s_picture() -> None:
     """A zone may name the client locality whose answers its secondaries get."""
     rules = ALLOW_ALL.model_copy(update={"client_locality": "east"})
     copy = fresh()
-    assert transfer_into(copy, worker_table(ZONE, plan(), 7, rules), Journal())
+    assert transfer_into(copy, worker_table(ZONE, plan(), 7, rules), ZoneJournals())
     assert of_type(content(copy), "web.shop.example.com.", "A") == {
         "203.0.113.1",
         "203.0.113.2",
@@ -73,7 +73,7 @@ def test_many_messages_each_signed_rfc8945_5_3_1() -> None:
     """RFC 8945 section 5.3.1: each message of a long response is signed, and rests on the one before."""
     text = ZONE + "".join(f"h{number} TXT {'x' * 200}\n" for number in range(2000))
     copy = fresh()
-    assert transfer_into(copy, worker_table(text, plan(), 7), Journal(), key=KEY, secrets=SECRETS)
+    assert transfer_into(copy, worker_table(text, plan(), 7), ZoneJournals(), key=KEY, secrets=SECRETS)
     assert len(content(copy)) > 2000
 
 
@@ -95,7 +95,7 @@ def test_only_who_is_allowed_rfc5936_5(
     """RFC 5936 section 5: by address, by key, or by both; others are REFUSED with extended error 18."""
     part = TransferPart.model_validate({"allow": [rules]})
     table = worker_table(ZONE, plan(), 7, part)
-    assert (transfer_into(fresh(), table, Journal(), key=key, secrets=SECRETS) is not None) is allowed
+    assert (transfer_into(fresh(), table, ZoneJournals(), key=key, secrets=SECRETS) is not None) is allowed
     query = dns.message.make_query("example.com", "AXFR", use_edns=0)
     reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, table, transport="tcp") or b"")
     assert reply.rcode() == dns.rcode.REFUSED
@@ -111,7 +111,7 @@ def test_not_over_udp_rfc5936_4_2() -> None:
 
 def test_only_what_changed_rfc1995_4() -> None:
     """RFC 1995 section 4: from a serial that was answered here, step by step."""
-    journal, copy = Journal(), fresh()
+    journal, copy = ZoneJournals(), fresh()
     first = worker_table(ZONE, plan(), 7)
     journal.record_table(first)
     whole = transfer_into(copy, first, journal)
@@ -124,13 +124,13 @@ def test_only_what_changed_rfc1995_4() -> None:
     assert whole is not None
     assert sent < whole / 2
     complete = fresh()
-    transfer_into(complete, last, Journal())
+    transfer_into(complete, last, ZoneJournals())
     assert content(copy) == content(complete)
 
 
 def test_the_soa_alone_for_who_has_it_rfc1995_2() -> None:
     """RFC 1995 section 2: the same serial, or a later one by RFC 1982: a single SOA record."""
-    journal, table = Journal(), worker_table(ZONE, plan(), 7)
+    journal, table = ZoneJournals(), worker_table(ZONE, plan(), 7)
     journal.record_table(table)
     copy = fresh()
     transfer_into(copy, table, journal)
@@ -143,7 +143,7 @@ def test_the_soa_alone_for_who_has_it_rfc1995_2() -> None:
 @pytest.mark.parametrize("serial", [3, 0xFFFFFFF0])
 def test_everything_for_an_unknown_serial_rfc1995_4(serial: int) -> None:
     """RFC 1995 section 4: where the difference isn't known, the whole zone as in AXFR."""
-    journal, table, copy = Journal(), worker_table(ZONE, plan(), 7), fresh()
+    journal, table, copy = ZoneJournals(), worker_table(ZONE, plan(), 7), fresh()
     journal.record_table(table)
     transfer_into(copy, table, journal)
     sent = transfer_into(copy, table, journal, serial=serial)
@@ -153,18 +153,18 @@ def test_everything_for_an_unknown_serial_rfc1995_4(serial: int) -> None:
 
 def test_a_serial_that_rose_alone() -> None:
     """The plan's position moves without any change of records: a step without any."""
-    journal, copy = Journal(), fresh()
+    journal, copy = ZoneJournals(), fresh()
     for serial in (7, 8, 11):
         table = worker_table(ZONE, plan(), serial)
         assert bool(journal.record_table(table)) == (serial == 7)
-    transfer_into(copy, worker_table(ZONE, plan(), 8), Journal())
+    transfer_into(copy, worker_table(ZONE, plan(), 8), ZoneJournals())
     assert transfer_into(copy, table, journal, serial=8) == 4
     assert " 11 " in of_type(content(copy), "example.com.", "SOA").pop()
 
 
 def test_two_contents_of_one_serial_are_never_mixed() -> None:
     """A zone file that was changed and kept its serial: nobody can say what a secondary has."""
-    journal = Journal()
+    journal = ZoneJournals()
     journal.record_table(worker_table(ZONE, plan(), 7))
     table = worker_table(ZONE + "new TXT new\n", plan(), 7)
     assert journal.record_table(table)
@@ -235,10 +235,10 @@ def test_a_signed_zone_goes_out_with_signatures_and_denials() -> None:
     zones = signed([zone_of(ZONE)], pairs)
     table = AnswerTable.from_bytes(compile_table(zones, plan(), CLIENT_MAP, serial=7).to_bytes())
     copy = fresh()
-    assert transfer_into(copy, table, Journal()) is None, (
+    assert transfer_into(copy, table, ZoneJournals()) is None, (
         "without its keys a signed zone isn't given away unsigned"
     )
-    assert transfer_into(copy, table, Journal(), secrets=Secrets(signer=signer(pairs)))
+    assert transfer_into(copy, table, ZoneJournals(), secrets=ResponderSettings(signer=signer(pairs)))
     keys = {ORIGIN: copy.find_rrset(ORIGIN, "DNSKEY")}
     names = {
         name: node for name, node in copy.items() if node.get_rdataset(dns.rdataclass.IN, dns.rdatatype.NSEC)

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.dns.protocol.message import Type
+from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.responder.lookup import lookup
 from gtm.dns.table import compile_table
@@ -65,7 +65,7 @@ def test_data_of_another_zone_is_rejected_instead_of_emptying_this_one(spec):
 
 def test_a_ttl_inherited_from_another_name_is_reported():
     zone = load(WITHOUT_TTL + "pc1 1200 A 192.0.2.7\nwww A 192.0.2.1\ntxt TXT a\n")
-    assert rrset(zone, "www", Type.A).ttl == 1200
+    assert rrset(zone, "www", RRType.A).ttl == 1200
     (warning,) = zone.warnings
     assert "line 4: www.shop.test. A: there is no $TTL" in warning
     assert "uses TTL 1200 from an earlier line" in warning
@@ -159,8 +159,8 @@ def test_a_file_saved_on_windows_loads(tmp_path, encoding):
 
 def answer_types(lines, name):
     table = compile_table([load(BASE + lines)], None, None)
-    found = lookup(table, name_from_text(f"{name}.shop.test."), Type.A, 0, 0)
-    return [Type(rrset.rtype).name for rrset in found.answer]
+    found = lookup(table, name_from_text(f"{name}.shop.test."), RRType.A, 0, 0)
+    return [RRType(rrset.rtype).name for rrset in found.answer]
 
 
 @pytest.mark.parametrize(

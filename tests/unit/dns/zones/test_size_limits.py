@@ -67,12 +67,12 @@ def test_a_client_map_is_limited():
 
 
 def test_aliases_of_a_long_string_are_limited():
-    _, (fault,) = yaml_parser.read_text(f"a: &a {'x' * 100_000}\nb: [{'*a, ' * 1000}]")
+    _, (fault,) = yaml_parser.parse_yaml_or_json(f"a: &a {'x' * 100_000}\nb: [{'*a, ' * 1000}]")
     assert "once its aliases are expanded" in fault.reason
 
 
 def test_the_number_of_values_is_limited():
-    _, (fault,) = yaml_parser.read_text("[" + "1," * yaml_parser.MAX_NODES + "1]")
+    _, (fault,) = yaml_parser.parse_yaml_or_json("[" + "1," * yaml_parser.MAX_NODES + "1]")
     assert "more than 3000000 values" in fault.reason
 
 

@@ -9,7 +9,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from gtm.drill.manager_api import ManagerStatus
+from gtm.drill.manager_api import DrillFleetStatus
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import Event
 from gtm.drill.report.build import build_drill_report
@@ -82,7 +82,7 @@ class Managers:
         return "enough" if phase == "1" else ""
 
     async def status(self):
-        return ManagerStatus(settled=True)
+        return DrillFleetStatus(settled=True)
 
     async def targets(self):
         return {}

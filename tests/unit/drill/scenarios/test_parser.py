@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.drill.scenarios.chaos_toolkit import write_experiment
-from gtm.drill.scenarios.parser import check_dates, read_scenario
+from gtm.drill.scenarios.parser import check_schedule_dates, read_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault
 from gtm.model.errors import ConfigError
@@ -90,8 +90,8 @@ def test_faults_name_the_line() -> None:
 
 def test_a_schedule_that_is_past_is_no_schedule() -> None:
     spec = read_scenario(SCHEDULED).spec
-    assert check_dates(spec, dt.date(2026, 1, 5)) == []
-    assert "all of them are past" in check_dates(spec, dt.date(2026, 1, 6))[0]
+    assert check_schedule_dates(spec, dt.date(2026, 1, 5)) == []
+    assert "all of them are past" in check_schedule_dates(spec, dt.date(2026, 1, 6))[0]
 
 
 HOLD = st.integers(1, 86_400_000).map(lambda ms: f"{ms}ms")

@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from gtm.lab.demo.observer import Observations
+from gtm.lab.demo.observer import DemoObservations
 from gtm.lab.demo.playback import run_step_to_result
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.demo.steps import CHAPTERS, TOUR, DemoStep
@@ -25,7 +25,7 @@ def traffic(*, calls=5, failed_calls=0, queries=3, failed_queries=0, answers=("1
 
 @pytest.fixture
 def stage(tmp_path):
-    return DemoRunner(Lab(tmp_path, lambda _text: None), Observations(), lambda _text: None)
+    return DemoRunner(Lab(tmp_path, lambda _text: None), DemoObservations(), lambda _text: None)
 
 
 async def play(stage, act, **options):

@@ -13,7 +13,7 @@ from aiohttp.test_utils import RawTestServer
 
 from gtm.lab.faults.clock_skew import clock_skew_unsupported_reason, remove_faketime_leftovers
 from gtm.lab.faults.injector import FaultServer, LabFaults
-from gtm.lab.faults.network_partition import ClusterLinks
+from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology, make_topology
@@ -29,7 +29,7 @@ class Sleepers:
     paths: LabPaths
     topology: Topology
     processes: ProcessTable
-    links: ClusterLinks
+    links: NetworkPartitioner
 
     def names(self, *, site: str = "", role: str = "") -> list[str]:
         found = self.processes.specs.values()
@@ -54,7 +54,7 @@ async def sleepers(tmp_path: Path) -> AsyncIterator[Sleepers]:
         await table.start(spec)
     topology = make_topology(lambda _address: 1)
     found = Sleepers(
-        LabPaths(root=tmp_path, data_dir=tmp_path), topology, table, ClusterLinks(topology, "7e57")
+        LabPaths(root=tmp_path, data_dir=tmp_path), topology, table, NetworkPartitioner(topology, "7e57")
     )
     server = FaultServer(found)
     await server.start(tmp_path / "faults.sock")

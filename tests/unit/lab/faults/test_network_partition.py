@@ -6,7 +6,7 @@ import secrets
 
 import pytest
 
-from gtm.lab.faults.network_partition import ClusterLinks, partition_unsupported_reason
+from gtm.lab.faults.network_partition import NetworkPartitioner, partition_unsupported_reason
 from gtm.lab.topology import make_topology
 from tests.support.waiting import until
 
@@ -20,7 +20,7 @@ TRIES = "exec 3<>/dev/tcp/127.0.12.1/{port}; echo up"
 class Peer:
     """A server of ap that remembers who came; `call` runs a client as a process of a site."""
 
-    def __init__(self, links: ClusterLinks) -> None:
+    def __init__(self, links: NetworkPartitioner) -> None:
         self.links = links
         self.clients: list[asyncio.StreamWriter] = []
         self.port = 0
@@ -37,7 +37,7 @@ class Peer:
 
 
 async def test_a_cut_link_carries_nothing_until_it_is_mended() -> None:
-    peer = Peer(ClusterLinks(make_topology(lambda _address: 1), secrets.token_hex(8)))
+    peer = Peer(NetworkPartitioner(make_topology(lambda _address: 1), secrets.token_hex(8)))
     server = await asyncio.start_server(peer.accept, "127.0.12.1", 0)
     peer.port = server.sockets[0].getsockname()[1]
     held = await peer.call("eu", HELD)

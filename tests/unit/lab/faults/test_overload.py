@@ -14,7 +14,7 @@ import pytest
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.scenarios.parser import read_scenario
 from gtm.federation.ca.authority import Authority
-from gtm.lab.backend import Backend, BackendBehavior
+from gtm.lab.backend import BackendBehavior, LabBackendServer
 from gtm.lab.faults.drill_traffic import LabTraffic
 from gtm.lab.faults.injector import FaultServer, LabFaults
 from gtm.lab.load import MAX_PENDING, EgressCaller, LoadConfig
@@ -69,7 +69,7 @@ async def start_backend(lab, address="127.0.0.1"):
 @pytest.fixture
 async def caller(lab):
     """A drill's traffic, whose caller in eu has the same backend as both of its gateways."""
-    backend = Backend("eu", "a")
+    backend = LabBackendServer("eu", "a")
     gateways = (f"127.0.0.1:{await backend.start()}",) * 2
     root = lab.paths.root
     (root / "ca.pem").write_bytes(Authority.create(root / "ca", "lab.test").bundle().pem())

@@ -11,7 +11,13 @@ from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.views.alerts import active_alerts
 from gtm.control.views.local_answers import local_answer_alerts
-from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, QuorumOutage, _load, narrow_plan
+from gtm.manager.outputs.local_answers import (
+    NO_FAILURES,
+    LocalCheckResults,
+    WitnessQuorumOutage,
+    _load_check_results,
+    narrow_plan,
+)
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
@@ -106,18 +112,18 @@ def test_one_lost_probe_overrules_the_plan_only_for_a_load_balancer_that_never_r
 
 @pytest.mark.parametrize(("lasted_s", "ends_at"), [(1, 2), (100, 110)])
 def test_own_results_apply_until_the_witnesses_had_time_to_vote(lasted_s, ends_at):
-    outage = QuorumOutage(max_recovery_grace_s=10)
-    assert not outage.update(0, has_quorum=True)
-    assert outage.update(0, has_quorum=False)
-    assert outage.update(lasted_s, has_quorum=False)
-    assert outage.update(ends_at - 0.1, has_quorum=True)
-    assert not outage.update(ends_at, has_quorum=True)
+    outage = WitnessQuorumOutage(max_recovery_grace_s=10)
+    assert not outage.update(0, witnesses_can_decide=True)
+    assert outage.update(0, witnesses_can_decide=False)
+    assert outage.update(lasted_s, witnesses_can_decide=False)
+    assert outage.update(ends_at - 0.1, witnesses_can_decide=True)
+    assert not outage.update(ends_at, witnesses_can_decide=True)
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff\x00", b'{"votes": 1}', b'{"votes": {"no-slash": {}}}'])
 def test_a_damaged_file_of_results_does_not_prevent_a_start(tmp_path, content):
     (tmp_path / "file").write_bytes(content)
-    assert _load(tmp_path / "file") == NO_FAILURES
+    assert _load_check_results(tmp_path / "file") == NO_FAILURES
 
 
 def manager(state, connected=True):

@@ -13,7 +13,7 @@ from gtm.model.errors import RecordError
 from gtm.model.ledger import ClusterLedger, LedgerWrite, Withdrawal
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Committed, Compare, Operation, Put
+from gtm.store.protocol import Committed, Compare, Put, WriteOperation
 from tests.support.waiting import until
 
 
@@ -26,7 +26,7 @@ class SlowStore(MemoryStore):
         self.commits = 0
         self.too_big = False
 
-    async def commit(self, compares: Sequence[Compare], operations: Sequence[Operation]) -> Committed:
+    async def commit(self, compares: Sequence[Compare], operations: Sequence[WriteOperation]) -> Committed:
         self.commits += 1
         await self.gate.wait()
         if self.too_big:
@@ -156,14 +156,14 @@ async def test_time_is_advanced_once_at_a_time_and_the_second_comer_gives_way(
 ) -> None:
     store = SlowStore()
     recorder = LedgerWriter(store, registry)
-    recorder.advance_plan_time(ClockAdvance(plan_time=5.0, mod_revision=0))
-    recorder.advance_plan_time(ClockAdvance(plan_time=6.0, mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=5.0, expected_mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=6.0, expected_mod_revision=0))
     await until(lambda: store.commits == 1)
     assert store.commits == 1
     assert recorder.idle  # time is no fact
     store.gate.set()
     await _done(recorder)
-    recorder.advance_plan_time(ClockAdvance(plan_time=7.0, mod_revision=0))
+    recorder.advance_plan_time(ClockAdvance(plan_time=7.0, expected_mod_revision=0))
     await _done(recorder)
     (entry,) = (await store.list(keys.CLOCK)).entries
     assert codec.decode(keys.CLOCK, entry.value) == 5.0

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from gtm.manager.planning.cycle import Cycle, next_cycle
-from gtm.manager.planning.loop import HOLD_S, MakeCycle, Planner, _is_small_change
+from gtm.manager.planning.loop import HOLD_S, NextCycleFunction, Planner, _is_small_change
 from gtm.model.document import Document
 from gtm.model.document.global_service import Routing
 from gtm.model.reason import Reason
@@ -48,7 +48,7 @@ async def _planning(
     store: MemoryStore,
     *outputs: Sink | Broken,
     registry: CollectorRegistry | None = None,
-    make: MakeCycle = next_cycle,
+    make: NextCycleFunction = next_cycle,
 ) -> AsyncIterator[Planner]:
     registry = registry or CollectorRegistry()
     follower = Follower(store, registry=registry)
@@ -59,7 +59,7 @@ async def _planning(
         node_name="m1",
         witness_heartbeat_timeout_s=15,
         registry=registry,
-        make_cycle=make,
+        compute_next_cycle=make,
     )
     task = asyncio.create_task(planner.run())
     try:

@@ -53,7 +53,7 @@ async def test_a_failure_is_published_before_the_fleet_is_rebalanced() -> None:
         node_name="m1",
         witness_heartbeat_timeout_s=600,
         registry=registry,
-        make_cycle=report_while_rebalancing,
+        compute_next_cycle=report_while_rebalancing,
     )
     task = asyncio.create_task(planner.run())
     try:

@@ -3,9 +3,15 @@
 
 import pytest
 
-from gtm.manager.planning.schedule import PHASE_TRANSITIONS, Backlog, PlannerPhase, is_busy, transition
-from gtm.manager.planning.schedule import PlannerAction as Action
+from gtm.manager.planning.schedule import (
+    PHASE_TRANSITIONS,
+    PlanningCyclePhase,
+    ReplanUrgency,
+    is_busy,
+    transition,
+)
 from gtm.manager.planning.schedule import PlannerEvent as Event
+from gtm.manager.planning.schedule import PlannerTransitionEffect as Action
 
 RESULTS = [event for event in Event if event.name.startswith("PLAN_")]
 PLANNING = (Event.URGENT_CHANGE, Event.START)
@@ -15,7 +21,7 @@ REPLANNING = (*HOLDING, Event.URGENT_CHANGE, Event.SUPERSEDED, Event.START)
 
 def run(*events):
     """Return the final backlog and phase, and all actions in order."""
-    backlog, phase, performed = Backlog.EMPTY, PlannerPhase.IDLE, []
+    backlog, phase, performed = ReplanUrgency.EMPTY, PlanningCyclePhase.IDLE, []
     for event in events:
         backlog, phase, actions = transition(backlog, phase, event)
         performed += actions
@@ -25,12 +31,12 @@ def run(*events):
 @pytest.mark.parametrize(
     ("events", "backlog"),
     [
-        ([Event.TICK], Backlog.EMPTY),
-        ([Event.MINOR_CHANGE, Event.MINOR_CHANGE], Backlog.DEFERRED),
-        ([Event.MINOR_CHANGE, Event.TICK], Backlog.DUE),
-        ([Event.MINOR_CHANGE, Event.URGENT_CHANGE], Backlog.DUE),
-        ([Event.URGENT_CHANGE, Event.MINOR_CHANGE], Backlog.DUE),
-        ([Event.URGENT_CHANGE, Event.MINOR_CHANGE, Event.START, Event.TICK], Backlog.EMPTY),
+        ([Event.TICK], ReplanUrgency.EMPTY),
+        ([Event.MINOR_CHANGE, Event.MINOR_CHANGE], ReplanUrgency.DEFERRED),
+        ([Event.MINOR_CHANGE, Event.TICK], ReplanUrgency.DUE),
+        ([Event.MINOR_CHANGE, Event.URGENT_CHANGE], ReplanUrgency.DUE),
+        ([Event.URGENT_CHANGE, Event.MINOR_CHANGE], ReplanUrgency.DUE),
+        ([Event.URGENT_CHANGE, Event.MINOR_CHANGE, Event.START, Event.TICK], ReplanUrgency.EMPTY),
     ],
 )
 def test_minor_changes_wait_for_a_tick_or_an_urgent_change(events, backlog):
@@ -39,7 +45,7 @@ def test_minor_changes_wait_for_a_tick_or_an_urgent_change(events, backlog):
 
 @pytest.mark.parametrize("result", [*RESULTS, Event.STOP])
 def test_a_change_that_arrives_during_planning_stays_due(result):
-    assert run(*PLANNING, Event.URGENT_CHANGE, result)[0] is Backlog.DUE
+    assert run(*PLANNING, Event.URGENT_CHANGE, result)[0] is ReplanUrgency.DUE
 
 
 @pytest.mark.parametrize(
@@ -51,12 +57,15 @@ def test_a_change_that_arrives_during_planning_stays_due(result):
     ],
 )
 def test_other_results_than_ledger_writes_end_the_cycle_at_once(result, actions):
-    assert run(*PLANNING, result) == (Backlog.EMPTY, PlannerPhase.IDLE, actions)
+    assert run(*PLANNING, result) == (ReplanUrgency.EMPTY, PlanningCyclePhase.IDLE, actions)
 
 
 def test_a_plan_with_only_ledger_writes_is_published_when_the_hold_expires():
-    assert run(*HOLDING) == (Backlog.EMPTY, PlannerPhase.HOLDING, [Action.WRITE_NOW])
-    assert run(*HOLDING, Event.HOLD_EXPIRED)[1:] == (PlannerPhase.IDLE, [Action.WRITE_NOW, Action.PUBLISH])
+    assert run(*HOLDING) == (ReplanUrgency.EMPTY, PlanningCyclePhase.HOLDING, [Action.WRITE_NOW])
+    assert run(*HOLDING, Event.HOLD_EXPIRED)[1:] == (
+        PlanningCyclePhase.IDLE,
+        [Action.WRITE_NOW, Action.PUBLISH],
+    )
 
 
 @pytest.mark.parametrize("result", RESULTS)
@@ -64,23 +73,23 @@ def test_a_plan_with_only_ledger_writes_is_published_when_the_hold_expires():
 def test_the_cycle_after_a_withheld_plan_always_publishes(result, restart):
     assert Action.PUBLISH not in run(*REPLANNING, *restart)[2]
     _, phase, actions = run(*REPLANNING, *restart, result)
-    assert (phase, actions[-1]) == (PlannerPhase.IDLE, Action.PUBLISH)
+    assert (phase, actions[-1]) == (PlanningCyclePhase.IDLE, Action.PUBLISH)
 
 
-@pytest.mark.parametrize("phase", [PlannerPhase.PLANNING, PlannerPhase.REPLANNING])
+@pytest.mark.parametrize("phase", [PlanningCyclePhase.PLANNING, PlanningCyclePhase.REPLANNING])
 @pytest.mark.parametrize("result", [Event.PLAN_MOVES_TRAFFIC, Event.PLAN_ONLY_WRITES])
 def test_ledger_writes_are_never_dropped(phase, result):
     assert {Action.WRITE_NOW, Action.WRITE_SOON} & set(PHASE_TRANSITIONS[phase, result][1])
 
 
-@pytest.mark.parametrize("phase", PlannerPhase)
+@pytest.mark.parametrize("phase", PlanningCyclePhase)
 def test_a_stopped_planner_can_start_again(phase):
-    backlog, stopped, actions = transition(Backlog.EMPTY, phase, Event.STOP)
+    backlog, stopped, actions = transition(ReplanUrgency.EMPTY, phase, Event.STOP)
     assert not actions
     assert not is_busy(backlog, stopped)
-    assert transition(Backlog.DUE, stopped, Event.START)[1] in (
-        PlannerPhase.PLANNING,
-        PlannerPhase.REPLANNING,
+    assert transition(ReplanUrgency.DUE, stopped, Event.START)[1] in (
+        PlanningCyclePhase.PLANNING,
+        PlanningCyclePhase.REPLANNING,
     )
 
 

@@ -5,7 +5,7 @@ import pytest
 
 from gtm.model.document import Gateway, HTTPRoute, ServiceEntry, VirtualService
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import FieldMatch, Redirect, TextMatch
+from gtm.model.traffic import HeaderOrQueryMatch, Redirect, TextMatch
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.finding import Severity
 from gtm.policy.index.hosts import HostIndex, build_host_index
@@ -138,7 +138,9 @@ def test_a_redirect_to_another_scheme_never_sends_requests_back_to_themselves() 
     )
     away = host_rules(documents, found)[WEB][0].rules[0]
     assert away.redirect == Redirect(status_code=301, scheme="https")
-    assert away.matches[0].headers == (FieldMatch(":scheme", TextMatch("exact", "https"), invert=True),)
+    assert away.matches[0].headers == (
+        HeaderOrQueryMatch(":scheme", TextMatch("exact", "https"), invert=True),
+    )
 
 
 def test_tcp_routes_may_name_the_port_that_gateways_open() -> None:

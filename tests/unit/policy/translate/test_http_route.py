@@ -9,11 +9,11 @@ from gtm.model.traffic import (
     Cors,
     Destination,
     HeaderChange,
+    HttpRoutingRule,
     Mirror,
     Redirect,
     Retry,
     Rewrite,
-    Rule,
     TextMatch,
 )
 from gtm.policy.analysis.rules import analyze
@@ -34,7 +34,7 @@ spec:
 BACK = "backendRefs: [{name: web}]"
 
 
-def rules(*texts: str) -> tuple[Rule, ...]:
+def rules(*texts: str) -> tuple[HttpRoutingRule, ...]:
     found = []
     for text in texts:
         documents, findings = load_documents(text)
@@ -44,7 +44,7 @@ def rules(*texts: str) -> tuple[Rule, ...]:
     return group.rules
 
 
-def one(text: str) -> Rule:
+def one(text: str) -> HttpRoutingRule:
     (rule,) = rules(f"{HEAD}  rules: [{{{text}}}]\n")
     return rule
 

@@ -8,8 +8,8 @@ from gtm.model.rate_limit import RateLimitRule, ServiceLimits
 from gtm.model.syntax.mixer_expression import (
     AttributeComparison,
     MixerAttribute,
-    parse_condition,
-    parse_value,
+    parse_mixer_condition,
+    parse_mixer_value,
 )
 from gtm.model.traffic import TextMatch
 from gtm.policy.analysis.rules import analyze
@@ -93,13 +93,13 @@ def test_unsupported_fields_are_rejected_with_their_path(text: str, path: str) -
 
 def test_expressions_are_read_and_never_guessed() -> None:
     header, cookie = MixerAttribute("request.headers", "x-a"), MixerAttribute("request.headers", "cookie")
-    assert parse_value('(request.headers["X-A"] | "none")') == (header, "none")
-    assert parse_condition('match(request.headers["cookie"], "a=*") == false && !(true == false)') == (
+    assert parse_mixer_value('(request.headers["X-A"] | "none")') == (header, "none")
+    assert parse_mixer_condition('match(request.headers["cookie"], "a=*") == false && !(true == false)') == (
         AttributeComparison((cookie,), TextMatch("prefix", "a="), should_match=False),
     )
     for wrong in ("1 + 2", "match(a.b)", 'a.b == "x" || c.d == "y"', "false", ")(", '"'):
         with pytest.raises(ValueError, match=r"."):
-            parse_condition(wrong)
+            parse_mixer_condition(wrong)
 
 
 @pytest.mark.parametrize(

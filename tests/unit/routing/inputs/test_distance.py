@@ -32,7 +32,7 @@ from gtm.routing.inputs.distance import (
     FAR,
     MAX_COST_MS,
     RINGS_MS,
-    Regions,
+    RegionPairLookup,
     latency_ring_cost,
     nearest_first,
     path_cost_ms,
@@ -145,7 +145,7 @@ def test_the_most_exact_pair_counts_and_the_way_back_where_none_is_said_for_the_
             RegionPairPart(source=a, destination=b, round_trip=t, egress_price=p) for a, b, t, p in pairs
         )
     )
-    found = Regions(RegionTable(metadata=Metadata(name="t"), spec=spec))
+    found = RegionPairLookup(RegionTable(metadata=Metadata(name="t"), spec=spec))
     assert found.round_trip_ms(Locality("a"), Locality("b")) == 50
     assert found.round_trip_ms(Locality("a", "1"), Locality("b")) == 5
     assert found.round_trip_ms(Locality("a"), Locality("c")) == 100

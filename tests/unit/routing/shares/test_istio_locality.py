@@ -13,11 +13,11 @@ from gtm.model.locality import Locality
 from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.shares.istio_locality import (
-    LabelledLocality,
+    ClusterTopology,
+    cluster_topology,
     distribute_weights,
     istio_priorities,
     label_level,
-    labelled_locality,
     locality_level,
     matches_locality,
 )
@@ -50,7 +50,7 @@ def test_levels_of_localities(place: str, failover_to: str | None, level: int) -
     assert locality_level(spot("r/z/s"), spot(place), failover_to) == level
 
 
-def numbered(routing: Routing, source: LabelledLocality, *places: LabelledLocality) -> list[int]:
+def numbered(routing: Routing, source: ClusterTopology, *places: ClusterTopology) -> list[int]:
     found = istio_priorities(routing, source, {str(index): place for index, place in enumerate(places)})
     return [found[str(index)] for index in range(len(places))]
 
@@ -59,7 +59,7 @@ def test_the_task_of_istios_documentation() -> None:
     """Locality failover: region1.zone1 calls; region1 fails over to region2; levels close up."""
     routing = Routing(strategy=ISTIO, locality_failover={"region1": "region2"})
     places = [
-        LabelledLocality(spot(text))
+        ClusterTopology(spot(text))
         for text in ("region1/zone1", "region1/zone2", "region2/zone3", "region3/zone4")
     ]
     assert [locality_level(spot("region1/zone1"), each.locality, "region2") for each in places] == [
@@ -76,8 +76,8 @@ def test_prioritised_load_balancing_of_istios_documentation() -> None:
     places = ["us-west/zone2", "us-west/zone1", "us-west/zone3", "us-east/zone1", "eu-west/zone1"]
     found = numbered(
         Routing(strategy=ISTIO),
-        LabelledLocality(spot("us-west/zone2")),
-        *(LabelledLocality(spot(p)) for p in places),
+        ClusterTopology(spot("us-west/zone2")),
+        *(ClusterTopology(spot(p)) for p in places),
     )
     assert found == [0, 1, 1, 2, 2]
 
@@ -109,37 +109,37 @@ def test_a_label_with_a_value_compares_with_that_value() -> None:
 
 def test_levels_close_up_where_nobody_shares_the_first_label() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=LABELS)
-    places = [LabelledLocality(spot("a"), {"key": "x"}), LabelledLocality(spot("b"), {"key": "y"})]
-    assert numbered(routing, LabelledLocality(spot("a"), SOURCE), *places) == [0, 0]
+    places = [ClusterTopology(spot("a"), {"key": "x"}), ClusterTopology(spot("b"), {"key": "y"})]
+    assert numbered(routing, ClusterTopology(spot("a"), SOURCE), *places) == [0, 0]
 
 
 def test_labels_come_before_regions_where_both_are_set() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=("key",), locality_failover={"a": "b"})
     places = [
-        LabelledLocality(spot("a"), {"key": "x"}),
-        LabelledLocality(spot("c"), SOURCE),
-        LabelledLocality(spot("b"), SOURCE),
-        LabelledLocality(spot("c"), {"key": "x"}),
+        ClusterTopology(spot("a"), {"key": "x"}),
+        ClusterTopology(spot("c"), SOURCE),
+        ClusterTopology(spot("b"), SOURCE),
+        ClusterTopology(spot("c"), {"key": "x"}),
     ]
-    assert numbered(routing, LabelledLocality(spot("a"), SOURCE), *places) == [2, 1, 0, 3]
+    assert numbered(routing, ClusterTopology(spot("a"), SOURCE), *places) == [2, 1, 0, 3]
 
 
 def test_a_source_without_labels_isnt_told_apart_by_them() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=("key",))
     assert numbered(
-        routing, LabelledLocality(spot("a")), LabelledLocality(spot("a"), SOURCE), LabelledLocality(spot("b"))
+        routing, ClusterTopology(spot("a")), ClusterTopology(spot("a"), SOURCE), ClusterTopology(spot("b"))
     ) == [0, 0]
 
 
 def test_a_cluster_has_istios_topology_labels() -> None:
-    labels = labelled_locality("eu", spot("r/z"), {"topology.istio.io/network": "shared"}).labels
+    labels = cluster_topology("eu", spot("r/z"), {"topology.istio.io/network": "shared"}).labels
     assert labels == {
         "topology.istio.io/cluster": "eu",
         "topology.istio.io/network": "shared",
         "topology.kubernetes.io/region": "r",
         "topology.kubernetes.io/zone": "z",
     }
-    assert labelled_locality(None, spot(""), {}).labels == {}
+    assert cluster_topology(None, spot(""), {}).labels == {}
 
 
 @pytest.mark.parametrize(

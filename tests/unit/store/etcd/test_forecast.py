@@ -7,9 +7,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.control.diagnostics.etcd_space import database_alerts
-from gtm.store.etcd.compaction import Maintenance
+from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.space import DatabaseUsage
-from gtm.store.etcd.store import EtcdOptions, EtcdStore
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 
 HOUR, MIB = 3600, 2**20
 QUOTA = 64 * MIB
@@ -25,8 +25,8 @@ async def _size_at_first_alert(size_at, until_s, retention_s):
     async def skip_compaction(*_):
         pass
 
-    now_s, store = 0, EtcdStore(EtcdOptions(["127.0.0.1:1"]), CollectorRegistry())
-    maintenance = Maintenance(store, CollectorRegistry(), retention_s=retention_s, clock=lambda: now_s)
+    now_s, store = 0, EtcdStore(EtcdClientConfig(["127.0.0.1:1"]), CollectorRegistry())
+    maintenance = EtcdMaintenance(store, CollectorRegistry(), retention_s=retention_s, clock=lambda: now_s)
     maintenance._reader, maintenance._compact_if_due = SimpleNamespace(read=read), skip_compaction
     try:
         for now_s in range(0, until_s, 5):

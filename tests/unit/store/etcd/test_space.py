@@ -4,13 +4,13 @@
 import pytest
 
 from gtm.control.diagnostics.etcd_space import database_alerts, database_risks
-from gtm.store.etcd.space import Database, DatabaseUsage, Growth, Retention
+from gtm.store.etcd.space import Database, DatabaseGrowth, DatabaseUsage, Retention
 
 HOUR, DAY, MIB, GIB = 3600, 86400, 2**20, 2**30
 
 
 def _forecasts(size_at, until_s):
-    growth = Growth()
+    growth = DatabaseGrowth()
     for now_s in range(0, until_s, 300):
         growth.add(now_s, size_at(now_s))
         yield growth.full_in_s(2 * GIB - size_at(now_s))

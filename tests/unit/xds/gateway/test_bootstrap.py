@@ -19,7 +19,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf import json_format
 
 from gtm.model.locality import Locality
-from gtm.xds.gateway.bootstrap import SpireAgent, render_bootstrap, render_file_secrets
+from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 
 NEEDED_BY_NAME = (
     internal_listener_pb2,
@@ -186,7 +186,7 @@ def test_spire_is_asked_for_one_identity_and_one_trust_domain() -> None:
         trust_domain="eu.test",
         locality=Locality(),
         agent_address="127.0.0.1:1",
-        identity_source=SpireAgent(PurePosixPath("/run/spire/agent.sock")),
+        identity_source=SpireAgentSocket(PurePosixPath("/run/spire/agent.sock")),
         admin_address="127.0.0.1:2",
     )
     agent, spire, *_ = json_format.Parse(text, bootstrap_pb2.Bootstrap()).static_resources.clusters

@@ -14,7 +14,7 @@ from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.protocol.client_status import ClientStatus, ResourceVersions
 from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, XdsSnapshot
-from gtm.xds.server.config_dump import ERROR, SYNCED, ResourceStatus, mark_rejected_statuses
+from gtm.xds.server.config_dump import ERROR, SYNCED, XdsResourceSyncStatus, mark_rejected_statuses
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.replica_set import GatewayReplicas
@@ -126,7 +126,10 @@ async def test_a_reverted_resource_is_shown_with_the_nack_message(fleet: Fleet) 
     sent = board.get("gw")
     assert sent is not None
     assert sent.of(LISTENER)["public"] == plain.of(LISTENER)["public"]
-    rows = [ResourceStatus(type_url=LISTENER, name=name, sync_state=SYNCED) for name in ("egress", "public")]
+    rows = [
+        XdsResourceSyncStatus(type_url=LISTENER, name=name, sync_state=SYNCED)
+        for name in ("egress", "public")
+    ]
     shown = mark_rejected_statuses(rows, gateway.rejected_resources("gw"))
     assert [(row.sync_state, row.nack_message) for row in shown] == [(SYNCED, ""), (ERROR, "no")]
     gateway.close()

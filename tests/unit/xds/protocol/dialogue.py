@@ -11,7 +11,7 @@ from gtm.xds.protocol.ordering import XdsStreamState, handle_stream_request, nex
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot, index_snapshot
 from gtm.xds.protocol.subscription import (
     AckResult,
-    ClientKind,
+    ClientImplementation,
     ParsedXdsRequest,
     Variant,
     XdsResponse,
@@ -34,7 +34,9 @@ def resource(type_url: str, name: str, version: str) -> Resource:
 class Dialogue:
     """A client on one stream after another, and the view it is served from."""
 
-    def __init__(self, variant: Variant, content: Content, dialect: ClientKind = ClientKind.ENVOY) -> None:
+    def __init__(
+        self, variant: Variant, content: Content, dialect: ClientImplementation = ClientImplementation.ENVOY
+    ) -> None:
         self.variant = variant
         self.dialect = dialect
         self.view: IndexedSnapshot | None = None

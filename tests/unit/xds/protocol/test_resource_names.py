@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.xds.protocol.messages import NodeInfo
-from gtm.xds.protocol.subscription import ClientKind, Variant
+from gtm.xds.protocol.subscription import ClientImplementation, Variant
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 from gtm.xds.server.config_dump import (
     ABSENT,
@@ -13,7 +13,7 @@ from gtm.xds.server.config_dump import (
     STALE,
     SYNCED,
     DumpedResource,
-    ResourceStatus,
+    XdsResourceSyncStatus,
     describe_difference,
     parse_config_dump,
     resource_statuses,
@@ -27,30 +27,30 @@ both = pytest.mark.parametrize("variant", list(Variant))
 @pytest.mark.parametrize(
     ("user_agent", "dialect"),
     [
-        ("envoy", ClientKind.ENVOY),
-        ("gRPC C-core linux", ClientKind.GRPC),
-        ("gRPC Go", ClientKind.GRPC),
-        ("gRPC Java", ClientKind.GRPC),
-        ("gRPC Node Pure JS", ClientKind.GRPC),
-        ("", ClientKind.OTHER),
+        ("envoy", ClientImplementation.ENVOY),
+        ("gRPC C-core linux", ClientImplementation.GRPC),
+        ("gRPC Go", ClientImplementation.GRPC),
+        ("gRPC Java", ClientImplementation.GRPC),
+        ("gRPC Node Pure JS", ClientImplementation.GRPC),
+        ("", ClientImplementation.OTHER),
     ],
 )
-def test_point_20_clients_say_what_kind_they_are(user_agent: str, dialect: ClientKind) -> None:
+def test_point_20_clients_say_what_kind_they_are(user_agent: str, dialect: ClientImplementation) -> None:
     assert NodeInfo(id="n", user_agent=user_agent).client_kind is dialect
 
 
 @both
 @pytest.mark.parametrize("type_url", [CLUSTER, LISTENER, ROUTE, ENDPOINT, SECRET])
-@pytest.mark.parametrize("dialect", list(ClientKind))
+@pytest.mark.parametrize("dialect", list(ClientImplementation))
 def test_points_17_and_20_who_names_nothing_gets_what_its_kind_means_by_it(
-    variant: Variant, type_url: str, dialect: ClientKind
+    variant: Variant, type_url: str, dialect: ClientImplementation
 ) -> None:
     client = Dialogue(variant, {type_url: {"a": "1"}}, dialect)
     client.say(type_url)
     expected = {
-        ClientKind.ENVOY: type_url in {CLUSTER, LISTENER},
-        ClientKind.GRPC: False,
-        ClientKind.OTHER: True,
+        ClientImplementation.ENVOY: type_url in {CLUSTER, LISTENER},
+        ClientImplementation.GRPC: False,
+        ClientImplementation.OTHER: True,
     }[dialect]
     answer = client.hear()
     assert (answer is not None and names_of(answer) == {"a": "1"}) is expected
@@ -62,14 +62,14 @@ def test_points_17_and_20_who_names_nothing_gets_what_its_kind_means_by_it(
 @pytest.mark.parametrize(
     ("dialect", "version", "answered"),
     [
-        (ClientKind.ENVOY, "", True),
-        (ClientKind.OTHER, "old", True),
-        (ClientKind.OTHER, "", False),
-        (ClientKind.GRPC, "", False),
+        (ClientImplementation.ENVOY, "", True),
+        (ClientImplementation.OTHER, "old", True),
+        (ClientImplementation.OTHER, "", False),
+        (ClientImplementation.GRPC, "", False),
     ],
 )
 def test_point_14_only_who_would_wait_is_told_that_a_clusters_endpoints_are_gone(
-    dialect: ClientKind, version: str, answered: bool
+    dialect: ClientImplementation, version: str, answered: bool
 ) -> None:
     client = Dialogue(Variant.SOTW, {CLUSTER: {}}, dialect)
     client.say(ENDPOINT, ("gone",), version=version)
@@ -129,8 +129,10 @@ def test_rows_never_hold_a_secret() -> None:
     }
 
 
-def row(kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: bytes = b"") -> ResourceStatus:
-    return ResourceStatus(
+def row(
+    kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: bytes = b""
+) -> XdsResourceSyncStatus:
+    return XdsResourceSyncStatus(
         type_url=kind, name="x", sync_state=state, sent_version=wanted, latest_version=wanted, sent_body=body
     )
 
@@ -152,7 +154,9 @@ def row(kind: str = CLUSTER, *, state: str = SYNCED, wanted: str = "2", body: by
         ),
     ],
 )
-def test_differences_are_told_in_words(sent: ResourceStatus, held: DumpedResource | None, words: str) -> None:
+def test_differences_are_told_in_words(
+    sent: XdsResourceSyncStatus, held: DumpedResource | None, words: str
+) -> None:
     assert describe_difference(sent, held) == words
 
 

@@ -88,7 +88,7 @@ def test_failed_fallbacks_are_replaced(world):
 
 def test_a_subset_that_only_distant_clusters_have_is_still_reached(world):
     planned, _ = peers(world)
-    assert peers(world, clusters_without_endpoints=planned[:-2])[1] == planned[-2:]
+    assert peers(world, ineligible_clusters=planned[:-2])[1] == planned[-2:]
 
 
 def test_services_with_persistent_sessions_can_keep_every_fallback(world):

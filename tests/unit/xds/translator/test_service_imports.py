@@ -5,7 +5,7 @@ from immutables import Map
 
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.ids import Position, ServiceKey
-from gtm.model.multicluster_service import Export, ExportedPort, PublicGatewayPort
+from gtm.model.multicluster_service import Export, ExportedPort, GatewayAddressesOnPort
 from gtm.model.report import ClusterProfile, LocalityHealth, ServicePort, ServiceReport
 from gtm.model.world import World
 from gtm.xds.assignment.receiver import read_import
@@ -33,4 +33,6 @@ def test_an_invalid_address_from_one_cluster_is_not_sent_to_others() -> None:
     )
     cycle = next_cycle(Cycle(), world)
     (resource,) = build_snapshot(cycle.world, cycle.plan, "eu").of(IMPORT).values()
-    assert read_import(resource).public == {"us": (PublicGatewayPort(port=8443, addresses=("192.0.2.7",)),)}
+    assert read_import(resource).public == {
+        "us": (GatewayAddressesOnPort(port=8443, addresses=("192.0.2.7",)),)
+    }

@@ -13,13 +13,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.dns.geo.client_map import compile_client_map
-from gtm.dns.geo.maxmind import GeographyFile
+from gtm.dns.geo.maxmind import GeographyCache
 from gtm.manager.outputs.xds import ClientMapCache
 from gtm.model.document import ClientMap
 from gtm.xds.resource import LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.route.client_locality import (
     MAX_TAGGED_PREFIXES,
-    CountedLocalities,
+    TaggedClientLocalities,
     read_client_localities,
 )
 from gtm.xds.snapshot import build_snapshot, prepare_translation
@@ -37,7 +37,7 @@ def client_map(cidrs: dict[str, list[str]], **spec: Any) -> ClientMap:
     )
 
 
-def owner(clients: CountedLocalities, address: IPv4Address | IPv6Address) -> str:
+def owner(clients: TaggedClientLocalities, address: IPv4Address | IPv6Address) -> str:
     """As Envoy finds it: the one tag of an address, else the last locality."""
     found = [name for name, networks in clients.ip_tags if any(address in each for each in networks)]
     assert len(found) <= 1, "Envoy would write both tags"
@@ -73,7 +73,7 @@ def test_ipv6_prefixes_and_the_whole_space() -> None:
 
 
 def test_without_a_map_there_is_one_locality_and_an_unread_file_tells_none() -> None:
-    assert read_client_localities(None) == CountedLocalities(locality_names=("default",))
+    assert read_client_localities(None) == TaggedClientLocalities(locality_names=("default",))
     by_file = read_client_localities(client_map({"a": ["10.0.0.0/8"], "rest": []}, maxmind="/x.mmdb"))
     assert (by_file.locality_names, by_file.ip_tags) == ((), ())
     assert "count as demand of the cluster that receives them" in by_file.disabled_reason
@@ -96,7 +96,7 @@ def test_where_prefixes_are_too_many_borders_are_rounded_and_most_clients_stay_w
 
 
 def test_gateways_know_places_of_a_maxmind_file_as_dns_does(tmp_path: Path) -> None:
-    places = ClientMapCache(GeographyFile())
+    places = ClientMapCache(GeographyCache())
     path = tmp_path / "places.mmdb"
     write_mmdb(
         path,
@@ -109,7 +109,7 @@ def test_gateways_know_places_of_a_maxmind_file_as_dns_does(tmp_path: Path) -> N
     document = document.model_copy(update={"spec": spec})
     territory = places.read(document.spec)
     clients = read_client_localities(document, territory)
-    dns = compile_client_map(document.spec, GeographyFile().read(document.spec))
+    dns = compile_client_map(document.spec, GeographyCache().read(document.spec))
     for text in ("10.0.0.1", "10.1.0.1", "10.127.255.255", "10.128.0.0", "2001:db8::1", "2001:db8:8000::"):
         address = ip_address(text)
         assert owner(clients, address) == dns.names[dns.locate(address)]
