@@ -27,6 +27,7 @@ from gtm.health.shift_timing import (
     CONFIRM_S,
     HARMFUL_RETRY_S,
     HEALTHY_S,
+    IMPROVING_CONFIRM_S,
     MARGINAL_CONFIRM_S,
     MAX_CONFIRM_S,
     MIN_COMPARE_RATE,
@@ -225,6 +226,9 @@ class _ImpairmentTransitions:
         if symptom is Symptom.ERRORS and signal.errors_subsided:
             return False
         if self._impairment is not None and self._review(self._impairment).may_hold_backlog(symptom):
+            return False
+        has_just_improved = signal.after_recovery and signal.window_s < REPORT_ROUND_S
+        if has_just_improved and waited_s < IMPROVING_CONFIRM_S:
             return False
         return waited_s >= (
             MARGINAL_CONFIRM_S if self._detector.is_marginal(signal, self._peer_signal) else CONFIRM_S
