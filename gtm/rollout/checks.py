@@ -6,7 +6,7 @@ proportions with a likelihood-ratio test (G-test).
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from gtm.model.rollout import RequestSample, RolloutLimits
@@ -56,6 +56,24 @@ def add_samples(samples: Iterable[RequestSample]) -> RequestSample:
         errors=sum(sample.errors for sample in samples),
         latency=merge_latency(sample.latency for sample in samples),
         client_errors=sum(client_errors) if samples and len(client_errors) == len(samples) else None,
+    )
+
+
+def add_samples_in_proportion(samples: Sequence[RequestSample], proportions: Sequence[int]) -> RequestSample:
+    """Add samples as if their numbers of requests had these proportions. The total number stays."""
+    requests_per_part = sum(sample.requests for sample in samples) / sum(proportions)
+    return add_samples(
+        _scaled(sample, proportion * requests_per_part / max(1, sample.requests))
+        for sample, proportion in zip(samples, proportions, strict=True)
+    )
+
+
+def _scaled(sample: RequestSample, factor: float) -> RequestSample:
+    return RequestSample(
+        requests=round(factor * sample.requests),
+        errors=round(factor * sample.errors),
+        latency=tuple(round(factor * count) for count in sample.latency),
+        client_errors=None if sample.client_errors is None else round(factor * sample.client_errors),
     )
 
 

@@ -13,7 +13,7 @@ from gtm.model.reason import Reason
 from gtm.model.rollout import RequestSample, RolloutRecord
 from gtm.model.signals import Signal
 from gtm.model.world import World
-from gtm.rollout.checks import Regression, add_samples, find_regression
+from gtm.rollout.checks import Regression, add_samples, add_samples_in_proportion, find_regression
 
 SIGNAL_DELAY_S = 15.0
 """How far a signal may lag behind the traffic."""
@@ -81,6 +81,13 @@ def observe(
             and not find_regression(new_sample, fleet_baseline, record.limits)
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
+        if regression is not None and len(cluster_names) > 1 and baseline_clusters == list(cluster_names):
+            # A cluster's failure must weigh the same in both samples, although their windows differ.
+            same_mix = add_samples_in_proportion(
+                [baselines[name] for name in cluster_names],
+                [new_samples_by_cluster[name].requests for name in cluster_names],
+            )
+            regression = find_regression(new_sample, same_mix, record.limits)
         return VersionComparison(
             cluster_name_or_empty=cluster_name_or_empty,
             new_version_sample=new_sample,
@@ -125,7 +132,25 @@ def _signals_by_version(
             for name, signal in new.items()
             if world.clock - signal.window_s - SIGNAL_DELAY_S > ended
         }
-    return new, select(record.old_subset, record.old_clusters)
+    old = select(record.old_subset, record.old_clusters)
+    comparable = {
+        name: signal
+        for name, signal in new.items()
+        if not any(
+            _reaches_before_recovery(signal, old_signal)
+            for old_cluster, old_signal in old.items()
+            if old_cluster == name or not record.moves_subsets
+        )
+    }
+    return comparable, old
+
+
+def _reaches_before_recovery(new_version_signal: Signal, old_version_signal: Signal) -> bool:
+    """Return whether only the new version's window still covers a failure that both versions may have had.
+
+    A window restarts when a failure ends, and the version with more requests sees the end first.
+    """
+    return old_version_signal.after_recovery and new_version_signal.window_s > old_version_signal.window_s
 
 
 def _sample(signal: Signal, ignore_statuses: Collection[int]) -> RequestSample:

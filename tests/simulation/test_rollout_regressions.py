@@ -22,3 +22,16 @@ def test_the_result_matches_the_truth(name):
     rollout = Incident(kind="rollout", start_s=80, duration_s=1, **VERSIONS[name])
     scenario = Scenario(sites=(Site(name="c1", region="eu"),), incidents=(rollout,))
     assert violations(simulate(scenario)) == []
+
+
+@pytest.mark.parametrize("rate", [10, 200])
+@pytest.mark.parametrize(("new", "result"), [("ok", "succeeded"), ("fast-5xx", "rolled-back")])
+def test_a_shared_outage_does_not_decide_a_rollout(rate, new, result):
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("rollout", 85, 1, fraction=0.3, new=new), Incident("dependency", 80, 120)),
+        rate=rate,
+        bake_s=60,
+    )
+    ticks = simulate(scenario).ticks
+    assert (ticks[195].rollout_phase, ticks[-1].rollout_phase) == ("paused", result)

@@ -268,3 +268,19 @@ def test_a_cluster_that_the_service_leaves_idle_does_not_pause_a_rollout(routing
     fleet.run(10)
     fleet.apply("GlobalService", "web", f"ports: [{{name: http, port: 80}}], routing: {{{routing}}}")
     assert fleet.run(130).phase is RolloutPhase.SUCCEEDED, fleet.record.message
+
+
+def test_one_clusters_outage_is_no_regression_if_that_cluster_has_more_of_the_new_versions_sample():
+    fleet = RolloutFleet(SUBSETS + STEPS)
+    fleet.signals(
+        eu={"v1": signal(430, errors=340, window_s=5), "v2": signal(46, errors=37, window_s=5)},
+        us={"v1": signal(5800), "v2": signal(200, window_s=20)},
+    )
+    assert fleet.run(5).active
+
+
+def test_a_regression_that_only_the_whole_wave_shows_rolls_back():
+    fleet = RolloutFleet(SUBSETS + STEPS)
+    row = {"v1": signal(2000, errors=20), "v2": signal(200, errors=9)}
+    fleet.signals(eu=row, us=row, ap=row)
+    assert "Subset v2 has success rate" in fleet.run(1).message
