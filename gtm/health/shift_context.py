@@ -34,8 +34,8 @@ class ShiftContext:
     """The lowest percentage that leaves a cluster with this fraction of its requests."""
     planned_rps_of: Callable[[str], float] = lambda _name: math.inf
     """The requests/s that the current routes send to a cluster's backends. Infinite if demand is unknown."""
-    are_receivers_ready: Callable[[str], bool] = lambda _name: True
-    """Whether a cluster has receivers, and no ramp or drain limits them."""
+    has_ready_receiver: Callable[[str], bool] = lambda _name: True
+    """Whether a cluster has a receiver that no ramp or drain limits."""
     all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 

@@ -129,13 +129,17 @@ class ShiftReview:
             and local_callers_fail_too(receivers)
         )
 
+    def is_queueing(self) -> bool:
+        """Return whether this cluster has become far slower than usual, as an overloaded one does."""
+        return self._is_queueing(self._cluster, self._impairment)
+
     def may_hold_backlog(self, symptom: Symptom) -> bool:
         """Return whether this cluster's symptom may be left over from another's undone shift.
 
         The errors of an overload end with the excess load, but its latency lasts until the queue is empty.
         """
         lasts_s = BACKLOG_S if symptom is Symptom.LATENCY else MIN_FOLLOW_S
-        return self._is_queueing(self._cluster, self._impairment) and any(
+        return self.is_queueing() and any(
             record.undos > 0
             and record.blocker in (ShiftBlocker.NO_CAPACITY, ShiftBlocker.PEERS_DEGRADED)
             and self._impairment.since <= record.stepped_at

@@ -225,11 +225,12 @@ class _ImpairmentTransitions:
         """Return whether a bad sample may move traffic: its failure continues, and is no outlier."""
         if symptom is Symptom.ERRORS and signal.errors_subsided:
             return False
-        if self._impairment is not None and self._review(self._impairment).may_hold_backlog(symptom):
-            return False
-        has_just_improved = signal.after_recovery and signal.window_s < REPORT_ROUND_S
-        if has_just_improved and waited_s < IMPROVING_CONFIRM_S:
-            return False
+        if self._impairment is not None:
+            review = self._review(self._impairment)
+            has_just_improved = signal.after_recovery and signal.window_s < REPORT_ROUND_S
+            may_empty_queue = has_just_improved and waited_s < IMPROVING_CONFIRM_S and review.is_queueing()
+            if may_empty_queue or review.may_hold_backlog(symptom):
+                return False
         return waited_s >= (
             MARGINAL_CONFIRM_S if self._detector.is_marginal(signal, self._peer_signal) else CONFIRM_S
         )

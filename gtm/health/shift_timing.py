@@ -10,7 +10,7 @@ CONFIRM_S, CONFIRM_REQUESTS, MAX_CONFIRM_S = 10.0, 150, 600.0
 REPORT_ROUND_S = 6.0
 """Every busy cluster reports a change within this time. Until then, a difference may be an old report."""
 IMPROVING_CONFIRM_S = CONFIRM_S + 2 * REPORT_ROUND_S
-"""A suspect whose last report shows an improvement gets two more reports, in which it may empty its queue."""
+"""A slow suspect that has just improved gets two more reports, in which it may empty its queue."""
 MARGINAL_CONFIRM_S = 90.0
 """One bad minute can put a sample just above a limit, so such a suspect waits for a later sample."""
 STEPS, STEP_S = (50, 20), 5.0

@@ -45,8 +45,8 @@ def corrected_trickle(
     if round(max(planned_rps, measured_rps) / useful_rps, 2) < 1:
         raised = math.ceil(trickle * min(2.0, math.sqrt(useful_rps / planned_rps)))
         return max(trickle, min(MAX_TRICKLE, raised))
-    # While other clusters are out or ramping, the excess is their traffic, and no percentage moves it.
-    may_lower = is_still_impaired and context.are_receivers_ready(cluster_name)
+    # While all other clusters are out or ramping, the excess is their traffic, and no percentage moves it.
+    may_lower = is_still_impaired and context.has_ready_receiver(cluster_name)
     if may_lower and min(planned_rps, measured_rps) > EXCESS_FACTOR * needed_rps:
         lowered = math.ceil(trickle * math.sqrt(needed_rps / planned_rps))
         return min(trickle, max(_configured_percent(context), lowered))

@@ -84,7 +84,7 @@ def review_impairments(
         may_fail_back=view.may_fail_back,
         min_percent_for_share=view.min_percent_for_share,
         planned_rps_of=view.planned_rps,
-        are_receivers_ready=view.are_receivers_ready,
+        has_ready_receiver=view.has_ready_receiver,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
@@ -256,8 +256,8 @@ class _ServiceView:
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
 
-    def are_receivers_ready(self, cluster_name: str) -> bool:
-        return {self.in_rotation_percents.get(name) for name in self.receivers(cluster_name)} == {100}
+    def has_ready_receiver(self, cluster_name: str) -> bool:
+        return any(self.in_rotation_percents.get(name) == 100 for name in self.receivers(cluster_name))
 
     def min_percent_for_share(self, cluster_name: str, kept_request_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.

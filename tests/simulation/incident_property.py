@@ -47,7 +47,7 @@ def _is_measurable(run, now_s):
         )
         if rejections and any(outage.end_s == now_s for outage in scenario.incidents_of({"all-down"})):
             return False  # There were no 4xx responses during the outage, so their minute starts again.
-        if _rejections_follow_a_fault(scenario, now_s):
+        if _slow_to_show_after_a_fault(scenario, now_s):
             return False
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
@@ -57,12 +57,13 @@ def _is_measurable(run, now_s):
     )
 
 
-def _rejections_follow_a_fault(scenario, now_s):
-    """Return whether a fault ends now, in the first minute of 4xx from a cluster or a new version."""
-    starts_s = [fault.start_s for fault in scenario.incidents_of({"fast-4xx"}) if fault.is_active(now_s)]
-    if scenario.rollout is not None and scenario.rollout.new == "fast-4xx":
-        starts_s.append(scenario.rollout.start_s)
-    return any(start_s <= now_s < start_s + limits.ALERT_S for start_s in starts_s) and any(
+def _slow_to_show_after_a_fault(scenario, now_s):
+    """Return whether a fault ends now, before the 4xx or hangs of a cluster or a new version can show."""
+    needed_s = {"fast-4xx": limits.ALERT_S, "hang": limits.HANG_MS / 1000}
+    starts = [(fault.kind, fault.start_s) for fault in scenario.incidents if fault.is_active(now_s)]
+    if scenario.rollout is not None:
+        starts.append((scenario.rollout.new, scenario.rollout.start_s))
+    return any(start_s <= now_s < start_s + needed_s.get(kind, 0) for kind, start_s in starts) and any(
         fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES)
     )
 

@@ -203,19 +203,33 @@ def _retry_s(run, faults, now_s):
 
 
 def _receiver_seemed_overloaded(run, fault, now_s):
-    """Return whether the only other cluster turned both slow and failing just after this fault's shift."""
+    """Return whether all receivers of this fault's shift turned both slow and failing just after a step."""
     scenario = run.scenario
-    if fault.kind not in GRAY_FAILURES or len(scenario.sites) != 2:
-        return False
-    last_s = fault.start_s + _reaction_s(run, [fault]) + limits.OVERLOAD_WINDOW_S
-    others = [other for other in scenario.incidents_of(GRAY_FAILURES) if other.cluster != fault.cluster]
-    return any(
-        fault.start_s < max(slow.start_s, failing.start_s) < min(slow.end_s, failing.end_s, last_s, now_s)
-        for slow in others
-        if slow.kind in {"slow", "cold-cache"}
-        for failing in others
-        if failing.kind not in {"slow", "cold-cache"}
-    )
+    for at_s in {other.start_s for other in scenario.incidents_of(GRAY_FAILURES)}:
+        if fault.kind not in GRAY_FAILURES or not fault.start_s < at_s <= now_s:
+            continue
+        tick = run.ticks[at_s]
+        recent = run.ticks[max(fault.start_s, at_s - limits.OVERLOAD_WINDOW_S) : at_s]
+        has_stepped = any(
+            past.gtm.load[fault.cluster] > 1.1 * tick.gtm.load[fault.cluster] for past in recent
+        )
+        receivers = [name for name in scenario.names if tick.gtm.load[name] > 1.1 * tick.frozen.load[name]]
+        if (
+            has_stepped
+            and receivers
+            and all(_is_slow_and_failing(scenario, name, at_s) for name in receivers)
+        ):
+            return True
+    return False
+
+
+def _is_slow_and_failing(scenario, cluster, now_s):
+    """A hang is both, if its requests time out."""
+    faults = [fault for fault in faults_of(scenario, cluster) if fault.is_active(now_s)]
+    kinds = {fault.kind for fault in faults if fault.fraction >= limits.MEASURABLE_FRACTION}
+    is_slow = not kinds.isdisjoint({"slow", "cold-cache", "hang"})
+    times_out = "hang" in kinds and scenario.request_timeout_s is not None
+    return is_slow and (times_out or not kinds.isdisjoint({"5xx", "fast-5xx", "one-url"}))
 
 
 def _faults_to_avoid(run, now_s):

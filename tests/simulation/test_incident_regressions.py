@@ -173,6 +173,19 @@ SCENARIOS = {
         partial_family="answer",
         seed=430001226,
     ),
+    "a new version starts to hang just as a cluster's 4xx responses end": Scenario(
+        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us", ipv6=True)),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=79, duration_s=300, cluster="c2", fraction=0.5),
+            Incident(kind="fast-5xx", start_s=192, duration_s=12, cluster="c1"),
+            Incident(kind="rollout", start_s=378, duration_s=1, new="hang"),
+        ),
+        rate=42.0,
+        background_errors=0.005,
+        gray_action="shift",
+        bake_s=60,
+        seed=470000665,
+    ),
 }
 
 

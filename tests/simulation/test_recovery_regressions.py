@@ -184,6 +184,26 @@ SCENARIOS = {
         request_timeout_s=15,
         seed=430001665,
     ),
+    "the only receiver hangs and times out within a minute of a shift": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="us", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="one-url", start_s=96, duration_s=300, cluster="c2", fraction=0.2),
+            Incident(kind="hang", start_s=162, duration_s=12, cluster="c1"),
+            Incident(kind="slow", start_s=313, duration_s=20, cluster="c2", slowdown=6),
+        ),
+        rate=50.0,
+        background_errors=0.005,
+        gray_action="shift",
+        failback=60,
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        bake_s=60,
+        seed=460001750,
+    ),
 }
 
 
