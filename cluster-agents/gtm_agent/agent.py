@@ -19,10 +19,10 @@ from gtm.witness.heartbeat_lease import TakenOver
 from gtm.witness.registry import WitnessView
 from gtm_agent.admin_server import AdminServer
 from gtm_agent.components import open_leader_election, open_store
-from gtm_agent.gateways.config_merger import ManagerConnection
-from gtm_agent.identities import AgentIdentities, identity_sources
+from gtm_agent.gateways.config_merger import ReconnectingManagerClient
+from gtm_agent.identities import AgentIdentityFiles, identity_sources
 from gtm_agent.leader import Leader
-from gtm_agent.local_cluster import LocalClusterRuntime
+from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.settings import AgentSettings
 
 
@@ -33,10 +33,10 @@ class Agent:
         self._settings = settings
         self._registry = registry
         self.supervisor = TaskSupervisor(registry)
-        self._identities = AgentIdentities(settings)
-        self._local = LocalClusterRuntime(settings, self._identities, registry)
+        self._identities = AgentIdentityFiles(settings)
+        self._local = AgentLocalComponents(settings, self._identities, registry)
         self._election = open_leader_election(settings, self._local.kubernetes, registry)
-        self._managers = ManagerConnection(
+        self._managers = ReconnectingManagerClient(
             settings.managers, settings.cluster, self._identities.control, registry
         )
 

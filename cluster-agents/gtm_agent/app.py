@@ -22,7 +22,7 @@ from gtm.waiting import cancel_and_wait
 from gtm.witness.heartbeat_lease import TakenOver
 from gtm_agent.agent import Agent
 from gtm_agent.components import open_kubernetes
-from gtm_agent.identities import AgentIdentities, fetch_identities
+from gtm_agent.identities import AgentIdentityFiles, fetch_identities
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sources.static import read_services
 
@@ -76,7 +76,7 @@ def _check(settings: AgentSettings) -> int:
     checks: list[Callable[[], object]] = [partial(open_kubernetes, settings)]
     checks += [partial(read_services, source.static.path) for source in settings.sources if source.static]
     if settings.identity.spire is None:  # else the agent fills the directories when it starts
-        checks.append(partial(AgentIdentities, settings))
+        checks.append(partial(AgentIdentityFiles, settings))
     for check in checks:
         try:
             check()
@@ -104,7 +104,7 @@ def _listen_setting(settings: AgentSettings, error: OSError) -> str:
     return ", ".join(f"{name}.listen" for name in names or ["api"])
 
 
-async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path: Path) -> int:
+async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path_for_errors: Path) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for signal_number in (signal.SIGTERM, signal.SIGINT):
@@ -121,8 +121,8 @@ async def _run_until_stopped(agent: Agent, settings: AgentSettings, config_path:
         _log.error("taken_over", reason=str(error))
     except OSError as error:
         sys.stderr.write(
-            f"{config_path}: {_listen_setting(settings, error)}: {error}; use a local address and a free "
-            "port, or stop the process that uses the port\n"
+            f"{config_path_for_errors}: {_listen_setting(settings, error)}: {error}; use a local address "
+            "and a free port, or stop the process that uses the port\n"
         )
         return EXIT_CONFIG
     except Exception:

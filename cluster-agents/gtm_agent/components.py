@@ -8,7 +8,7 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import KubernetesApi, check_access
+from gtm.kubernetes.client import KubernetesApi, check_kubeconfig_or_in_cluster
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.settings.client_options import etcd_options
@@ -32,7 +32,7 @@ def open_kubernetes(settings: AgentSettings) -> KubernetesApi | None:
     """Return a Kubernetes client if a source needs one. Raises ConfigError if access is not configured."""
     for source in settings.sources:
         if source.kubernetes:
-            check_access(source.kubernetes.kubeconfig, os.environ)
+            check_kubeconfig_or_in_cluster(source.kubernetes.kubeconfig, os.environ)
             return KubernetesApi(source.kubernetes.kubeconfig, source.kubernetes.context)
     return None
 

@@ -2,7 +2,7 @@
 """Loads the agent's SPIFFE identities: for the control plane, for its xDS server, and for its gateways."""
 
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, svid_matcher_for_kinds
+from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
 from gtm.federation.spiffe_id import AGENT, GATEWAY, gateway_id
 from gtm.model.errors import ConfigError
 from gtm_agent.settings import AgentSettings
@@ -12,8 +12,8 @@ def identity_sources(settings: AgentSettings) -> list[WorkloadSource]:
     directory, spire = settings.identity.dir, settings.identity.spire
     if spire is None:
         return []
-    agent = svid_matcher_for_kinds(AGENT, required_identity_name=settings.cluster)
-    gateway = svid_matcher_for_kinds(GATEWAY, required_identity_name=settings.cluster)
+    agent = own_svid_selector(AGENT, required_identity_name=settings.cluster)
+    gateway = own_svid_selector(GATEWAY, required_identity_name=settings.cluster)
     matchers = {"cluster": agent, "gateway": gateway}
     cluster_matchers = {
         directory / name: matcher for name, matcher in matchers.items() if name in settings.identities
@@ -30,7 +30,7 @@ async def fetch_identities(settings: AgentSettings) -> None:
         await source.wait_for_svids()
 
 
-class AgentIdentities:
+class AgentIdentityFiles:
     """The agent's identities. Raises ConfigError that lists every invalid identity in use."""
 
     def __init__(self, settings: AgentSettings) -> None:

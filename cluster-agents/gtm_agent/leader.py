@@ -17,8 +17,8 @@ from gtm.witness.registry import WitnessView
 from gtm.witness.settings import witness_timing
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor
-from gtm_agent.identities import AgentIdentities
-from gtm_agent.local_cluster import LocalClusterRuntime
+from gtm_agent.identities import AgentIdentityFiles
+from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.settings import AgentSettings
@@ -35,8 +35,8 @@ class Leader:
     def __init__(
         self,
         settings: AgentSettings,
-        identities: AgentIdentities,
-        local_cluster: LocalClusterRuntime,
+        identities: AgentIdentityFiles,
+        local_cluster: AgentLocalComponents,
         store: Store,
         fleet_state_cache: WitnessView,
         supervisor: TaskSupervisor,

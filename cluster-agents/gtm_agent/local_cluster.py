@@ -24,7 +24,7 @@ from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health.observer import HealthObserver
-from gtm_agent.identities import AgentIdentities
+from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.injection.webhook import InjectionWebhook
 from gtm_agent.local_endpoints import local_endpoints
@@ -39,14 +39,14 @@ from gtm_agent.sources.static import StaticSource
 from gtm_agent.wasm.modules import WasmModuleProvider
 
 
-class LocalClusterRuntime:
+class AgentLocalComponents:
     """Observes the cluster's endpoints and serves its gateways, sidecars and gRPC clients.
 
     Raises ConfigError if the settings or services are invalid.
     """
 
     def __init__(
-        self, settings: AgentSettings, identities: AgentIdentities, registry: CollectorRegistry
+        self, settings: AgentSettings, identities: AgentIdentityFiles, registry: CollectorRegistry
     ) -> None:
         self._settings = settings
         self.report_updates = updates = ReportUpdates()
@@ -111,7 +111,7 @@ class LocalClusterRuntime:
         if self.merger.assignment is not None:  # loaded from disk
             self._update_grpc_and_imports(self.merger.assignment)
 
-    def _set_up_injection(self, identities: AgentIdentities) -> None:
+    def _set_up_injection(self, identities: AgentIdentityFiles) -> None:
         sidecars = self._settings.sidecars
         if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
             self.source.require_labels()

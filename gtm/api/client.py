@@ -33,7 +33,7 @@ _MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
 
 StateEvent = dict[str, Any]
-_Response = tuple[int, bytes, str | None]
+_RawManagerResponse = tuple[int, bytes, str | None]
 """Status, body and `Retry-After`."""
 
 
@@ -234,7 +234,7 @@ class ApiClient:
         query: dict[str, str],
         timeout: aiohttp.ClientTimeout,
         on_lines: Callable[[int], None],
-    ) -> _Response:
+    ) -> _RawManagerResponse:
         assert self._session is not None
         data = None if body is None else io.BytesIO(msgspec.json.encode(body))
         headers = {"Content-Type": "application/json"} if data else {}
@@ -248,7 +248,7 @@ class ApiClient:
             return response.status, b"".join(chunks), response.headers.get("Retry-After")
 
 
-async def _send_and_decode(send_request: Callable[[], Awaitable[_Response]]) -> object:
+async def _send_and_decode(send_request: Callable[[], Awaitable[_RawManagerResponse]]) -> object:
     response = await send_request()
     if response[0] == 401:
         # The request changed nothing. A new connection presents the identity that is in the files now.

@@ -38,17 +38,17 @@ def _validate_digest(text: str) -> str:
     return text
 
 
-WebAddress = Annotated[str, AfterValidator(_validate_https_url)]
+HttpsUrlText = Annotated[str, AfterValidator(_validate_https_url)]
 
 
 class OidcSettings(SettingsPart):
     """An OpenID Connect provider whose tokens are accepted as bearer tokens."""
 
-    issuer: WebAddress
+    issuer: HttpsUrlText
     """The provider's issuer URL, exactly as it appears in the `iss` claim."""
     audience: str = Field(min_length=1)
     """The required `aud` claim. Tokens for other audiences are rejected."""
-    jwks_url: WebAddress | None = None
+    jwks_url: HttpsUrlText | None = None
     """The URL of the provider's signing keys. The default comes from the issuer's discovery document."""
     ca: SettingsRelativePath | None = None
     """CA certificates (PEM) for verifying the provider's server. The default is the system's CAs."""

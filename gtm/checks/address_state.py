@@ -54,17 +54,17 @@ def apply_group_result(
     state: AddressState,
     failure_reason: str | None,
     thresholds: RiseFallThresholds,
-    group_states: Iterable[AddressState],
+    failure_group_states: Iterable[AddressState],
     now: float,
 ) -> list[AddressState]:
-    """Apply one result to an address of `group_states`, and return the other addresses that changed with it.
+    """Apply one result to an address of a group, and return the other addresses that changed with it.
 
     The first result decides the health at once. A first failure stays unconfirmed, so one pass undoes it.
     """
     if state.health.local_error:
         state.health = state.health._replace(local_error="")
     if failure_reason is None:
-        return _apply_pass(state, thresholds.rise, group_states)
+        return _apply_pass(state, thresholds.rise, failure_group_states)
     state.latest_failure_reason, state.last_failed_at = failure_reason, now
     if state.confirmed_healthy is False:
         state.confirm(healthy=False)
@@ -76,7 +76,9 @@ def apply_group_result(
         state.health = AddressHealth(False, failure_reason)
     if state.contrary_streak < thresholds.fall:
         return []
-    others = [other for other in group_states if other is not state and other.confirmed_healthy is not False]
+    others = [
+        other for other in failure_group_states if other is not state and other.confirmed_healthy is not False
+    ]
     if all(other.contrary_streak >= thresholds.fall for other in others):
         for address in (state, *others):
             address.confirm(healthy=False)
@@ -91,7 +93,7 @@ def apply_group_result(
 
 
 def _apply_pass(
-    state: AddressState, rise_threshold: int, group_states: Iterable[AddressState]
+    state: AddressState, rise_threshold: int, failure_group_states: Iterable[AddressState]
 ) -> list[AddressState]:
     if state.confirmed_healthy is not False:
         state.confirm(healthy=True)
@@ -99,7 +101,7 @@ def _apply_pass(
     state.contrary_streak += 1
     if state.contrary_streak < rise_threshold:
         return []
-    others = [other for other in group_states if other is not state]
+    others = [other for other in failure_group_states if other is not state]
     is_first = all(other.confirmed_healthy is False for other in others)
     recovering = (
         [other for other in others if other.contrary_streak >= max(1, rise_threshold - 1)] if is_first else []

@@ -32,7 +32,7 @@ _FAILURES = {
 }
 
 
-class SharedCheckState:
+class SharedCheckResources:
     """Holds what all checks of a process share."""
 
     def __init__(self, access_settings: CheckSettings, user_agent: str) -> None:
@@ -47,10 +47,10 @@ class SharedCheckState:
         """Kept connections leave this many free."""
 
 
-class AddressCheck:
+class AddressChecker:
     """The checks of one IP address of a target. The caller must call `close`."""
 
-    def __init__(self, shared_state: SharedCheckState, target: CheckTarget, address: str) -> None:
+    def __init__(self, shared_state: SharedCheckResources, target: CheckTarget, address: str) -> None:
         self._checker = shared_state
         self._check = target.check
         self._address = address

@@ -45,10 +45,10 @@ def encode_request(grpc_service_name: str) -> bytes:
     return bytes(health_pb2.HealthCheckRequest(service=grpc_service_name).SerializeToString())
 
 
-def decode_response(body: bytes) -> ServingStatus:
+def decode_response(protobuf_message: bytes) -> ServingStatus:
     """Decode a HealthCheckResponse. Raises WireError."""
     try:
-        return ServingStatus(health_pb2.HealthCheckResponse.FromString(body).status)
+        return ServingStatus(health_pb2.HealthCheckResponse.FromString(protobuf_message).status)
     except DecodeError as error:
         raise WireError(_NOT_GRPC) from error
     except ValueError:

@@ -13,7 +13,7 @@ from typing import Generic, Literal, Self, TypeVar
 import structlog
 
 from gtm.checks.address_state import AddressState, apply_group_result, apply_result
-from gtm.checks.checker import AddressCheck, SharedCheckState
+from gtm.checks.checker import AddressChecker, SharedCheckResources
 from gtm.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import UNRESOLVED, AddressHealth, CheckTarget, LocalCheckError
@@ -30,7 +30,7 @@ _BATCHES_PER_INTERVAL = 100
 """Checks start in batches, because a process that wakes for each check runs with cold CPU caches."""
 
 Key = TypeVar("Key", bound=Hashable)
-HealthCheckOutcome = Literal["passed", "failed", "local_error"]
+CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
 
 
 @dataclass(slots=True, eq=False)
@@ -68,7 +68,7 @@ class CheckScheduler(Generic[Key]):
         access_settings: CheckSettings,
         on_change: Callable[[Key], None],
         *,
-        on_outcome: Callable[[HealthCheckOutcome], None] = lambda _: None,
+        on_outcome: Callable[[CheckOutcomeLabel], None] = lambda _: None,
         lookup: BlockingHostLookup | None = None,
         first_check_within_s: float = float("inf"),
         user_agent: str = "gtm-health-check",
@@ -79,7 +79,7 @@ class CheckScheduler(Generic[Key]):
         self._on_change = on_change
         self._on_outcome = on_outcome
         self._first_within_s = first_check_within_s
-        self._checker = SharedCheckState(access_settings, user_agent)
+        self._checker = SharedCheckResources(access_settings, user_agent)
         self._resolver = Resolver(lookup)
         self._task_group = asyncio.TaskGroup()
         self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
@@ -261,7 +261,7 @@ class CheckScheduler(Generic[Key]):
         batch_s = min(check.interval, 10.0) / _BATCHES_PER_INTERVAL
         # The second check moves to a random phase, which spreads all later checks over the interval.
         step_s = check.interval * SystemRandom().uniform(0.1, 1.1)
-        with closing(AddressCheck(self._checker, target.spec, address)) as address_check:
+        with closing(AddressChecker(self._checker, target.spec, address)) as address_check:
             while True:
                 await asyncio.sleep(due_at - due_at % batch_s - loop.time())
                 async with self._start_slots:

@@ -26,7 +26,7 @@ _VERIFY_FAILURES = {
 """By OpenSSL's X509_V_ERR code."""
 
 
-class TlsHandshakeOffer(IntEnum):
+class TlsVersionAndCurveOffer(IntEnum):
     """What the client offers in a handshake, from the cheapest to the most compatible."""
 
     TLS12_P256 = 0
@@ -47,9 +47,9 @@ class TlsClient:
         self._server_name = self._settings.server_name or default_server_name
         # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
         self._cheapest_offer = (
-            TlsHandshakeOffer.P256
+            TlsVersionAndCurveOffer.P256
             if any(header.value_file for header in check.headers)
-            else TlsHandshakeOffer.TLS12_P256
+            else TlsVersionAndCurveOffer.TLS12_P256
         )
         self._offer = self._cheapest_offer
         self._offer_until = 0.0
@@ -58,15 +58,15 @@ class TlsClient:
         self._new_session_socket: ssl.SSLSocket | None = None
         self._not_after = 0.0
 
-    def offers(self, *, is_handshake_rate_high: bool) -> list[TlsHandshakeOffer]:
+    def offers(self, *, is_handshake_rate_high: bool) -> list[TlsVersionAndCurveOffer]:
         """Return the offers to try in turn. A process that is not busy makes only ordinary handshakes."""
         if not is_handshake_rate_high:
-            return [TlsHandshakeOffer.SYSTEM_DEFAULT]
+            return [TlsVersionAndCurveOffer.SYSTEM_DEFAULT]
         first = self._offer if time.monotonic() < self._offer_until else self._cheapest_offer
-        return [offer for offer in TlsHandshakeOffer if offer >= first]
+        return [offer for offer in TlsVersionAndCurveOffer if offer >= first]
 
     async def handshake(
-        self, connection: Connection, offer: TlsHandshakeOffer, *, is_handshake_rate_high: bool
+        self, connection: Connection, offer: TlsVersionAndCurveOffer, *, is_handshake_rate_high: bool
     ) -> None:
         """Start TLS and check the certificate. Raises OSError, CheckFailedError or LocalCheckError."""
         ca = self._secrets.read_ca(self._settings.ca_file) if self._settings.ca_file else self._settings.ca
@@ -135,15 +135,15 @@ def _not_after(tls: ssl.SSLSocket) -> float:
 
 @lru_cache(maxsize=1024)
 def _context(
-    ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: TlsHandshakeOffer
+    ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: TlsVersionAndCurveOffer
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.options |= ssl.OP_NO_RENEGOTIATION
     if alpn:
         context.set_alpn_protocols([alpn])
-    if offer < TlsHandshakeOffer.SYSTEM_DEFAULT:
+    if offer < TlsVersionAndCurveOffer.SYSTEM_DEFAULT:
         context.set_ecdh_curve("prime256v1")
-    if offer is TlsHandshakeOffer.TLS12_P256:
+    if offer is TlsVersionAndCurveOffer.TLS12_P256:
         context.maximum_version = ssl.TLSVersion.TLSv1_2
     if skip_verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

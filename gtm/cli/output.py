@@ -82,7 +82,7 @@ IdentityOption = Annotated[
 ]
 
 
-TokenOption = Annotated[
+TokenFileOption = Annotated[
     Path | None,
     typer.Option(
         "--token-file",
@@ -372,7 +372,7 @@ class ApiAccess:
 
     api: ApiAddressesOption = None
     identity: IdentityOption = None
-    token_file: TokenOption = None
+    token_file: TokenFileOption = None
     break_glass: BreakGlassOption = False
 
     def connect(self) -> "ApiClient":
@@ -417,12 +417,12 @@ def api_command(function: _ApiCommand, *, break_glass: bool = False) -> Callable
 break_glass_command = partial(api_command, break_glass=True)
 
 
-def sync_command(function: Callable[P, R]) -> Callable[P, R]:
+def sync_command(blocking_function: Callable[P, R]) -> Callable[P, R]:
     """Wrap a synchronous command so that gtm errors become a message and an exit code."""
 
-    @wraps(function)
+    @wraps(blocking_function)
     def run(*args: P.args, **kwargs: P.kwargs) -> R:
-        return exit_on_error(lambda: function(*args, **kwargs))
+        return exit_on_error(lambda: blocking_function(*args, **kwargs))
 
     return run
 

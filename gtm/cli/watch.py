@@ -169,7 +169,7 @@ def describe_gateways(cluster: Row) -> str:
     return f"{count} in rotation" if cluster["state"] == "active" else f"{count} ready, unused"
 
 
-def is_outdated(cluster: Row) -> bool:
+def is_cluster_report_stale(cluster: Row) -> bool:
     """Return whether the cluster's numbers are from the last report of a silent agent."""
     return cluster["liveness"] in ("STALE", "LOST")
 
@@ -177,7 +177,7 @@ def is_outdated(cluster: Row) -> bool:
 def describe_endpoints(cluster: Row, *, with_age: bool = True) -> str:
     """Count the healthy endpoints. Old numbers are in the past tense."""
     count = f"{cluster['healthy']}/{cluster['endpoints']}"
-    if not is_outdated(cluster):
+    if not is_cluster_report_stale(cluster):
         return f"{count} healthy"
     age_s = cluster.get("data_age_s") if with_age else None
     return f"was {count}, " + (f"{humanize_duration(age_s)} ago" if age_s else "now unknown")

@@ -15,7 +15,7 @@ from gtm.dns.protocol.edns import (
     CAVEATS,
     EDE_TEXTS,
     UDP_SIZE,
-    DnsAnswerCaveat,
+    DegradedAnswerReason,
     EdeCode,
     Edns,
     opt_to_wire,
@@ -286,7 +286,7 @@ def _answer_from_lookup(
         client=unmapped(client_address),
     )
     if result.rcode == Rcode.SERVFAIL:
-        is_unresolved = result.caveat is DnsAnswerCaveat.UNRESOLVED
+        is_unresolved = result.caveat is DegradedAnswerReason.UNRESOLVED
         return _empty_response(
             query, Rcode.SERVFAIL, EdeCode.NO_REACHABLE_AUTHORITY if is_unresolved else EdeCode.INVALID_DATA
         )

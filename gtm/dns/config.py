@@ -12,7 +12,7 @@ from typing import Self
 import msgspec
 
 from gtm.dns.ipc.state_dir import COOKIE_FILE
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Cidr, DirectoryPath, FilePath
 
@@ -87,7 +87,7 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
     nsid: str = ""
     compiled_loop: str = "auto"
     cookies: CookieOptions = CookieOptions()
-    rates: RateLimits = RateLimits()
+    rates: ResponseRateLimits = ResponseRateLimits()
     """The response rate limits (RRL)."""
     tcp: TcpLimits = TcpLimits()
     dnssec: OnlineSigningOptions = OnlineSigningOptions()

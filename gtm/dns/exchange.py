@@ -19,7 +19,7 @@ async def exchange(
     local_address = (source_address, 0) if source_address else None
     if transport != "tcp":
         endpoint, receiver = await asyncio.get_running_loop().create_datagram_endpoint(
-            lambda: _Receiver(request), remote_addr=server, local_addr=local_address
+            lambda: _UdpResponseReceiver(request), remote_addr=server, local_addr=local_address
         )
         try:
             endpoint.sendto(request)
@@ -58,7 +58,7 @@ def _matches(request: bytes, response: bytes) -> bool:
     )
 
 
-class _Receiver(asyncio.DatagramProtocol):
+class _UdpResponseReceiver(asyncio.DatagramProtocol):
     """Accepts the first matching response, and ignores stray or spoofed datagrams."""
 
     def __init__(self, request: bytes) -> None:

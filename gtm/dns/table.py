@@ -12,7 +12,7 @@ from operator import is_not
 
 import msgspec
 
-from gtm.dns.answer_table.provenance import NameLayout, Outside, TableInputs
+from gtm.dns.answer_table.provenance import Outside, ServedNameLayout, TableInputs
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.table import (
     AnswerTable,
@@ -34,7 +34,7 @@ from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, parent_of
 from gtm.dns.zone import Zone, ZoneError
-from gtm.dns.zones.transfer_acl import TransferRules
+from gtm.dns.zones.transfer_acl import ZoneTransferRules
 from gtm.model.changes import changed_keys
 from gtm.model.document import ClientMapSpec
 from gtm.model.plan import RoutingPlan
@@ -120,7 +120,7 @@ def _with_transfers(
             locality = (
                 transfer.client_locality if transfer.client_locality in locality_names else default_locality
             )
-            rules = TransferRules(
+            rules = ZoneTransferRules(
                 tuple([(client.address, _key_name(client.key)) for client in transfer.allow]),
                 tuple([(*server.host_and_port, _key_name(server.key)) for server in transfer.notify]),
                 locality_names.index(locality),
@@ -138,7 +138,7 @@ def _build_zone_tables(
     zones: Sequence[Zone],
     plan: RoutingPlan | None,
     dns_settings_by_service: Mapping[str, ServiceDns],
-    inputs: TableInputs | None,
+    compiled_steering: TableInputs | None,
     locality_count: int,
     external_addresses: Mapping[bytes, Outside],
 ) -> tuple[dict[bytes, ZoneTable], TableInputs | None, tuple[str, ...]]:
@@ -148,19 +148,19 @@ def _build_zone_tables(
     findings: tuple[str, ...] = ()
     zones_by_key = {zone.key: zone for zone in zones}
     steered_names: Mapping[bytes, str] = {}
-    if plan and inputs:
-        claims = HostClaims(tables, zones_by_key, inputs, dns_settings_by_service)
+    if plan and compiled_steering:
+        claims = HostClaims(tables, zones_by_key, compiled_steering, dns_settings_by_service)
         findings, steered_names = claims.assign(plan), claims.service_by_steered_name
     for table in tables.values():
         _fill_empty_non_terminals(table)
     aliases = AliasFlattener(tables, zones_by_key, steered_names, locality_count, external_addresses)
     findings += aliases.flatten()
-    if plan and inputs:
+    if plan and compiled_steering:
         names_by_service: dict[str, tuple[bytes, ...]] = {}
         for key, service in (*steered_names.items(), *aliases.service_by_alias.items()):
             names_by_service[service] = (*names_by_service.get(service, ()), key)
         cnames = CnameTargetRewriter(
-            AliasChainResolver(tables, zones_by_key, steered_names), inputs, external_addresses
+            AliasChainResolver(tables, zones_by_key, steered_names), compiled_steering, external_addresses
         )
         for key, service in steered_names.items():
             cnames.rewrite(key, service)
@@ -168,7 +168,7 @@ def _build_zone_tables(
             if service:
                 cnames.rewrite(key, service, always_flatten=True)
         findings += tuple(dict.fromkeys(cnames.findings))
-        layout = NameLayout(
+        layout = ServedNameLayout(
             zones=tuple(zones),
             names_by_service=names_by_service,
             external_addresses=external_addresses,
@@ -177,14 +177,14 @@ def _build_zone_tables(
             external_names=frozenset(cnames.external_names),
             unresolved_targets=cnames.unresolved_targets,
         )
-        inputs = replace(inputs, layout=layout)
-    return {key: _sort_nodes(table) for key, table in tables.items()}, inputs, findings
+        compiled_steering = replace(compiled_steering, layout=layout)
+    return {key: _sort_nodes(table) for key, table in tables.items()}, compiled_steering, findings
 
 
 def _update_zone_tables(
     previous: AnswerTable,
     zones: Sequence[Zone],
-    inputs: TableInputs,
+    compiled_steering: TableInputs,
     external_addresses: Mapping[bytes, Outside],
 ) -> dict[bytes, ZoneTable] | None:
     """Update the changed steered sets in the previous zone tables. Return None if names may have changed."""
@@ -192,7 +192,7 @@ def _update_zone_tables(
     if (
         previous_inputs is None
         or previous_inputs.layout is None
-        or not inputs.has_same_claims(previous_inputs)
+        or not compiled_steering.has_same_claims(previous_inputs)
     ):
         return None
     if previous_inputs.layout.external_addresses != external_addresses:
@@ -202,17 +202,17 @@ def _update_zone_tables(
     ):
         return None
     tables = dict(previous.zones)
-    for service in changed_keys(inputs.steered_sets, previous_inputs.steered_sets):
-        if service in previous_inputs.layout.cname_services or inputs.steered_sets[service].cnames:
+    for service in changed_keys(compiled_steering.steered_sets, previous_inputs.steered_sets):
+        if service in previous_inputs.layout.cname_services or compiled_steering.steered_sets[service].cnames:
             return None
-        ttl = inputs.plans[service].ttl_s
+        ttl = compiled_steering.plans[service].ttl_s
         for key in previous_inputs.layout.names_by_service.get(service, ()):
             apex = apex_of(tables, key)
             assert apex is not None
             if tables[apex] is previous.zones[apex]:  # unchanged zones keep their cached encoding
                 tables[apex] = msgspec.structs.replace(tables[apex], nodes=dict(tables[apex].nodes))
             nodes = tables[apex].nodes
-            nodes[key] = Node(nodes[key].sets, inputs.steered_sets[service].encoded_sets, ttl)
+            nodes[key] = Node(nodes[key].sets, compiled_steering.steered_sets[service].encoded_sets, ttl)
     return tables
 
 

@@ -45,7 +45,7 @@ _OUTDATED_LOOP_MESSAGE = "the compiled loop is older than the table; run: python
 _SECRETS_RELOAD_INTERVAL_S = 2.0
 
 
-class Worker:
+class WorkerEventLoop:
     """The worker's sockets and event loop."""
 
     def __init__(self, options: WorkerOptions) -> None:
@@ -253,7 +253,7 @@ def main() -> int:
     options = WorkerOptions.from_command_line()
     os.umask(0o077)
     tune_interpreter_for_latency()
-    worker = Worker(options)
+    worker = WorkerEventLoop(options)
     with contextlib.suppress(OSError):  # a full disk; only a replacement supervisor needs this file
         pid_path(options.state_dir, options.worker_index).write_text(str(os.getpid()))
     try:

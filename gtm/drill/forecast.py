@@ -15,7 +15,7 @@ from gtm.model.document.drill_plan import (
     BackendFault,
     CutFault,
     DrainFault,
-    FaultPart,
+    DrillFault,
     ProcessFault,
     WithdrawFault,
 )
@@ -144,7 +144,7 @@ def forecast_from(prepared_baseline: DrillForecastBaseline, spec: DrillPlanSpec,
     )
 
 
-def trim_forecast(full_forecast: Forecast) -> Forecast:
+def trim_forecast_for_storage(full_forecast: Forecast) -> Forecast:
     """Trim the forecast to fit in a record: keep cluster totals, and service shares if there are few."""
     has_few_shares = len(full_forecast.shares) <= MAX_STORED_ROWS
     return replace(
@@ -184,7 +184,7 @@ def shares_of(plan: RoutingPlan) -> PercentSharesBySource:
     return {f"{service} from {route.source}": route.weights for service, route in _routes(plan)}
 
 
-def _after_fault(world: World, fault: FaultPart, *, is_lab: bool) -> World:
+def _after_fault(world: World, fault: DrillFault, *, is_lab: bool) -> World:
     """Apply a link, gateway or backend fault. Losing an agent, manager or etcd moves no traffic."""
     if isinstance(fault, CutFault):
         if is_lab and fault.peer is None:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import aiohttp
 
-from gtm.drill.report.measurements import RequestSample
+from gtm.drill.report.measurements import SampledRequest
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider, ProbePart
 from gtm.xds.resources.names import CLUSTER_HEADER
@@ -22,7 +22,7 @@ class HttpProbeTraffic:
     """A `TrafficGenerator` that sends up to ten sequential requests per second for each probe."""
 
     def __init__(self, probes: Sequence[ProbePart]) -> None:
-        self.samples: list[RequestSample] = []
+        self.samples: list[SampledRequest] = []
         self._probes = tuple(probes)
 
     @classmethod
@@ -47,7 +47,7 @@ class HttpProbeTraffic:
 
 async def send_http_probe(
     session: aiohttp.ClientSession, probe: ProbePart, sample_kind: str
-) -> tuple[RequestSample, str]:
+) -> tuple[SampledRequest, str]:
     """Send one probe request. Return the sample and the failure reason, which is empty on success."""
     provider = probe.provider
     started = time.monotonic()
@@ -67,7 +67,7 @@ async def send_http_probe(
         failure = f"{type(error).__name__}: {error}"[:200]
     expected_statuses = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
     is_expected = status in expected_statuses
-    sample = RequestSample(
+    sample = SampledRequest(
         at=started,
         kind=sample_kind,
         label=probe.name,

@@ -191,15 +191,15 @@ def unexplained_alerts(
     return unexplained
 
 
-def _alert_clusters(incident: Incident, alert_words: set[str]) -> set[str]:
+def _alert_clusters(incident: Incident, alert_text_words: set[str]) -> set[str]:
     """Return an incident's clusters. Its text also names the clusters that took over, so it comes last."""
-    return set(incident.clusters) or alert_words
+    return set(incident.clusters) or alert_text_words
 
 
-def _guess_alert_kind(alert_words: set[str]) -> str:
+def _guess_alert_kind(alert_text_words: set[str]) -> str:
     """Guess the kind of an alert from a manager that sends no incidents."""
     kinds = {"etcd": "etcd-unreachable", "clock": "clock-skew", "impaired": "impaired"}
-    return next((kind for word, kind in kinds.items() if word in alert_words), "")
+    return next((kind for word, kind in kinds.items() if word in alert_text_words), "")
 
 
 def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:

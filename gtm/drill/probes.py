@@ -9,10 +9,10 @@ from typing import Protocol
 import aiohttp
 
 from gtm.drill.http_traffic import send_http_probe
-from gtm.drill.report.measurements import GatewayCounts, RequestSample
+from gtm.drill.report.measurements import GatewayCounts, SampledRequest
 from gtm.model.document.drill_plan import (
     DrainFault,
-    FaultPart,
+    DrillFault,
     HttpProvider,
     ProbePart,
     WithdrawFault,
@@ -24,17 +24,17 @@ GetUnservedSources = Callable[[str], Awaitable[Sequence[str]]]
 """Sources of a service for which the plan has no healthy cluster."""
 
 
-class FaultInjector(Protocol):
+class RunnerFaultInjector(Protocol):
     """Injects the faults that neither overrides nor agents can. Only a lab supports them."""
 
     @property
     def lab(self) -> bool: ...
 
-    async def check(self, faults: Sequence[FaultPart]) -> None:
+    async def check(self, faults: Sequence[DrillFault]) -> None:
         """Raise GuardRefused, listing each fault that cannot be injected here."""
         ...
 
-    async def inject(self, fault: FaultPart) -> str:
+    async def inject(self, fault: DrillFault) -> str:
         """Inject and describe the fault. It lasts until `lift` is called or this process exits."""
         ...
 
@@ -50,17 +50,17 @@ class FaultInjector(Protocol):
 class TrafficGenerator(Protocol):
     """Generates requests during a drill."""
 
-    samples: list[RequestSample]
+    samples: list[SampledRequest]
 
     async def run(self) -> None: ...
 
 
 class NoLabFaultInjector:
-    """The `FaultInjector` implementation for a real fleet, which supports only overrides and agent faults."""
+    """The `RunnerFaultInjector` for a real fleet, which supports only overrides and agent faults."""
 
     lab = False
 
-    async def check(self, faults: Sequence[FaultPart]) -> None:
+    async def check(self, faults: Sequence[DrillFault]) -> None:
         unsupported = [
             fault.fault
             for fault in faults
@@ -72,7 +72,7 @@ class NoLabFaultInjector:
                 "start one with `gtm lab up`"
             )
 
-    async def inject(self, fault: FaultPart) -> str:
+    async def inject(self, fault: DrillFault) -> str:
         """There is nothing to inject."""
         raise GuardRefused(f"{fault.fault}: needs a lab on this machine")
 
@@ -93,7 +93,7 @@ class SteadyStateProbes:
         session: aiohttp.ClientSession,
         get_unserved_sources: GetUnservedSources,
     ) -> None:
-        self.samples: list[RequestSample] = []
+        self.samples: list[SampledRequest] = []
         self._probes = tuple(probes)
         self._session = session
         self._get_unserved_sources = get_unserved_sources

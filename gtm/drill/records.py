@@ -117,7 +117,7 @@ def append_to_report_chain(
 ) -> tuple[bytes, ReportChainHead]:
     """Return the encoded report, linked to `head`, and the new head."""
     encoded = msgspec.json.encode({**report, "sequence": head.count + 1, "previous": head.digest})
-    return encoded, ReportChainHead(head.count + 1, drill_id, _digest(encoded))
+    return encoded, ReportChainHead(head.count + 1, drill_id, _report_chain_digest(encoded))
 
 
 class ReportChainLink(msgspec.Struct, frozen=True):
@@ -137,7 +137,7 @@ def report_chain_link(encoded_report: bytes) -> ReportChainLink | str:
         link = msgspec.json.decode(encoded_report, type=ReportChainLink)
     except msgspec.DecodeError as error:
         return str(error)
-    return ReportChainLink(link.sequence, link.previous, _digest(encoded_report))
+    return ReportChainLink(link.sequence, link.previous, _report_chain_digest(encoded_report))
 
 
 def check_drill_report_chain(values_by_store_key: Mapping[str, bytes]) -> list[str]:
@@ -199,5 +199,5 @@ def _describe_missing_reports(first_sequence: int, last_sequence: int) -> str:
     )
 
 
-def _digest(encoded_report: bytes) -> str:
+def _report_chain_digest(encoded_report: bytes) -> str:
     return hashlib.sha256(encoded_report).hexdigest()

@@ -25,7 +25,7 @@ from gtm.drill.manager_api import (
     unexplained_alerts,
     unrestored_shares,
 )
-from gtm.drill.probes import FaultInjector, GetUnservedSources, SteadyStateProbes, TrafficGenerator
+from gtm.drill.probes import GetUnservedSources, RunnerFaultInjector, SteadyStateProbes, TrafficGenerator
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
@@ -68,10 +68,10 @@ class Runner:
     def __init__(
         self,
         control: DrillControl,
-        fault_injector: FaultInjector,
+        fault_injector: RunnerFaultInjector,
         traffic: TrafficGenerator | None,
         on_event: Callable[[str], None],
-        on_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
+        on_phase_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
         *,
         needs_approval: bool = False,
     ) -> None:
@@ -80,7 +80,7 @@ class Runner:
         self._traffic = traffic
         self._on_event = on_event
         self._needs_approval = needs_approval
-        self._on_progress = on_progress
+        self._on_progress = on_phase_progress
         self._detection_timer = DetectionTimer(control)
         self._traffic_task: asyncio.Task[None] | None = None
         self._events: list[Event] = []
@@ -426,7 +426,7 @@ class Runner:
             return dict(await self._fault_injector.gateway_counts())
         return {}
 
-    def _samples(self, drill: "_DrillContext") -> list[measurements.RequestSample]:
+    def _samples(self, drill: "_DrillContext") -> list[measurements.SampledRequest]:
         return [*(self._traffic.samples if self._traffic else ()), *drill.probes.samples]
 
     def _record_event(self, description: str, occurred_at_monotonic_s: float | None = None) -> None:

@@ -9,7 +9,7 @@ switching between near equals only adds noise.
 from dataclasses import dataclass
 from functools import cache
 
-from gtm.forecast.series import DemandSeries, StepNumbers, Values
+from gtm.forecast.series import DemandSeries, ForecastStepNumbers, Values
 from gtm.forecast.steps import DAY, HOUR, WEEK
 from gtm.routing.arrays import np
 
@@ -47,14 +47,14 @@ class DemandPrediction:
     `lower_bound` and `upper_bound` are NaN where the history is too short to know the error at that horizon.
     """
 
-    steps: StepNumbers
+    steps: ForecastStepNumbers
     predicted_values: Values
     lower_bound: Values
     upper_bound: Values
     top_model_per_step: list[str]
 
 
-def predict(series: DemandSeries, absolute_steps: StepNumbers) -> DemandPrediction:
+def predict(series: DemandSeries, absolute_steps: ForecastStepNumbers) -> DemandPrediction:
     """Predict these steps. The series must end with a value. Steps up to its end get that value."""
     models = _ForecastModels(series.values)
     end = len(series.values) - 1
@@ -86,8 +86,8 @@ class _Backtest:
 
     model_predictions: Values
     actual: Values
-    recent_error: Values
-    usual_error: Values
+    recent_error_by_model: Values
+    usual_error_by_model: Values
 
 
 class _ForecastModels:
@@ -99,7 +99,7 @@ class _ForecastModels:
             window: _moving_mean(values, window) for window in {*_AVERAGES.values(), *_LEVELS.values()}
         }
 
-    def run(self, last_known_indexes: StepNumbers, steps_ahead: StepNumbers) -> Values:
+    def run(self, last_known_indexes: ForecastStepNumbers, steps_ahead: ForecastStepNumbers) -> Values:
         """Return one row for each of `MODELS`, with NaN where a model lacks data."""
         rows = [self._means[window][last_known_indexes] for window in _AVERAGES.values()]
         recent = self._means[HOUR // 2]
@@ -180,10 +180,12 @@ def _model_weights(backtest: _Backtest, short_horizon_backtest: _Backtest) -> Va
     unusually high.
     """
     penalty = np.nan_to_num(
-        _USUAL_POWER * np.log(backtest.usual_error)
-        + _RECENT_POWER * np.log(backtest.recent_error)
+        _USUAL_POWER * np.log(backtest.usual_error_by_model)
+        + _RECENT_POWER * np.log(backtest.recent_error_by_model)
         + _SURPRISE_POWER
-        * np.nan_to_num(np.log(short_horizon_backtest.recent_error / short_horizon_backtest.usual_error)),
+        * np.nan_to_num(
+            np.log(short_horizon_backtest.recent_error_by_model / short_horizon_backtest.usual_error_by_model)
+        ),
         nan=np.inf,
     )
     weights: Values = np.exp(min(penalty.min(), 1 / _EPSILON) - penalty)

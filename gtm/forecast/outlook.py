@@ -7,18 +7,20 @@ from collections.abc import Mapping
 from gtm.forecast.headroom import ServiceLoadAndLimits
 from gtm.forecast.models import INTERVAL_PERCENT, DemandPrediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
-from gtm.forecast.series import DemandSeries, StepNumbers, Values
+from gtm.forecast.series import DemandSeries, ForecastStepNumbers, Values
 from gtm.forecast.steps import STEP_S, format_utc_minute, step_at
 from gtm.routing.arrays import np
 
 
-def steps_between(start_unix_s: float, end_unix_s: float) -> StepNumbers:
+def steps_between(start_unix_s: float, end_unix_s: float) -> ForecastStepNumbers:
     """Return the steps that contain these two times and those between them."""
     return np.arange(step_at(start_unix_s), step_at(end_unix_s) + 1)
 
 
 def source_fractions(
-    load_and_limits: ServiceLoadAndLimits, source_histories: Mapping[str, DemandSeries], steps: StepNumbers
+    load_and_limits: ServiceLoadAndLimits,
+    source_histories: Mapping[str, DemandSeries],
+    steps: ForecastStepNumbers,
 ) -> dict[str, Values]:
     """Return each source's fraction of the demand in these steps, because regions peak at different times.
 
@@ -134,12 +136,14 @@ def drain_warning(
     return None
 
 
-def overload_alert(load_and_limits: ServiceLoadAndLimits, overloads: list[PredictedOverload]) -> str | None:
+def overload_alert(
+    load_and_limits: ServiceLoadAndLimits, fleet_wide_overloads: list[PredictedOverload]
+) -> str | None:
     """Return the alert for a service's most severe predicted overload.
 
     A fleet may run without a spare cluster on purpose, so that limit alerts only until demand reaches it.
     """
-    for overload in overloads:
+    for overload in fleet_wide_overloads:
         if overload.expected_at is None or (
             overload.scope != "fleet" and load_and_limits.demand > overload.limit
         ):

@@ -8,7 +8,7 @@ from gtm.forecast.steps import HISTORY_STEPS, STEP_S
 from gtm.routing.arrays import FloatArray, IntArray, np
 
 Values = FloatArray
-StepNumbers = IntArray
+ForecastStepNumbers = IntArray
 
 
 @dataclass(frozen=True, slots=True)

@@ -217,7 +217,7 @@ class GrayFailureDetector:
             attempts, errors = max(signal.callers.values(), key=lambda counts: counts[1])
             rest_attempts = sum(n for n, _ in signal.callers.values()) - attempts
             rest_errors = sum(n for _, n in signal.callers.values()) - errors
-            if self._is_unaffected(rest_errors, rest_attempts, errors / max(1, attempts)):
+            if self._are_other_requests_unaffected(rest_errors, rest_attempts, errors / max(1, attempts)):
                 return ShiftBlocker.ONE_CALLER
         peers = [peer for cluster, peer in signal_by_cluster.items() if cluster != cluster_name]
         for subset, subset_signal in signal.subsets.items():
@@ -244,11 +244,11 @@ class GrayFailureDetector:
             )
             return has_most and subset_signal.error_ratio > 2 * cluster_signal.error_ratio
         if symptom is Symptom.ERRORS:
-            return self._is_unaffected(rest.errors, rest.attempts, subset_signal.error_ratio)
+            return self._are_other_requests_unaffected(rest.errors, rest.attempts, subset_signal.error_ratio)
         limit = self.latency_limit_ms(rest.latency_ms(QUANTILE))
         return rest.attempts >= MIN_SAMPLE and (subset_signal.latency_ms(QUANTILE) or 0.0) > limit
 
-    def _is_unaffected(
+    def _are_other_requests_unaffected(
         self, error_count: int, attempt_count: int, suspect_traffic_error_ratio: float
     ) -> bool:
         """Return whether a part of the traffic clearly does not share the suspect traffic's error ratio."""
@@ -273,13 +273,14 @@ class GrayFailureDetector:
 
 
 def errors_followed(
-    receiver_signals: Collection[Signal], evidence: ImpairmentEvidence, moved_fraction: float
+    receiver_signals: Collection[Signal], evidence: ImpairmentEvidence, cluster_fraction_moved: float
 ) -> bool:
     """Return whether half of the errors that a shift should have avoided now occur in the receiving clusters.
 
-    `moved_fraction` is the shifted fraction of the traffic. This catches errors that a large cluster dilutes.
+    `cluster_fraction_moved` is the shifted fraction of the traffic. This catches errors that a large cluster
+    dilutes.
     """
-    avoided_errors_per_s = moved_fraction * evidence.error_ratio * evidence.requests_per_second
+    avoided_errors_per_s = cluster_fraction_moved * evidence.error_ratio * evidence.requests_per_second
     return (
         evidence.symptom is Symptom.ERRORS
         and 2 * added_error_rate(receiver_signals, evidence) > avoided_errors_per_s

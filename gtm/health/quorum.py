@@ -40,18 +40,18 @@ class WitnessRoster:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoteTally:
-    """The result of one vote. `has_quorum` means that a quorum voted unreachable."""
+    """The result of one vote. `has_unreachable_quorum` means that a quorum voted unreachable."""
 
     voted_unreachable: tuple[str, ...]
     voted_reachable: tuple[str, ...]
     counted_witness_count: int
-    has_quorum: bool
+    has_unreachable_quorum: bool
 
     @property
     def ends_withdrawal(self) -> bool:
         """Return whether valid votes, not just missing ones, show that the subject is reachable again."""
         return (
-            not self.has_quorum
+            not self.has_unreachable_quorum
             and bool(self.voted_reachable)
             and len(self.voted_reachable) >= len(self.voted_unreachable)
         )
@@ -186,7 +186,8 @@ def tally(
         voted_unreachable=tuple(witness.name for witness in unreachable),
         voted_reachable=tuple(reachable),
         counted_witness_count=len(witnesses),
-        has_quorum=2 * len(unreachable) > len(witnesses) and _spans_failure_domains(electorate, unreachable),
+        has_unreachable_quorum=2 * len(unreachable) > len(witnesses)
+        and _spans_failure_domains(electorate, unreachable),
     )
 
 

@@ -22,7 +22,7 @@ class ShiftContext:
     clusters_in_rotation: Collection[str]
     signal_by_cluster: Mapping[str, Signal]
     forced_up_clusters: Collection[str]
-    is_idle: Callable[[str], bool]
+    is_idle_by_plan: Callable[[str], bool]
     """Whether a cluster lacks a signal only because the plan sends it no requests."""
     receivers_of: Callable[[str], Collection[str]]
     """The clusters that take the traffic that a cluster loses, or would take it."""

@@ -240,7 +240,7 @@ class ShiftReview:
         usual_ms = [record.usual_latency_ms or 0.0 for record in records]
         return max([self._impairment.evidence.peer_latency_ms or 0.0, *usual_ms])
 
-    def _adds_errors(self, moved_fraction: float) -> bool:
+    def _adds_errors(self, cluster_fraction_moved: float) -> bool:
         """Return whether the receivers have more new errors than the shift avoids."""
         evidence = self._impairment.evidence
         # If moved requests fail less often than the receivers' own, the shift is not the cause.
@@ -250,7 +250,9 @@ class ShiftReview:
         ]
         source = with_all_failures(self._detector, self._signal, pool_signals(receivers))
         avoided = (
-            moved_fraction * max(evidence.error_ratio, source.error_ratio) * evidence.requests_per_second
+            cluster_fraction_moved
+            * max(evidence.error_ratio, source.error_ratio)
+            * evidence.requests_per_second
         )
         is_above_floor = pool_signals(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided

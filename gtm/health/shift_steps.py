@@ -122,7 +122,11 @@ class _ImpairmentTransitions:
             return self._compare(impairment)
         if impairment.percent < 100 and (undone := self._undo(impairment)) is not None:
             return undone
-        if self._signal is None and impairment.percent < 100 and not self._context.is_idle(self._cluster):
+        if (
+            self._signal is None
+            and impairment.percent < 100
+            and not self._context.is_idle_by_plan(self._cluster)
+        ):
             return (
                 impairment
                 if impairment.unsure_since is not None
@@ -135,7 +139,7 @@ class _ImpairmentTransitions:
         percent_before = impairment.percent
         if health is not TrafficHealth.HEALTHY:
             impairment = self._correct_trickle(impairment, is_still_impaired=health is TrafficHealth.BAD)
-        stays_idle = impairment.percent == percent_before and self._context.is_idle(self._cluster)
+        stays_idle = impairment.percent == percent_before and self._context.is_idle_by_plan(self._cluster)
         if health is TrafficHealth.UNSURE and stays_idle:
             health = TrafficHealth.HEALTHY  # no sample will come, and the shift protects no request
         if health is TrafficHealth.UNSURE:
@@ -269,7 +273,7 @@ class _ImpairmentTransitions:
             and signal.requests_per_second
             >= max(MIN_COMPARE_RATE, 100 * self._peer_signal.requests_per_second)
             and self._peer_signal.attempts < self._settings.min_requests
-            and all(name in context.signal_by_cluster or context.is_idle(name) for name in others)
+            and all(name in context.signal_by_cluster or context.is_idle_by_plan(name) for name in others)
         )
 
     def _start_comparison(self, impairment: Impairment | None, signal: Signal) -> Impairment | None:

@@ -319,7 +319,7 @@ class ServiceVotes:
         return not (fails or stays_failed)
 
 
-def with_provisional_passes(votes: TargetVotes) -> TargetVotes:
+def with_provisional_passes(witness_votes: TargetVotes) -> TargetVotes:
     """Return saved votes with their passes marked as provisional, because they may be very old."""
     return TargetVotes(
         targets={
@@ -327,7 +327,7 @@ def with_provisional_passes(votes: TargetVotes) -> TargetVotes:
                 address: msgspec.structs.replace(vote, provisional=True) if vote.healthy else vote
                 for address, vote in results.items()
             }
-            for target, results in votes.targets.items()
+            for target, results in witness_votes.targets.items()
         }
     )
 

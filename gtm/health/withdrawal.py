@@ -199,7 +199,7 @@ def _update_withdrawals(
     withdrawals = {}
     for subject, count in tally_by_listener.items():
         withdrawal = previous_withdrawals.get(subject)
-        if withdrawal is None and count.has_quorum:
+        if withdrawal is None and count.has_unreachable_quorum:
             withdrawals[subject] = vote_counter.withdraw(subject, count.voted_unreachable)
         elif withdrawal is not None and count.ends_withdrawal:
             vote_counter.end_withdrawal(subject, count.voted_reachable)
@@ -251,7 +251,11 @@ def _lost_withdrawal(
             vote_counter.end_withdrawal("LOST", (), "heartbeat resumed")
             return None
         return view.ledger.lost
-    if view.ledger.silent is None or not tallies or not all(count.has_quorum for count in tallies.values()):
+    if (
+        view.ledger.silent is None
+        or not tallies
+        or not all(count.has_unreachable_quorum for count in tallies.values())
+    ):
         return None
     voters = tuple(sorted({name for count in tallies.values() for name in count.voted_unreachable}))
     return vote_counter.withdraw("LOST", voters)

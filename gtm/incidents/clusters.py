@@ -4,7 +4,7 @@
 from collections.abc import Iterator
 
 from gtm.incidents.figures import FleetTrafficSplits
-from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint, services_in
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split, message_fingerprint, services_in
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import ClusterVerdict, Liveness, RoutingPlan
@@ -161,7 +161,9 @@ def _nack_incidents(world: World, cluster: str) -> Iterator[Incident]:
             resource_type = nack.type_url.rpartition(".")[2]
             if index == 0 or nack.documents or resource_type == _ASSIGNMENT_TYPE:
                 cause = ",".join(nack.documents) or resource_type
-                by_cause.setdefault(f"{cause}/{fingerprint(nack.message)}", []).append((gateway, nack))
+                by_cause.setdefault(f"{cause}/{message_fingerprint(nack.message)}", []).append(
+                    (gateway, nack)
+                )
     for cause, rejections in by_cause.items():
         gateways = list(dict.fromkeys(gateway for gateway, _ in rejections))
         nack = rejections[0][1]

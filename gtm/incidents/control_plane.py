@@ -7,7 +7,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from gtm.incidents.facts import LocalProcessHealth
-from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, fingerprint
+from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.vote import WitnessHeartbeat
@@ -129,7 +129,7 @@ def dead_process_incidents(
             )
 
 
-def unserved_s(heartbeat: WitnessHeartbeat) -> float:
+def time_without_manager_s(heartbeat: WitnessHeartbeat) -> float:
     """Return how long an agent has had no manager, by the agent's clock."""
     return 0.0 if heartbeat.unserved_since_s is UNSET else heartbeat.wall_time_s - heartbeat.unserved_since_s
 
@@ -137,7 +137,7 @@ def unserved_s(heartbeat: WitnessHeartbeat) -> float:
 def incident_from_text(kind: str, affected_component: str, text: str, next_step: str = "") -> Incident:
     """Wrap a finished message in a warning."""
     return Incident(
-        id=f"{kind}/{affected_component}/{fingerprint(text)}",
+        id=f"{kind}/{affected_component}/{message_fingerprint(text)}",
         kind=kind,
         severity=IncidentSeverity.WARNING,
         summary=text.rstrip("."),
@@ -168,8 +168,10 @@ def _heartbeat_problems(
         yield _HeartbeatProblem(
             "clock-skew", process_name, summary, "Certificates may be rejected.", "Run NTP on both."
         )
-    if unserved_s(heartbeat) > UNSERVED_S:
-        summary = f"{process_name}: its agent has had no manager for {unserved_s(heartbeat):.0f} s"
+    if time_without_manager_s(heartbeat) > UNSERVED_S:
+        summary = (
+            f"{process_name}: its agent has had no manager for {time_without_manager_s(heartbeat):.0f} s"
+        )
         next_step = "Check the managers' xds port and the network path to it."
         yield _HeartbeatProblem(
             "agent-unserved",
@@ -199,7 +201,7 @@ def _heartbeat_problems(
     if process_name == process_facts.process_name:
         return  # This process reports the remaining problems as its own errors.
     for alert in (heartbeat.secondary_alerts or {}).values():
-        subject = f"{process_name}/{fingerprint(alert)}"
+        subject = f"{process_name}/{message_fingerprint(alert)}"
         yield _HeartbeatProblem(
             "process-fault",
             subject,
@@ -210,5 +212,9 @@ def _heartbeat_problems(
     for alert in heartbeat.task_alerts or ():
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
         yield _HeartbeatProblem(
-            "process-fault", f"{process_name}/{fingerprint(alert)}", summary, "", "Its log has the details."
+            "process-fault",
+            f"{process_name}/{message_fingerprint(alert)}",
+            summary,
+            "",
+            "Its log has the details.",
         )

@@ -171,7 +171,9 @@ def error_incidents(
             continue
         if _shows_service_failure(signals.values(), settings, is_ongoing=is_ongoing):
             yield _error_incident(world, plan, key, signals, floor)
-        elif open_incident is not None and _is_recovery_unproven(signals.values(), settings.error_rate):
+        elif open_incident is not None and _is_service_recovery_unproven(
+            signals.values(), settings.error_rate
+        ):
             yield open_incident
 
 
@@ -194,7 +196,7 @@ def _shows_service_failure(
     return has_sample and ratio > _START_AT * settings.error_rate and lower_bound > floor
 
 
-def _is_recovery_unproven(signals: Collection[Signal], error_ratio_limit: float) -> bool:
+def _is_service_recovery_unproven(signals: Collection[Signal], error_ratio_limit: float) -> bool:
     """Return whether a restarted sample is still too small to tell a recovery from a milder failure."""
     has_restarted = any(
         signal.after_recovery

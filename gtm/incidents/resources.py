@@ -4,7 +4,7 @@
 from collections.abc import Collection, Iterable, Iterator
 
 from gtm.incidents.figures import FleetTrafficSplits
-from gtm.incidents.wording import abbreviate_names, describe_traffic_split, fingerprint
+from gtm.incidents.wording import abbreviate_names, describe_traffic_split, message_fingerprint
 from gtm.model.document import Routing
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, ServicePlan
@@ -46,7 +46,7 @@ def resource_incidents(
     for resource, (first, *rest) in by_resource.items():
         kind, _, name = resource.partition("/")
         yield Incident(
-            id=f"resource-warning/{resource or fingerprint(first.message)}",
+            id=f"resource-warning/{resource or message_fingerprint(first.message)}",
             kind="resource-warning",
             severity=IncidentSeverity.WARNING,
             summary=f"{resource}: {first.path}: {first.message}"

@@ -32,7 +32,7 @@ FAILBACK_OVERRIDE_S = 10
 
 
 @dataclass(frozen=True, slots=True)
-class _RotationProblem:
+class _OutOfRotationState:
     """One service's state in one cluster. `explanation` is a phrase that explains it."""
 
     incident_kind: str
@@ -54,7 +54,7 @@ def rotation_incidents(
         affected = frozenset(incident.services)
         for cluster in incident.clusters:
             failed_before.setdefault(cluster, []).append(affected)
-    groups: dict[tuple[str, str], dict[str, _RotationProblem]] = {}
+    groups: dict[tuple[str, str], dict[str, _OutOfRotationState]] = {}
     for key, ledger in world.service_ledgers.items():
         name = str(key)
         if key not in services or name not in plan.services:
@@ -102,7 +102,7 @@ def ramp_up_activity(world: World, previous_incidents: Sequence[Incident]) -> It
         for cluster in incident.clusters
         for service in incident.services
     }
-    ramps: dict[str, dict[str, _RotationProblem]] = {}
+    ramps: dict[str, dict[str, _OutOfRotationState]] = {}
     for key, ledger in world.service_ledgers.items():
         paths_by_cluster: dict[str, list[str]] = {}
         for path in ledger.returned.keys() - ledger.out.keys() - ledger.drains.keys():
@@ -153,33 +153,35 @@ def _out_of_rotation(
     ledger: ServiceLedger,
     cluster: str,
     ledger_entry_keys: Sequence[str],
-) -> _RotationProblem | None:
+) -> _OutOfRotationState | None:
     out = {path: ledger.out[path] for path in ledger_entry_keys if path in ledger.out}
     failures = {path: record for path, record in out.items() if record.reason not in DELIBERATE_ABSENCES}
     if not failures:
         grouped = [record.at for record in out.values() if record.reason == Reason.GROUPED]
-        return _RotationProblem("grouped", min(grouped), "") if grouped else None
+        return _OutOfRotationState("grouped", min(grouped), "") if grouped else None
     since = min(record.at for record in failures.values())
     counts = service.clusters[cluster]
     is_standby = _is_standby(spec, service, cluster)
     if failures.keys() <= ledger.returned.keys():
         if spec.routing.failback == "manual":
-            return _RotationProblem("awaiting-failback", since, "", is_standby)
-        return _RotationProblem("recovering", since, "waiting for its failback delay or for flap damping")
+            return _OutOfRotationState("awaiting-failback", since, "", is_standby)
+        return _OutOfRotationState("recovering", since, "waiting for its failback delay or for flap damping")
     if not counts.total:
-        return _RotationProblem(
+        return _OutOfRotationState(
             "cluster-out", since, "it lists no endpoints", is_standby, has_no_endpoints=True
         )
     if not (counts.healthy or counts.degraded):
         noun = "targets" if counts.has_targets else "endpoints"
-        return _RotationProblem("cluster-out", since, f"0 of {counts.total} {noun} are healthy", is_standby)
+        return _OutOfRotationState(
+            "cluster-out", since, f"0 of {counts.total} {noun} are healthy", is_standby
+        )
     if any(record.reason == Reason.NO_HEALTHY for record in failures.values()) and ledger.failed:
-        return _RotationProblem(
+        return _OutOfRotationState(
             "cluster-out", since, "its load balancers fail their health check", is_standby
         )
     if any(record.reason in (Reason.UNREACHABLE, Reason.LOST) for record in failures.values()):
-        return _RotationProblem("listener-out", since, "its gateways do not serve", is_standby)
-    return _RotationProblem("recovering", since, "about to return to rotation")
+        return _OutOfRotationState("listener-out", since, "its gateways do not serve", is_standby)
+    return _OutOfRotationState("recovering", since, "about to return to rotation")
 
 
 def _is_standby(spec: GlobalServiceSpec, service: ServicePlan, cluster: str) -> bool:
@@ -205,7 +207,7 @@ def _failed_recently(
 
 def _ramp_up_state(
     now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, ledger_entry_keys: Sequence[str]
-) -> _RotationProblem | None:
+) -> _OutOfRotationState | None:
     ramp = spec.routing.ramp
     starts = [ledger.returned[path] for path in ledger_entry_keys if path in ledger.returned]
     levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
@@ -214,7 +216,7 @@ def _ramp_up_state(
     )
     if level >= 100:
         return None
-    return _RotationProblem("recovering", min(starts, default=None), f"ramping up, now at {level} %")
+    return _OutOfRotationState("recovering", min(starts, default=None), f"ramping up, now at {level} %")
 
 
 def _partial_rotation_state(
@@ -224,24 +226,24 @@ def _partial_rotation_state(
     service: ServicePlan,
     ledger: ServiceLedger,
     cluster: str,
-) -> _RotationProblem | None:
+) -> _OutOfRotationState | None:
     shift, counts = (service.impaired or {}).get(cluster), service.clusters[cluster]
     if shift and shift.state is ImpairmentState.RECOVERING and shift.percent < 100:
         if spec.routing.failback == "manual" and shift.percent <= shift.trickle:
-            return _RotationProblem("awaiting-failback", shift.since, "")
-        return _RotationProblem(
+            return _OutOfRotationState("awaiting-failback", shift.since, "")
+        return _OutOfRotationState(
             "recovering", shift.since, f"at {shift.percent} % of its share after a gray failure"
         )
     if ledger.failed and counts.has_targets:
         failing = _failing_addresses(world, service_name, spec, ledger.failed, cluster)
         return (
-            _RotationProblem("address-failing", None, abbreviate_names(failing))
+            _OutOfRotationState("address-failing", None, abbreviate_names(failing))
             if failing and counts.healthy
             else None
         )
     if cluster in ledger.declined and 0 < 2 * counts.healthy < counts.total:
         detail = f"{counts.healthy} of {counts.total} endpoints are healthy"
-        return _RotationProblem("cluster-degraded", ledger.declined[cluster], detail)
+        return _OutOfRotationState("cluster-degraded", ledger.declined[cluster], detail)
     return None
 
 
@@ -274,7 +276,7 @@ def _incident(
     split: FleetTrafficSplits,
     incident_kind: str,
     cluster: str,
-    state_by_service: Mapping[str, _RotationProblem],
+    state_by_service: Mapping[str, _OutOfRotationState],
 ) -> Incident:
     services = sorted(state_by_service)
     names, first = abbreviate_names(services), services[0]

@@ -24,7 +24,7 @@ def alert_text(incident: Incident) -> str:
     return f"{incident.summary}. {details}" if details else incident.summary
 
 
-def fingerprint(text: str) -> str:
+def message_fingerprint(text: str) -> str:
     """Identify a message by its words. Numbers that stand alone, such as ages and counts, do not matter."""
     words = re.sub(r"(?<!\S)[\d.,:]+[a-z%]{0,3}(?!\S)", "", text)
     return f"{zlib.crc32(words.encode(errors='replace')):08x}"

@@ -8,7 +8,7 @@ from msgspec import Struct
 Manifest = dict[str, Any]
 
 TEMPLATE_ANNOTATION = "gtm.internal/sidecar-template"
-"""The agent publishes its SidecarTemplate in this annotation of the MutatingWebhookConfiguration."""
+"""The agent publishes its `ClusterSidecarSettings` in this annotation of the MutatingWebhookConfiguration."""
 INIT_CONTAINER = "gtm-init"
 SIDECAR_CONTAINER = "gtm-sidecar"
 CONFIG_DIRECTORY = "/etc/gtm-sidecar"

@@ -16,9 +16,9 @@ from gtm.injection.config import (
     PodConfig,
 )
 from gtm.model.interception import SIDECAR_UID
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 
-PROXY_PORT = SidecarOptions().outbound_socket[1]
+PROXY_PORT = SidecarNodeMetadata().outbound_socket[1]
 _CONFIG_VOLUME, _POD_INFO_VOLUME = "gtm-sidecar", "gtm-pod-info"
 # Asks callers to close their connections, but keeps the listeners open until the application has stopped.
 _DRAIN_SCRIPT = (

@@ -35,7 +35,7 @@ async def check_each(
 
 async def server_version(cluster: ClusterClient) -> str:
     """Return the Kubernetes version. Raises ConfigError for a wrong context, and otherwise InstallError."""
-    await _check_context(cluster)
+    await _check_kubeconfig_context(cluster)
     try:
         output = await cluster.kubectl("get", "--raw=/version", "--request-timeout=60s")
     except CommandFailed as error:
@@ -51,7 +51,7 @@ async def server_version(cluster: ClusterClient) -> str:
         ) from None
 
 
-async def _check_context(cluster: ClusterClient) -> None:
+async def _check_kubeconfig_context(cluster: ClusterClient) -> None:
     """Without a valid context, kubectl would fall back to a server on localhost."""
     prefix = f"cluster {cluster.name}"
     try:

@@ -58,13 +58,13 @@ def _to_addresses(host_by_service: Mapping[str, str]) -> ClusterAddresses:
 
 async def _service_hosts(cluster: ClusterClient) -> dict[str, str]:
     return {
-        service["metadata"]["name"]: _service_host(service)
+        service["metadata"]["name"]: _load_balancer_host(service)
         for service in await cluster.list_objects("services")
         if service["metadata"]["name"] in _SERVICE_FIELDS
     }
 
 
-def _service_host(service: Manifest) -> str:
+def _load_balancer_host(service: Manifest) -> str:
     if service["spec"]["type"] != "LoadBalancer":
         return str(service["spec"]["clusterIP"])
     entries = service.get("status", {}).get("loadBalancer", {}).get("ingress", [])

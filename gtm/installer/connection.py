@@ -49,7 +49,7 @@ def connect_fleet(fleet: FleetFile) -> ApiClient:
 
 
 @dataclass(frozen=True, slots=True)
-class _ManagerConnection:
+class _ManagerTunnel:
     cluster_name: str
     client: ApiClient
     exit_stack: AsyncExitStack
@@ -71,7 +71,7 @@ class FleetClient(ApiClient):
         self._identity = identity_dir
         self._fallback_identity_dir = fallback_identity_dir
         self._token_file = token_file
-        self._connection: _ManagerConnection | None = None
+        self._connection: _ManagerTunnel | None = None
         self._connect_lock = asyncio.Lock()
 
     async def __aenter__(self) -> Self:
@@ -146,12 +146,12 @@ class FleetClient(ApiClient):
         summary = f"no manager of the fleet {self._fleet.domain} is reachable"
         raise unavailable or ApiUnreachable("\n".join([summary, *failures.values()]))
 
-    async def _close(self, connection: _ManagerConnection) -> None:
+    async def _close(self, connection: _ManagerTunnel) -> None:
         if self._connection is connection:
             self._connection = None
             await connection.exit_stack.aclose()
 
-    async def _connect(self, error_by_cluster: dict[str, str]) -> _ManagerConnection | None:
+    async def _connect(self, error_by_cluster: dict[str, str]) -> _ManagerTunnel | None:
         """Return the current connection, or open one to a cluster that is not in `error_by_cluster`."""
         waiting = [spec for spec in self._fleet.control_plane_clusters if spec.name not in error_by_cluster]
         attempts = set[asyncio.Task[None]]()
@@ -189,7 +189,7 @@ class FleetClient(ApiClient):
             client.connect_s = _HANDSHAKE_TIMEOUT_S
             await exit_stack.enter_async_context(client)
             if self._connection is None:
-                self._connection = _ManagerConnection(cluster.name, client, exit_stack.pop_all())
+                self._connection = _ManagerTunnel(cluster.name, client, exit_stack.pop_all())
 
     async def _fetch_identity(self, cluster: ClusterClient, exit_stack: AsyncExitStack) -> Path:
         """Copy the operator's identity to a private directory that lasts as long as `exit_stack`."""

@@ -17,7 +17,7 @@ from gtm.installer.addresses import FleetAddresses
 from gtm.installer.cluster import CommandFailed, InstallError, Manifest, Progress
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.incident_baseline import (
-    FleetStatus,
+    FleetIncidentStatus,
     PreUpgradeIncidents,
     incident_baseline,
     new_incident_summaries,
@@ -186,8 +186,8 @@ class FleetApi:
         return await Backoff(1.0, 15.0).call(attempt, retry_on=_TRANSIENT_ERRORS, timeout_s=self.timeout_s)
 
 
-async def _status(client: ApiClient) -> FleetStatus:
-    return msgspec.convert(await client.get("status"), FleetStatus)
+async def _status(client: ApiClient) -> FleetIncidentStatus:
+    return msgspec.convert(await client.get("status"), FleetIncidentStatus)
 
 
 def _drain_request(cluster_name: str) -> dict[str, object]:

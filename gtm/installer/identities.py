@@ -9,17 +9,17 @@ from pathlib import Path
 from gtm.federation.ca.key_store import CaKeyStore
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.certificates.desired import (
+    CaWithRotationState,
     FleetSecrets,
     SecretData,
-    VersionedCa,
     check_ca,
     desired_secrets,
     stored_ca,
 )
 from gtm.installer.certificates.inventory import (
     CONTROL,
+    ClusterSecretRef,
     ManagedTrustDomain,
-    SecretRef,
     managed_trust_domains,
     operator_supplied_secrets,
 )
@@ -63,22 +63,22 @@ def plan_secrets(
     stored_secrets: FleetSecrets,
     *,
     ca_import_dir: Path | None = None,
-) -> dict[SecretRef, SecretData]:
+) -> dict[ClusterSecretRef, SecretData]:
     """Return all Secrets. A stored CA overrides `ca_import_dir`, because it may have been rotated."""
     if ca_import_dir and not ca_import_dir.is_dir():
         raise ConfigError([f"--import-keys: {ca_import_dir} is not a directory"])
     now = datetime.now(UTC)
-    desired: dict[SecretRef, SecretData] = {}
+    desired: dict[ClusterSecretRef, SecretData] = {}
     for domain in domains:
         versioned_ca = stored_ca(domain, stored_secrets) or _import_ca(domain, ca_import_dir)
         if versioned_ca is None:
             _check_unused(fleet, domain, stored_secrets)
-            versioned_ca = VersionedCa(CaSecret.create(domain.name, now))
+            versioned_ca = CaWithRotationState(CaSecret.create(domain.name, now))
         desired |= desired_secrets(domain, versioned_ca, stored_secrets, now)
     return desired
 
 
-def _import_ca(domain: ManagedTrustDomain, ca_import_dir: Path | None) -> VersionedCa | None:
+def _import_ca(domain: ManagedTrustDomain, ca_import_dir: Path | None) -> CaWithRotationState | None:
     if ca_import_dir is None or not (ca_import_dir / domain.cluster_or_control).is_dir():
         return None
     key_store = CaKeyStore.open(ca_import_dir / domain.cluster_or_control)
@@ -89,7 +89,7 @@ def _import_ca(domain: ManagedTrustDomain, ca_import_dir: Path | None) -> Versio
         check_ca(domain, ca)
     except WireError as error:
         raise ConfigError([f"{key_store.directory}: {error}"]) from error
-    return VersionedCa(ca)
+    return CaWithRotationState(ca)
 
 
 def _check_unused(fleet: FleetFile, domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> None:

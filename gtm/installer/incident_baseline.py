@@ -9,7 +9,7 @@ from gtm.model.ids import PlanTime, Sentence
 from gtm.model.incident import Incident
 
 
-class FleetStatus(msgspec.Struct, frozen=True, kw_only=True):
+class FleetIncidentStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a status response that an upgrade reads. Older managers send no `incidents`."""
 
     plan_time: PlanTime
@@ -27,15 +27,17 @@ class PreUpgradeIncidents(msgspec.Struct, frozen=True, kw_only=True):
     """The plan time at which an older manager was asked. It reported only some kinds of incident."""
 
 
-def incident_baseline(status: FleetStatus, expected_incident_ids: Iterable[str] = ()) -> PreUpgradeIncidents:
+def incident_baseline(
+    status: FleetIncidentStatus, ids_expected_from_upgrade: Iterable[str] = ()
+) -> PreUpgradeIncidents:
     if status.incidents is None:
-        known = frozenset({*status.alarms, *expected_incident_ids})
+        known = frozenset({*status.alarms, *ids_expected_from_upgrade})
         return PreUpgradeIncidents(incident_ids=known, unreported_until_s=status.plan_time)
     active_ids = (incident.id for incident in status.incidents)
-    return PreUpgradeIncidents(incident_ids=frozenset({*active_ids, *expected_incident_ids}))
+    return PreUpgradeIncidents(incident_ids=frozenset({*active_ids, *ids_expected_from_upgrade}))
 
 
-def new_incident_summaries(status: FleetStatus, baseline: PreUpgradeIncidents) -> list[str]:
+def new_incident_summaries(status: FleetIncidentStatus, baseline: PreUpgradeIncidents) -> list[str]:
     if status.incidents is None:
         return [alert for alert in status.alarms if alert not in baseline.incident_ids]
     return [

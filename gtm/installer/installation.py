@@ -105,7 +105,7 @@ class Installation:
             sites,
             key=lambda site: (
                 site.name in self.plan.clusters_joining_etcd,
-                site.name in self.plan.clusters_to_install,
+                site.name in self.plan.clusters_not_yet_installed,
             ),
         )
 
@@ -187,7 +187,7 @@ async def inspect_fleet(
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     await check_identities(fleet, clusters, ca_import_dir=options.ca_import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
-    if plan.is_fleet_live and not plan.clusters_to_install and not options.force:
+    if plan.is_fleet_live and not plan.clusters_not_yet_installed and not options.force:
         for name in removed_states:
             await api.check_drain(name)
     return Installation(

@@ -49,7 +49,7 @@ _UNINSTALL_VERBS = {
 }
 
 
-class RbacPermission(NamedTuple):
+class InstallerPermission(NamedTuple):
     verb: str
     resource: str
     """`plural[.group][/subresource]`, as kubectl writes it."""
@@ -71,14 +71,14 @@ async def uninstall_permission_errors(cluster: ClusterClient, manifests: Sequenc
 
 
 async def _is_cluster_admin(cluster: ClusterClient) -> bool:
-    return not await _denied_permissions(cluster, [RbacPermission("*", "*.*")])
+    return not await _denied_permissions(cluster, [InstallerPermission("*", "*.*")])
 
 
 async def _permission_errors(
     cluster: ClusterClient, resource_and_verb_list_pairs: Iterable[tuple[str, str]]
 ) -> list[str]:
     required = {
-        RbacPermission(verb, resource)
+        InstallerPermission(verb, resource)
         for resource, verbs in resource_and_verb_list_pairs
         for verb in verbs.split()
     }
@@ -108,8 +108,8 @@ async def _escalation_errors(cluster: ClusterClient, manifests: Sequence[Manifes
 
 
 async def _denied_permissions(
-    cluster: ClusterClient, permissions: Sequence[RbacPermission]
-) -> list[RbacPermission]:
+    cluster: ClusterClient, permissions: Sequence[InstallerPermission]
+) -> list[InstallerPermission]:
     reviews = _to_list_json([_access_review(permission, cluster.namespace) for permission in permissions])
     template = '--output=jsonpath={.status.allowed}{"\\n"}'
     output = await cluster.kubectl("create", "--filename=-", "--validate=false", template, stdin=reviews)
@@ -117,7 +117,7 @@ async def _denied_permissions(
     return [permission for permission, allowed in results if allowed != "true"]
 
 
-def _access_review(permission: RbacPermission, fleet_namespace: str) -> Manifest:
+def _access_review(permission: InstallerPermission, fleet_namespace: str) -> Manifest:
     resource, _, subresource = permission.resource.partition("/")
     plural, _, group = resource.partition(".")
     attributes = {

@@ -21,7 +21,7 @@ class FleetMembershipPlan:
 
     is_fleet_live: bool
     """Whether any agent is installed. A live fleet changes one cluster at a time."""
-    clusters_to_install: tuple[str, ...]
+    clusters_not_yet_installed: tuple[str, ...]
     """The clusters whose installation is missing or incomplete."""
     clusters_joining_etcd: tuple[str, ...]
     """The clusters whose member joins a running etcd, instead of founding one."""
@@ -82,7 +82,7 @@ def plan_changes(
     )
     return FleetMembershipPlan(
         is_fleet_live=is_live,
-        clusters_to_install=added,
+        clusters_not_yet_installed=added,
         clusters_joining_etcd=joining_etcd,
         removed_clusters=removed,
     )
@@ -115,7 +115,7 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMem
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in state_by_cluster.items()}
     for spec in fleet.clusters:
-        if spec.name in plan.clusters_to_install:
+        if spec.name in plan.clusters_not_yet_installed:
             parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
             parts += ["managers", "DNS nodes"] if spec.control_plane else []
             yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"

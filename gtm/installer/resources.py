@@ -126,9 +126,9 @@ def zone_resource(
 
 
 def obsolete_witnesses(
-    fleet: FleetFile, stored_resources: Sequence[Manifest], cluster_filter: Collection[str]
+    fleet: FleetFile, stored_resources: Sequence[Manifest], cluster_names: Collection[str]
 ) -> list[str]:
-    """Return the stored Witnesses of `cluster_filter` whose pods are no longer part of the fleet."""
+    """Return the stored Witnesses of `cluster_names` whose pods are no longer part of the fleet."""
     desired = {
         name
         for spec in fleet.control_plane_clusters
@@ -137,7 +137,7 @@ def obsolete_witnesses(
     }
     names = {resource["metadata"]["name"] for resource in stored_resources if resource["kind"] == "Witness"}
     matches = (_WITNESS_NAME.fullmatch(name) for name in sorted(names - desired))
-    return [match[0] for match in matches if match and match["cluster"] in cluster_filter]
+    return [match[0] for match in matches if match and match["cluster"] in cluster_names]
 
 
 def _witnesses(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> list[Manifest]:

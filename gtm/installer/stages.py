@@ -66,7 +66,9 @@ async def _issue_identities(installation: Installation) -> None:
 async def _install_control_plane(installation: Installation) -> None:
     plan = installation.plan
     sites = [cluster for cluster in installation.clusters if cluster.spec.control_plane]
-    new_sites = [site for site in sites if site.name in plan.clusters_to_install or not plan.is_fleet_live]
+    new_sites = [
+        site for site in sites if site.name in plan.clusters_not_yet_installed or not plan.is_fleet_live
+    ]
     await resume_upgrade(installation)
     # Founding members need each other for a quorum, so none is awaited before all are installed.
     await in_parallel(

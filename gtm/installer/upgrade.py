@@ -60,9 +60,9 @@ def etcd_peers_to_await(
 
 
 async def _record_unverified_upgrade(
-    installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
+    installation: Installation, cluster_to_upgrade: ClusterClient, release: ReleaseDefinition
 ) -> None:
     if installation.known_incidents is None:
         installation.known_incidents = await installation.api.known_incidents()
     unverified = UnverifiedUpgrade(release=release.name, known_incidents=installation.known_incidents)
-    await installation.save_record(cluster, unverified)
+    await installation.save_record(cluster_to_upgrade, unverified)

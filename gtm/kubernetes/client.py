@@ -246,7 +246,7 @@ def _decode(
         raise KubernetesApiError(status_code, f"{path}: unexpected response: {error}") from error
 
 
-def check_access(kubeconfig: Path | None, environment: Mapping[str, str]) -> None:
+def check_kubeconfig_or_in_cluster(kubeconfig: Path | None, environment: Mapping[str, str]) -> None:
     """Raise ConfigError if there is neither a readable kubeconfig nor a service account."""
     if kubeconfig is not None:
         try:

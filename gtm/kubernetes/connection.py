@@ -22,7 +22,7 @@ from gtm.kubernetes.kubeconfig import (
     Credential,
     CredentialsError,
     KubernetesApiServer,
-    read_config,
+    read_kubeconfig_or_in_cluster,
 )
 from gtm.kubernetes.plugins import CachedCredentialPlugin, open_plugin
 
@@ -56,7 +56,7 @@ class Connections:
         """Read all files. A failed reload keeps the last good result; a failed first read raises."""
         self._read_at = asyncio.get_running_loop().time()
         try:
-            config = read_config(self._kubeconfig, self._context_name, self._config)
+            config = read_kubeconfig_or_in_cluster(self._kubeconfig, self._context_name, self._config)
             if config != self._config:
                 _check_tls(config)
         except CredentialsError as error:

@@ -92,7 +92,7 @@ class ClientConfig:
         return self.auth_plugin is None and self.credential == Credential()
 
 
-def read_config(
+def read_kubeconfig_or_in_cluster(
     kubeconfig: Path | None, context_name: str | None, previous: ClientConfig | None
 ) -> ClientConfig:
     """Read a kubeconfig, or the pod's service account if `kubeconfig` is None. Raises CredentialsError.

@@ -49,7 +49,7 @@ def default_lab_dir() -> Path:
     return Path(tempfile.gettempdir()) / f"gtm-lab-{os.getuid()}"
 
 
-class ExitRecord(msgspec.Struct, frozen=True, kw_only=True):
+class UnexpectedExitRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A line of `exits.jsonl`: a process that ended unexpectedly. A negative `returncode` is a signal."""
 
     name: str
@@ -59,16 +59,16 @@ class ExitRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The path of the process's log file."""
 
 
-def record_exit(lab_dir: Path, record: ExitRecord) -> None:
+def record_exit(lab_dir: Path, record: UnexpectedExitRecord) -> None:
     """Add an unexpected exit to the lab's directory, where `gtm lab status` finds it."""
     with (lab_dir / "exits.jsonl").open("ab") as file:
         file.write(msgspec.json.encode(record) + b"\n")
 
 
-def read_exits(lab_dir: Path) -> list[ExitRecord]:
+def read_exits(lab_dir: Path) -> list[UnexpectedExitRecord]:
     """Return the unexpected exits of the lab in `lab_dir`, oldest first."""
     try:
-        return msgspec.json.Decoder(ExitRecord).decode_lines((lab_dir / "exits.jsonl").read_bytes())
+        return msgspec.json.Decoder(UnexpectedExitRecord).decode_lines((lab_dir / "exits.jsonl").read_bytes())
     except FileNotFoundError:
         return []
 

@@ -21,7 +21,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
-from gtm.lab.context import ExitRecord, LabContext, process_start_time, record_exit
+from gtm.lab.context import LabContext, UnexpectedExitRecord, process_start_time, record_exit
 from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.kept_logs import copy_logs
@@ -145,7 +145,7 @@ class Lab:
 
     def _report_exit(self, process_exit: ProcessExit) -> None:
         self._on_progress(process_exit.summary)
-        record = ExitRecord(
+        record = UnexpectedExitRecord(
             name=process_exit.name,
             returncode=process_exit.returncode,
             summary=process_exit.summary,
@@ -262,7 +262,7 @@ class Lab:
             if sidecar.inbound_port:
                 port = sidecar.application_port
                 app = BackendLayout(name=sidecar.workload, zone="a", addresses=("127.0.0.1",), port=port)
-                await self.start_backend(cluster, app, role="workload")
+                await self.start_backend(cluster, app, process_role="workload")
 
     async def _launch_envoy(self, name: str, site: str, role: str, bootstrap: Path) -> None:
         command = [
@@ -278,12 +278,12 @@ class Lab:
         await self._launch(name, site, role, command)
 
     async def start_backend(
-        self, cluster: ClusterLayout, backend: BackendLayout, role: str = "backend"
+        self, cluster: ClusterLayout, backend: BackendLayout, process_role: str = "backend"
     ) -> None:
         endpoints = [f"{address}:{backend.port}" for address in backend.addresses]
         command = [sys.executable, "-m", "gtm.lab.backend", "--cluster", cluster.name, "--zone", backend.zone]
         command += ["--control", str(self.paths.backend_control(backend.name))]
-        await self._launch(backend.name, cluster.name, role, [*command, *endpoints])
+        await self._launch(backend.name, cluster.name, process_role, [*command, *endpoints])
 
     async def start_load(self) -> None:
         """Start the load process; it writes to the request log."""

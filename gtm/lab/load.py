@@ -21,7 +21,7 @@ from typing import Any, TextIO
 import aiohttp
 import msgspec
 
-from gtm.lab.stub_resolver import StubResolver
+from gtm.lab.stub_resolver import LabClientResolver
 from gtm.model.ids import (
     ClusterName,
     DnsName,
@@ -124,7 +124,7 @@ class LoadGenerator:
         self._tls = ssl.create_default_context(cafile=config.ca_file)
         self._avoid_until: dict[str, float] = {}
         self._pending: set[asyncio.Task[None]] = set()
-        self._resolvers: dict[str, StubResolver] = {}
+        self._resolvers: dict[str, LabClientResolver] = {}
 
     async def run(self) -> None:
         """Run every source at its rate. Requests in flight at the end are still recorded."""
@@ -238,9 +238,9 @@ class LoadGenerator:
 
         return look_up
 
-    def _resolver(self, source_address: str) -> StubResolver:
+    def _resolver(self, source_address: str) -> LabClientResolver:
         return self._resolvers.setdefault(
-            source_address, StubResolver(source_address, self._config.nameservers)
+            source_address, LabClientResolver(source_address, self._config.nameservers)
         )
 
     def _recently_failed_last(self, gateway_urls: list[str]) -> list[str]:

@@ -30,7 +30,7 @@ class StubReply:
     error: str = ""
 
 
-class StubResolver:
+class LabClientResolver:
     """One client's resolver, bound to the client's source address."""
 
     def __init__(self, source_address: str, nameservers: Sequence[str]) -> None:

@@ -22,12 +22,12 @@ from gtm.dns.geo.maxmind import GeographyCache
 from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
 from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, svid_matcher_for_kinds
+from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
 from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
 from gtm.manager.node import PlanningNode, serve_http
-from gtm.manager.outputs.sharding import Shard, live_managers, withheld_assignment_messages
+from gtm.manager.outputs.sharding import ManagerShard, live_managers, withheld_assignment_messages
 from gtm.manager.outputs.xds import AssignmentOutput, assignment_view_name
 from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
 from gtm.manager.outputs.xds_placement import PlacementService
@@ -59,8 +59,8 @@ def identity_sources(settings: ManagerSettings) -> list[WorkloadSource]:
         endpoint.identity for endpoint in settings.bundle_endpoints if endpoint.identity is not None
     ]
     identities = [
-        (settings.identity, svid_matcher_for_kinds(MANAGER, DNS)),
-        *((identity, svid_matcher_for_kinds(BUNDLE)) for identity in endpoint_identities),
+        (settings.identity, own_svid_selector(MANAGER, DNS)),
+        *((identity, own_svid_selector(BUNDLE)) for identity in endpoint_identities),
     ]
     return [
         WorkloadSource(identity.spire.socket, {identity.dir: matcher}, identity.spire.timeout)
@@ -93,9 +93,11 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         geography_file = GeographyCache()  # shared, because a large file is slow to read
         self._assignments = None
         if settings.xds:
-            shard = Shard(manager_name=settings.name, max_standby_clusters=settings.xds.standby_assignments)
+            shard = ManagerShard(
+                manager_name=settings.name, max_standby_clusters=settings.xds.standby_assignments
+            )
             self._assignments = AssignmentOutput(
-                self._snapshots, registry, geography_file=geography_file, shard=shard
+                self._snapshots, registry, geography_cache=geography_file, shard=shard
             )
         super().__init__(
             settings,
@@ -105,7 +107,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             identity=self._identity,
             saved_world=self._saved_world,
             assignment_output=self._assignments,
-            geography_file=geography_file,
+            geography_cache=geography_file,
         )
         self._saver = WorldSaver(self._world_file, self._follower, registry)
         self._xds = self._make_xds(settings.xds) if settings.xds else None

@@ -27,7 +27,7 @@ class DnsService:
         *,
         state_age_s: Callable[[], float],
         is_etcd_connected: Callable[[], bool],
-        geography_file: GeographyCache | None,
+        geography_cache: GeographyCache | None,
     ) -> None:
         dns = settings.dns
         assert dns is not None
@@ -57,7 +57,7 @@ class DnsService:
             registry,
             state_age_s=state_age_s,
             alias_resolvers=[address.pair for address in dns.resolvers],
-            geography_file=geography_file,
+            geography_cache=geography_cache,
             dnssec_key_dir=dns.dnssec.keys,
             local_answers=self.local_answers,
             secondaries=self._secondaries,

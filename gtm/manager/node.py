@@ -26,7 +26,7 @@ from gtm.dns.publish.lease import FLEET, PublisherIdentity
 from gtm.manager.dns_service import DnsService
 from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
-from gtm.manager.outputs.observe_filter import ObserveFilter, observed_services
+from gtm.manager.outputs.observe_filter import ObserveFilter, observe_only_services
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.loop import Planner, PlanOutput
 from gtm.manager.planning.world_cache import SavedWorld
@@ -57,10 +57,10 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger()
 
-Settings = TypeVar("Settings", bound=ManagerSettings | StandaloneSettings)
+NodeSettings = TypeVar("NodeSettings", bound=ManagerSettings | StandaloneSettings)
 
 
-class PlanningNode(ABC, Generic[Settings]):
+class PlanningNode(ABC, Generic[NodeSettings]):
     """A process that plans from `store`. Implements gtm.control.manager_protocol.Manager for the API.
 
     With `is_manager` it also runs publications, audit retention and drills. `saved_world` is served until the
@@ -69,7 +69,7 @@ class PlanningNode(ABC, Generic[Settings]):
 
     def __init__(
         self,
-        settings: Settings,
+        settings: NodeSettings,
         store: Store,
         registry: CollectorRegistry,
         *,
@@ -77,12 +77,12 @@ class PlanningNode(ABC, Generic[Settings]):
         identity: "IdentityFiles | None" = None,
         saved_world: SavedWorld | None = None,
         assignment_output: "AssignmentOutput | None" = None,
-        geography_file: GeographyCache | None = None,
+        geography_cache: GeographyCache | None = None,
     ) -> None:
         self.name = settings.name
         self.heartbeat_s = settings.witness.heartbeat
         self.store = store
-        self._settings: Settings = settings
+        self._settings: NodeSettings = settings
         self._registry = registry
         self._is_manager = is_manager
         self._witness_identity = identity
@@ -96,7 +96,7 @@ class PlanningNode(ABC, Generic[Settings]):
         self._follower.change_callbacks.append(self._witness.checker.on_state_change)
         self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
         self._assignments = assignment_output
-        self._dns = self._make_dns(geography_file) if settings.dns else None
+        self._dns = self._make_dns(geography_cache) if settings.dns else None
         self._answers = self._dns.answers if self._dns else None
         self.incident_tracker = IncidentTracker(self)
         self._elections = leading_gauge(registry)
@@ -181,7 +181,7 @@ class PlanningNode(ABC, Generic[Settings]):
             findings |= dict.fromkeys(self._publications.findings)
         findings |= dict.fromkeys(check_ingress_hosts(self.world))
         observed = sorted(
-            map(str, observed_services(self.world, observe_by_default=self._settings.mode == "observe"))
+            map(str, observe_only_services(self.world, observe_by_default=self._settings.mode == "observe"))
         )
         if observed:
             names = ", ".join(observed[:5]) + (f" and {len(observed) - 5} more" if len(observed) > 5 else "")
@@ -264,14 +264,14 @@ class PlanningNode(ABC, Generic[Settings]):
             registry=self._registry,
         )
 
-    def _make_dns(self, geography_file: GeographyCache | None) -> DnsService:
+    def _make_dns(self, geography_cache: GeographyCache | None) -> DnsService:
         return DnsService(
             self._settings,
             self._witness,
             self._registry,
             state_age_s=self.state_age_s,
             is_etcd_connected=lambda: self._follower.connected,
-            geography_file=geography_file,
+            geography_cache=geography_cache,
         )
 
     def _make_publications(self) -> PublicationOutput:

@@ -20,7 +20,7 @@ from gtm.dns.config import (
     ServerOptions,
     TcpLimits,
 )
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.model.document_base import Label
 from gtm.model.ids import Cidr
 from gtm.model.syntax.quantity import Duration
@@ -203,7 +203,7 @@ class DnsSettings(SettingsPart):
             tls=self._tls_options(),
             proxied=self._proxied_options(),
             compiled_loop=self.compiled_loop,
-            rates=RateLimits(**self.rate_limits.model_dump()),
+            rates=ResponseRateLimits(**self.rate_limits.model_dump()),
             tcp=TcpLimits(
                 connections=tcp.connections, per_client=tcp.per_client, idle_s=tcp.idle, query_s=tcp.query
             ),

@@ -34,7 +34,7 @@ class CaptureRules:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterService:
+class ExportedKubernetesService:
     """The fields of an exported Kubernetes Service that interception needs."""
 
     key: ServiceKey

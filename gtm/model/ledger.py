@@ -18,11 +18,11 @@ from gtm.model.impairment import Impairment, PlanTimeAndPenalty
 
 LastProbeRoundByWitness = dict[WitnessName, ProbeRound]
 """The last completed probe round, by witness name."""
-GatewayAndSide = str
+GatewayAndSideText = str
 """One listener of one gateway, as `<gateway>/<side>`."""
 SourceClusterName = str
 """The name of a cluster that sends traffic to this one."""
-ClusterAndSide = str
+ClusterAndSideText = str
 """`<cluster>/<side>`, where the side is `ingress`, `public` or `local`."""
 PercentHundredthsBySourceAndCluster = dict[SourceName, dict[ClusterName, int]]
 """Shares in hundredths of a percent, by source (`cluster:eu`) and then by cluster."""
@@ -69,7 +69,7 @@ class ClusterLedger(msgspec.Struct, frozen=True, kw_only=True):
     lost: Withdrawal | None = None
     """The vote that removed the whole cluster after its heartbeat stopped, or None."""
     sides: dict[SideName, Withdrawal] = {}
-    gateways: dict[GatewayAndSide, Withdrawal] = {}
+    gateways: dict[GatewayAndSideText, Withdrawal] = {}
     links: dict[SourceClusterName, Withdrawal] = {}
 
 
@@ -107,12 +107,12 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     - `impaired`: by cluster, the state of a gray failure and the step that its shift has reached.
     """
 
-    out: dict[ClusterAndSide, OutOfRotation] = {}
-    returned: dict[ClusterAndSide, PlanTime] = {}
-    penalty: dict[ClusterAndSide, PlanTimeAndPenalty] = {}
-    held: dict[ClusterAndSide, WholePercent] = {}
+    out: dict[ClusterAndSideText, OutOfRotation] = {}
+    returned: dict[ClusterAndSideText, PlanTime] = {}
+    penalty: dict[ClusterAndSideText, PlanTimeAndPenalty] = {}
+    held: dict[ClusterAndSideText, WholePercent] = {}
     declined: PlanTimeByCluster = {}
-    drains: dict[ClusterAndSide, DrainStartStepAndInterval] = {}
+    drains: dict[ClusterAndSideText, DrainStartStepAndInterval] = {}
     settled: BudgetedShares | msgspec.UnsetType = msgspec.UNSET
     failed: tuple[TargetAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET

@@ -14,7 +14,7 @@ PortName = str
 """The name of a Service port."""
 ExportingClusterName = str
 """The name of a cluster that exports the service."""
-GatewayPortOrZero = int
+DedicatedPortOrZero = int
 """A dedicated gateway port, or 0 for routing by host."""
 
 
@@ -64,7 +64,7 @@ class ImportedPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     name: str = ""
     transport: str = "TCP"
     app_protocol: str = ""
-    at: GatewayPortOrZero | None = None
+    at: DedicatedPortOrZero | None = None
     """The dedicated gateway port, 0 for routing by host, or None if gateways do not serve the port."""
 
 

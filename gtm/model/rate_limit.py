@@ -37,7 +37,7 @@ class RateLimitRule:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ServiceLimits:
+class ServiceRateLimits:
     """All rate limits of a service, and the response to a request that exceeds any of them."""
 
     limits: tuple[RateLimitRule, ...] = ()

@@ -54,41 +54,43 @@ class AttributeMatch:
 class All:
     """Matches if every part matches. Without parts, it always matches."""
 
-    conditions: tuple["Condition", ...] = ()
+    conditions: tuple["AccessCondition", ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class AnyOf:
     """Matches if any part matches. Without parts, it never matches."""
 
-    conditions: tuple["Condition", ...] = ()
+    conditions: tuple["AccessCondition", ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
     """Matches if the part does not."""
 
-    condition: "Condition"
+    condition: "AccessCondition"
 
 
-Condition = AttributeMatch | All | AnyOf | Not
+AccessCondition = AttributeMatch | All | AnyOf | Not
 ALWAYS = All()
 NEVER = AnyOf()
 _CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-service-cluster"})
 """Headers in which the ingress listener records the caller."""
 
 
-def all_of_conditions(conditions: Iterable[Condition]) -> Condition:
+def all_of_conditions(conditions: Iterable[AccessCondition]) -> AccessCondition:
     """Return the simplified conjunction of the parts."""
     return _combine_simplified(All, conditions)
 
 
-def any_of_conditions(conditions: Iterable[Condition]) -> Condition:
+def any_of_conditions(conditions: Iterable[AccessCondition]) -> AccessCondition:
     """Return the simplified disjunction of the parts."""
     return _combine_simplified(AnyOf, conditions)
 
 
-def _combine_simplified(combinator: type[All | AnyOf], conditions: Iterable[Condition]) -> Condition:
+def _combine_simplified(
+    combinator: type[All | AnyOf], conditions: Iterable[AccessCondition]
+) -> AccessCondition:
     """Combine parts. An empty part of the same kind is dropped, and one of the other kind is the result."""
     operands = []
     for condition in conditions:
@@ -99,7 +101,7 @@ def _combine_simplified(combinator: type[All | AnyOf], conditions: Iterable[Cond
     return operands[0] if len(operands) == 1 else combinator(tuple(operands))
 
 
-def negate_condition(condition: Condition) -> Condition:
+def negate_condition(condition: AccessCondition) -> AccessCondition:
     """Return the simplified negation of a condition."""
     if condition in (ALWAYS, NEVER):
         return NEVER if condition == ALWAYS else ALWAYS
@@ -107,8 +109,8 @@ def negate_condition(condition: Condition) -> Condition:
 
 
 def restrict_checks(
-    condition: Condition, attribute: RequestAttribute, precondition: Condition = NEVER
-) -> Condition:
+    condition: AccessCondition, attribute: RequestAttribute, precondition: AccessCondition = NEVER
+) -> AccessCondition:
     """Simplify a condition, given that checks of one attribute can match only if `precondition` does."""
     if isinstance(condition, AttributeMatch):
         return all_of_conditions([condition, precondition]) if condition.attribute is attribute else condition
@@ -118,7 +120,7 @@ def restrict_checks(
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
-def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
+def _tests_attribute(condition: AccessCondition, attribute: RequestAttribute) -> bool:
     if isinstance(condition, AttributeMatch):
         return condition.attribute is attribute
     if isinstance(condition, Not):
@@ -127,8 +129,8 @@ def _tests_attribute(condition: Condition, attribute: RequestAttribute) -> bool:
 
 
 def resolve_unknown_checks(
-    condition: Condition, is_unknown: Callable[[AttributeMatch], bool], *, favor_overall_match: bool
-) -> Condition:
+    condition: AccessCondition, is_unknown: Callable[[AttributeMatch], bool], *, favor_overall_match: bool
+) -> AccessCondition:
     """Simplify a condition by resolving each unknown check in favour of a match, or against one."""
     if isinstance(condition, AttributeMatch):
         if not is_unknown(condition):
@@ -162,7 +164,7 @@ class AccessPolicy:
     """One authorization policy: the `namespace/name` of its resource, and its condition."""
 
     name: str
-    condition: Condition
+    condition: AccessCondition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -322,7 +324,7 @@ class ServiceSecurity:
         )
 
     def _with_restricted_checks(
-        self, attribute: RequestAttribute, precondition: Condition = NEVER
+        self, attribute: RequestAttribute, precondition: AccessCondition = NEVER
     ) -> "ServiceSecurity":
         if not any(
             _tests_attribute(policy.condition, attribute)

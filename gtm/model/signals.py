@@ -31,7 +31,7 @@ HANG_WINDOW_S = 14.0
 SHARDS = 16
 """The number of keys over which a cluster's signals are spread."""
 
-RequestOriginName = str
+CallerClassName = str
 """The value of a `CallerClass`."""
 AttemptsAndErrors = tuple[int, int]
 """The number of attempts, and the number of those that failed."""
@@ -66,7 +66,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     window_s: float
     errors: int = 0
     latency: tuple[CountPerLatencyBucket, ...] = ()
-    callers: dict[RequestOriginName, AttemptsAndErrors] = {}
+    callers: dict[CallerClassName, AttemptsAndErrors] = {}
     subsets: dict[SubsetName, "Signal"] = {}
     errors_subsided: bool = False
     after_recovery: bool = False

@@ -20,7 +20,7 @@ SecondaryAddress = str
 """The address of a secondary DNS server."""
 TargetKey = str
 """A target's `key`, or an external gateway's address."""
-IpAddress = str
+IpAddressOrUnresolved = str
 """An IP address, or `UNRESOLVED`."""
 QueryCount = int
 """A number of DNS queries."""
@@ -126,4 +126,4 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     has an entry for each address that it resolved to. A target without a result yet is left out.
     """
 
-    targets: dict[TargetKey, dict[IpAddress, AddressVote]] = {}
+    targets: dict[TargetKey, dict[IpAddressOrUnresolved, AddressVote]] = {}

@@ -12,10 +12,10 @@ from gtm.model.document import Cluster, WorkloadIdentity
 from gtm.model.ids import TrustDomainName
 from gtm.model.security import (
     NEVER,
+    AccessCondition,
     AccessPolicy,
     All,
     AttributeMatch,
-    Condition,
     Not,
     RequestAttribute,
     ServiceSecurity,
@@ -27,7 +27,7 @@ from gtm.model.security import (
 CLUSTER_LOCAL = "cluster.local"
 """In a policy, this trust domain names the workloads of every cluster in the fleet."""
 
-IdentityMatchReplacer = Callable[[AttributeMatch, bool], Condition]
+IdentityMatchReplacer = Callable[[AttributeMatch, bool], AccessCondition]
 """Replaces an identity check. The flag is true if a match helps the caller, and false if it harms."""
 
 _GATEWAY_PATTERN = re.compile(r"^spiffe://[^/]+/gtm/|\*/?(gtm/)?gateway/")
@@ -95,8 +95,8 @@ def replace_identity_checks(
 
 
 def _replace_checks(
-    condition: Condition, replace_check: IdentityMatchReplacer, *, match_allows: bool
-) -> Condition:
+    condition: AccessCondition, replace_check: IdentityMatchReplacer, *, match_allows: bool
+) -> AccessCondition:
     if isinstance(condition, AttributeMatch):
         return (
             replace_check(condition, match_allows)
@@ -135,7 +135,7 @@ def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> Servic
     if trust is None or not trust.enforce:
         return security.for_unknown_caller()
 
-    def bind(check: AttributeMatch, match_allows: bool) -> Condition:
+    def bind(check: AttributeMatch, match_allows: bool) -> AccessCondition:
         gateway = (
             NEVER
             if match_allows and not names_gateway(check)

@@ -49,8 +49,8 @@ from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import Signal, SignalReport
 from gtm.model.vote import TargetVotes, Vantage, WitnessHeartbeat
 
-Kind = TypeVar(
-    "Kind",
+DocumentType = TypeVar(
+    "DocumentType",
     Cluster,
     Witness,
     GlobalService,
@@ -282,7 +282,7 @@ class World:
             )
         return [witnesses[name] for name in sorted(witnesses)]
 
-    def _sorted_documents(self, kind: type[Kind]) -> list[Kind]:
+    def _sorted_documents(self, kind: type[DocumentType]) -> list[DocumentType]:
         documents = self._by_kind.get(kind)
         if documents is None:
             by_key = self.documents_of(kind)

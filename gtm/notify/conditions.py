@@ -32,7 +32,7 @@ class ConditionKind(StrEnum):
     ADDRESS = "address"
 
 
-class AlertCondition(NamedTuple):
+class ClusterAlertCondition(NamedTuple):
     """One kind of trouble in one cluster. `address` is set for a single failing address."""
 
     trouble: ConditionKind
@@ -40,7 +40,7 @@ class AlertCondition(NamedTuple):
     address: str = ""
 
 
-ServicesByAlertCondition = Mapping[AlertCondition, frozenset[str]]
+ServicesByAlertCondition = Mapping[ClusterAlertCondition, frozenset[str]]
 """The affected services of each condition."""
 _NONE: frozenset[str] = frozenset()
 _OVERRIDES = (Reason.DRAINED, Reason.FORCED_DOWN)
@@ -64,14 +64,14 @@ _WORDING = {
 }
 
 
-class AlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
+class FleetAlertConditions(msgspec.Struct, frozen=True, kw_only=True):
     """The conditions at `plan_time`, and those that began or ended but are in no message yet."""
 
     plan_time: PlanTime
     active: ServicesByAlertCondition = {}
     unreported_began: ServicesByAlertCondition = {}
     unreported_ended: ServicesByAlertCondition = {}
-    reasons: Mapping[AlertCondition, tuple[str, ...]] = {}
+    reasons: Mapping[ClusterAlertCondition, tuple[str, ...]] = {}
     """Why conditions began, recorded at once because the plan forgets it when they end."""
 
     def unreported_by_cluster(self) -> dict[str, list[object]]:
@@ -85,7 +85,7 @@ class AlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
         return by_cluster
 
 
-def track_conditions(before: AlertConditionState, world: World, plan: RoutingPlan) -> AlertConditionState:
+def track_conditions(before: FleetAlertConditions, world: World, plan: RoutingPlan) -> FleetAlertConditions:
     """Add the changes since `before`. Returns `before` itself if there are none."""
     active, failed_since = _conditions(world, plan, before)
     began = dict(before.unreported_began)
@@ -106,16 +106,16 @@ def track_conditions(before: AlertConditionState, world: World, plan: RoutingPla
             ended[condition] = ended.get(condition, _NONE) | recovered
     if not changed:
         return before
-    return AlertConditionState(
+    return FleetAlertConditions(
         plan_time=world.clock, active=active, unreported_began=began, unreported_ended=ended, reasons=reasons
     )
 
 
 def take_cluster_messages(
-    condition_state: AlertConditionState, cluster: str, plan: RoutingPlan
-) -> tuple[AlertConditionState, list[NotificationMessage]]:
+    condition_state: FleetAlertConditions, cluster: str, plan: RoutingPlan
+) -> tuple[FleetAlertConditions, list[NotificationMessage]]:
     """Return the changes without one cluster's, and that cluster's messages. They end with its state now."""
-    out_of_rotation = AlertCondition(ConditionKind.OUT, cluster)
+    out_of_rotation = ClusterAlertCondition(ConditionKind.OUT, cluster)
     failed_over = _NONE.union(
         *(
             conditions.get(out_of_rotation, _NONE)
@@ -185,29 +185,31 @@ def _message(
 
 
 def _conditions(
-    world: World, plan: RoutingPlan, before: AlertConditionState
+    world: World, plan: RoutingPlan, before: FleetAlertConditions
 ) -> tuple[ServicesByAlertCondition, ServicesByAlertCondition]:
     """Return the current conditions, and the failovers since `before`, even those that are over."""
-    active = defaultdict[AlertCondition, set[str]](set)
-    failed = defaultdict[AlertCondition, set[str]](set)
+    active = defaultdict[ClusterAlertCondition, set[str]](set)
+    failed = defaultdict[ClusterAlertCondition, set[str]](set)
     for key, ledger in world.service_ledgers.items():
         if (name := str(key)) not in plan.services:
             continue
         for cluster_and_listener, out_of_rotation in ledger.out.items():
-            out = AlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])
+            out = ClusterAlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])
             # An override is no failure, but a failed cluster that is then drained has not recovered.
             if out_of_rotation.reason not in _OVERRIDES or name in before.active.get(out, _NONE):
                 active[out].add(name)
         # A flap penalty has the time of the last failure, and outlasts it by several minutes.
         for cluster_and_listener, (failed_at, _) in ledger.penalty.items():
             if before.plan_time < failed_at <= world.clock:
-                failed[AlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(name)
+                failed[ClusterAlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(
+                    name
+                )
         for address in ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):
-                active[AlertCondition(ConditionKind.ADDRESS, cluster, address)].add(name)
+                active[ClusterAlertCondition(ConditionKind.ADDRESS, cluster, address)].add(name)
         for cluster, impairment in (ledger.impaired or {}).items():
             if impairment.is_confirmed:
-                active[AlertCondition(ConditionKind.IMPAIRED, cluster)].add(name)
+                active[ClusterAlertCondition(ConditionKind.IMPAIRED, cluster)].add(name)
     return (
         {condition: frozenset(names) for condition, names in active.items()},
         {condition: frozenset(names) for condition, names in failed.items()},
@@ -227,7 +229,7 @@ def _cluster_of(failed_destination_id: str, service: str, world: World, plan: Ro
     return ""
 
 
-def _still_declared(condition: AlertCondition, service: str, world: World, plan: RoutingPlan) -> bool:
+def _still_declared(condition: ClusterAlertCondition, service: str, world: World, plan: RoutingPlan) -> bool:
     """Return False if the condition ended only because its service, cluster or address was deleted."""
     if service not in plan.services or condition.cluster not in plan.services[service].clusters:
         return False
@@ -235,7 +237,7 @@ def _still_declared(condition: AlertCondition, service: str, world: World, plan:
 
 
 def _explain_condition(
-    condition: AlertCondition, affected_services: frozenset[str], plan: RoutingPlan
+    condition: ClusterAlertCondition, affected_services: frozenset[str], plan: RoutingPlan
 ) -> Iterator[str]:
     """Yield the plan's own sentences for the first few services."""
     for name in sorted(affected_services)[:_MAX_EXPLAINED]:

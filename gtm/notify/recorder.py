@@ -18,7 +18,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import AlertConditionState, take_cluster_messages, track_conditions
+from gtm.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
 from gtm.notify.drills import DrillResults
 from gtm.notify.incidents import IncidentAnnouncer
 from gtm.notify.message import Notification, NotificationMessage
@@ -80,7 +80,7 @@ class Recorder:
         self._incidents: dict[str, OpenIncident] = {}
         self._head: NotificationCheckpoint | None = None
         self._head_revision = 0
-        self._changes = AlertConditionState(plan_time=0.0)
+        self._changes = FleetAlertConditions(plan_time=0.0)
         self._unchanged_inputs: tuple[object, ...] = ()
         self._groups: dict[str, tuple[list[object], float, float]] = {}
         """By cluster: its waiting changes, and when the first and the last of them were seen."""
@@ -127,7 +127,7 @@ class Recorder:
     async def _add_incidents(
         self,
         world: World,
-        condition_state: AlertConditionState,
+        condition_state: FleetAlertConditions,
         messages: list[NotificationMessage],
         *,
         is_plan_settled: bool,
@@ -150,7 +150,7 @@ class Recorder:
             monotonic_s=now,
         )
 
-    def _due_clusters(self, condition_state: AlertConditionState, *, is_plan_settled: bool) -> list[str]:
+    def _due_clusters(self, condition_state: FleetAlertConditions, *, is_plan_settled: bool) -> list[str]:
         now = self._clock()
         wait_s = self._settings.group_wait
         groups = {}
@@ -167,7 +167,7 @@ class Recorder:
     async def _append(
         self,
         head: NotificationCheckpoint,
-        condition_state: AlertConditionState,
+        condition_state: FleetAlertConditions,
         incidents: dict[str, OpenIncident],
         messages: list[NotificationMessage],
     ) -> None:
@@ -216,7 +216,7 @@ class Recorder:
             head = NotificationCheckpoint(
                 sequence=max([0, *map(sequence_of, logged), *delivered]),
                 position=Position(world.position.epoch, world.position.revision - 1),
-                changes=pack_condition_state(AlertConditionState(plan_time=world.clock)),
+                changes=pack_condition_state(FleetAlertConditions(plan_time=world.clock)),
                 rollouts=last_events(world),
                 drills_revision=listing.revision,
             )

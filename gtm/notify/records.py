@@ -9,7 +9,7 @@ import msgspec
 from gtm.model.ids import DrillId, PlanTime, Position, ProcessInstanceId, ServiceName, UnixTime, WitnessName
 from gtm.model.incident import Incident
 from gtm.model.vote import SecondaryAddress
-from gtm.notify.conditions import AlertCondition, AlertConditionState, ServicesByAlertCondition
+from gtm.notify.conditions import ClusterAlertCondition, FleetAlertConditions, ServicesByAlertCondition
 from gtm.store import keys
 from gtm.store.protocol import Entry
 
@@ -18,14 +18,16 @@ INCIDENTS = keys.NOTIFICATIONS + "incidents"
 LOG = keys.NOTIFICATIONS + "log/"
 CURSORS = keys.NOTIFICATIONS + "cursors/"
 _T = TypeVar("_T")
-_Rows = tuple[tuple[AlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...]
+_ServiceMasksByCondition = tuple[
+    tuple[ClusterAlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...
+]
 
 RunIdAndEventNumber = tuple[str, int]
 """The ID of a rollout run, and the number of its last recorded event."""
 
 
 class StoredAlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
-    """`AlertConditionState`, with each set of services as a hexadecimal bit mask over `services`.
+    """`FleetAlertConditions`, with each set of services as a hexadecimal bit mask over `services`.
 
     Lists of names would exceed etcd's request size when many clusters fail together.
     """
@@ -33,10 +35,10 @@ class StoredAlertConditionState(msgspec.Struct, frozen=True, kw_only=True):
     clock: PlanTime
     """The plan time at which the conditions were evaluated."""
     services: tuple[str, ...] = ()
-    active: _Rows = ()
-    began: _Rows = ()
-    ended: _Rows = ()
-    reasons: tuple[tuple[AlertCondition, tuple[str, ...]], ...] = ()
+    active: _ServiceMasksByCondition = ()
+    began: _ServiceMasksByCondition = ()
+    ended: _ServiceMasksByCondition = ()
+    reasons: tuple[tuple[ClusterAlertCondition, tuple[str, ...]], ...] = ()
 
 
 class NotificationCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,7 +115,7 @@ def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
         return None
 
 
-def pack_condition_state(condition_state: AlertConditionState) -> StoredAlertConditionState:
+def pack_condition_state(condition_state: FleetAlertConditions) -> StoredAlertConditionState:
     affected = (
         *condition_state.active.values(),
         *condition_state.unreported_began.values(),
@@ -122,7 +124,7 @@ def pack_condition_state(condition_state: AlertConditionState) -> StoredAlertCon
     services = sorted({name for names in affected for name in names})
     bits = {name: 1 << index for index, name in enumerate(services)}
 
-    def rows(conditions: ServicesByAlertCondition) -> _Rows:
+    def rows(conditions: ServicesByAlertCondition) -> _ServiceMasksByCondition:
         return tuple((key, f"{sum(map(bits.__getitem__, conditions[key])):x}") for key in sorted(conditions))
 
     return StoredAlertConditionState(
@@ -135,15 +137,15 @@ def pack_condition_state(condition_state: AlertConditionState) -> StoredAlertCon
     )
 
 
-def unpack_condition_state(stored: StoredAlertConditionState) -> AlertConditionState:
-    def sets(rows: _Rows) -> Mapping[AlertCondition, frozenset[str]]:
+def unpack_condition_state(stored: StoredAlertConditionState) -> FleetAlertConditions:
+    def sets(rows: _ServiceMasksByCondition) -> Mapping[ClusterAlertCondition, frozenset[str]]:
         digits = ((key, reversed(f"{int(mask, 16):b}")) for key, mask in rows)
         return {
             key: frozenset(name for name, bit in zip(stored.services, bits, strict=False) if bit == "1")
             for key, bits in digits
         }
 
-    return AlertConditionState(
+    return FleetAlertConditions(
         plan_time=stored.clock,
         active=sets(stored.active),
         unreported_began=sets(stored.began),

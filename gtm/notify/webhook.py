@@ -60,7 +60,7 @@ class WebhookClient:
         """Return the URL and the signing keys. Raises NotDelivered."""
         settings = self._settings
         url = (
-            _read_setting_file("url_file", settings.url_file, _parse_url)
+            _read_setting_file("url_file", settings.url_file, _validated_webhook_url)
             if settings.url_file
             else settings.url or ""
         )
@@ -99,7 +99,7 @@ class WebhookClient:
             return response.status, response.headers.get("Retry-After")
 
 
-def _parse_url(text: str) -> str:
+def _validated_webhook_url(text: str) -> str:
     url_host(text)
     return text
 

@@ -41,7 +41,7 @@ class FieldChange:
             if max(len(old), len(new)) > _MAX_VALUE_CHARS
             else 0
         )
-        return f"{self.path}: {_truncate(old, start)} -> {_truncate(new, start)}"
+        return f"{self.path}: {_diff_excerpt(old, start)} -> {_diff_excerpt(new, start)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,7 +149,7 @@ def _common_prefix_length(old: Sequence[object], new: Sequence[object]) -> int:
     return next(differing, min(len(old), len(new)))
 
 
-def _truncate(text: str, start_index: int) -> str:
+def _diff_excerpt(text: str, start_index: int) -> str:
     end = start_index + _MAX_VALUE_CHARS
     return ("..." if start_index else "") + text[start_index:end] + ("..." if len(text) > end else "")
 

@@ -88,7 +88,7 @@ def load_documents(text: str) -> tuple[list[Document], list[Finding]]:
 
     If there is an error finding, the caller should not apply the remaining resources.
     """
-    loaded = load_text(text)
+    loaded = load_manifest_text(text)
     return loaded.documents, loaded.findings
 
 
@@ -119,7 +119,7 @@ class LoadedManifest:
         return replace(finding, line=lines[path] if path else source.first_line)
 
 
-def load_text(text: str) -> LoadedManifest:
+def load_manifest_text(text: str) -> LoadedManifest:
     """Like `load_documents`, but keep the positions so that later findings can get line numbers."""
     text_documents, errors = parse_yaml_or_json(text)
     findings = [_error("", error.reason, error.fix_hint, error.line) for error in errors]

@@ -22,13 +22,13 @@ DEADLINE_S = 600.0
 
 
 def track_failures(
-    world: World, service: ServiceKey, record: RolloutRecord, new_version_clusters: Iterable[str]
+    world: World, service: ServiceKey, record: RolloutRecord, wave_serving_clusters: Iterable[str]
 ) -> dict[str, EndpointOutages]:
-    """Return the updated `endpoint_failures` of the waves so far, and of `new_version_clusters`."""
+    """Return the updated `endpoint_failures` of the waves so far, and of `wave_serving_clusters`."""
     now = world.clock
     updated = {}
     previous = {} if record.endpoint_failures is UNSET else record.endpoint_failures
-    for cluster, is_failing in _new_version_failure_states(world, service, record, new_version_clusters):
+    for cluster, is_failing in _new_version_failure_states(world, service, record, wave_serving_clusters):
         failures = previous.get(cluster) or EndpointOutages(count=0, is_failing=False, changed_at=now)
         if is_failing != failures.is_failing:
             count = failures.count + 1 if is_failing else failures.count
@@ -48,7 +48,7 @@ def describe_failures(new_version_outages: EndpointOutages, now: float) -> str:
 
 
 def _new_version_failure_states(
-    world: World, service: ServiceKey, record: RolloutRecord, new_version_clusters: Iterable[str]
+    world: World, service: ServiceKey, record: RolloutRecord, wave_serving_clusters: Iterable[str]
 ) -> Iterator[tuple[str, bool]]:
     """Yield each cluster whose failures would be the new version's own, and whether it is failing.
 
@@ -57,7 +57,7 @@ def _new_version_failure_states(
     reports: Mapping[str, ServiceReport] = world.services.get(service, {})
     started = {name for wave in record.waves[: record.wave + 1] for name in wave.clusters}
     for cluster in sorted(
-        started.union(new_version_clusters).intersection(reports) - _clusters_in_maintenance(world, service)
+        started.union(wave_serving_clusters).intersection(reports) - _clusters_in_maintenance(world, service)
     ):
         old_clusters = [cluster] if record.moves_subsets else record.old_clusters
         _, old_healthy = _count_endpoints(

@@ -53,7 +53,7 @@ def advance(
                 now,
                 message,
             )
-    endpoint_failures = track_failures(world, service, record, observation.new_version_clusters)
+    endpoint_failures = track_failures(world, service, record, observation.wave_serving_clusters)
     updated = _add_observation(
         replace(record, endpoint_failures=endpoint_failures or UNSET),
         observation,

@@ -43,7 +43,7 @@ class RolloutObservation:
     """Why the new version cannot take the step's traffic, or empty."""
     missing_data_reason: str
     """Why there is no data to compare, or empty."""
-    new_version_clusters: Sequence[str] = ()
+    wave_serving_clusters: Sequence[str] = ()
 
 
 def observe(
@@ -101,7 +101,7 @@ def observe(
     return RolloutObservation(
         wave_comparison=wave_comparison,
         cluster_comparisons=tuple(compare(name, [name]) for name in new_samples_by_cluster),
-        new_version_clusters=serving,
+        wave_serving_clusters=serving,
         old_samples_by_cluster=dict(sorted(baselines.items())),
         new_version_rps=sum(new_signals[name].requests_per_second for name in measured_clusters),
         new_version_unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),

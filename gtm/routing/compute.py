@@ -131,7 +131,7 @@ def replan(
         else {key: previous_planned[key] for key in fleet.services if key in previous_planned}
     )
     removal_candidates = (
-        _removal_candidates(plan_cache, fleet, keys_to_replan) if plan_cache and removals_only else {}
+        _previous_plans_to_prune(plan_cache, fleet, keys_to_replan) if plan_cache and removals_only else {}
     )
     planned |= _plan_services(fleet, keys_to_replan, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
@@ -178,7 +178,7 @@ def replan(
     )
 
 
-def _removal_candidates(
+def _previous_plans_to_prune(
     plan_cache: PlanCache, fleet: FleetInputs, keys_to_replan: Iterable[ServiceKey]
 ) -> dict[ServiceKey, PlannedService]:
     """Without capacity the optimizer does not run, so a full plan is as fast as a partial one."""
@@ -225,7 +225,7 @@ def _plan_services(
             plan=result.plan,
             ledger_write=write,
             is_complete=result.is_complete,
-            unconstrained_load_by_ceiling=result.load_by_ceiling,
+            unconstrained_load_by_ceiling=result.usage_by_ceiling,
         )
     return planned
 
@@ -453,11 +453,13 @@ def _is_due(planned_service: PlannedService, old_world: World, world: World) -> 
     return due_at is not None and world.clock >= due_at
 
 
-def _override_applies(override: Override, resource: GlobalService, cluster_names: Collection[str]) -> bool:
+def _override_applies(
+    override: Override, resource: GlobalService, service_cluster_names: Collection[str]
+) -> bool:
     may_apply = (
         bool(resource.spec.targets)
         if is_address_or_host_name(override.cluster)
-        else override.cluster in cluster_names
+        else override.cluster in service_cluster_names
     )
     return may_apply and override.service in ("", str(resource.service))
 
@@ -472,9 +474,11 @@ class _CostChanges:
         self._rows = {row for row, _ in entries}
         self._columns = {column for _, column in entries}
 
-    def affects(self, resource: GlobalService, cluster_names: Collection[str]) -> bool:
+    def affects(self, resource: GlobalService, service_cluster_names: Collection[str]) -> bool:
         """Return whether the changes can affect the plan of a service in these clusters."""
-        columns = [self._after.column_by_cluster[name] for name in cluster_names] if self._columns else []
+        columns = (
+            [self._after.column_by_cluster[name] for name in service_cluster_names] if self._columns else []
+        )
         if self._columns.isdisjoint(columns):
             return False
         routing = resource.spec.routing

@@ -37,7 +37,7 @@ DELIBERATE_ABSENCES = frozenset({Reason.DRAINED.value, Reason.FORCED_DOWN.value,
 """Absences caused by an operator or by a service group. Failback policy and flap damping do not apply."""
 
 
-class RotationPhase(StrEnum):
+class ClusterRotationPhase(StrEnum):
     """in: may take traffic; held: healthy but awaiting failback; drained: last fallback; out: excluded."""
 
     IN = "in"
@@ -60,7 +60,7 @@ class RoutingCandidate(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
     cluster: str
     access: AccessPath
-    phase: RotationPhase
+    phase: ClusterRotationPhase
     rotation_status: InRotationStatus
     """Whether health, overrides and policy put the cluster in rotation, before the ledger applies."""
     allowed_share_percent: int
@@ -137,7 +137,7 @@ def _fully_eligible_candidates(cluster_name: str, counts: EndpointCounts, weight
         (cluster_name, access): RoutingCandidate(
             cluster=cluster_name,
             access=access,
-            phase=RotationPhase.IN,
+            phase=ClusterRotationPhase.IN,
             rotation_status=IN,
             allowed_share_percent=100,
             healthy_capacity_percent=_availability_percent(counts.healthy, counts),
@@ -186,7 +186,7 @@ def build_candidate(
         rank=_fallback_tier(phase, healthy + degraded, because),
         cluster_access=cluster_access,
         overprovisioning_percent=counts.overprovisioning_percent,
-        was_last_in_rotation=phase is not RotationPhase.IN
+        was_last_in_rotation=phase is not ClusterRotationPhase.IN
         and _was_last_in_rotation(service, cluster_access, overrides),
         undrained_percent=drain_percent(overrides, service.now),
     )
@@ -250,14 +250,16 @@ def _apply_policy(
 
 
 def _fallback_tier(
-    phase: RotationPhase, available_capacity_percent: int, because: Because | None
+    phase: ClusterRotationPhase, available_capacity_percent: int, because: Because | None
 ) -> FallbackTier:
-    if phase is RotationPhase.IN:
+    if phase is ClusterRotationPhase.IN:
         return FallbackTier.ABLE if available_capacity_percent > 0 else FallbackTier.NONE
-    if phase is RotationPhase.DRAINED:
+    if phase is ClusterRotationPhase.DRAINED:
         return FallbackTier.DRAINED
     awaits_failback = (
-        phase is RotationPhase.HELD and because is not None and because.reason is not Reason.RETURN_UNRECORDED
+        phase is ClusterRotationPhase.HELD
+        and because is not None
+        and because.reason is not Reason.RETURN_UNRECORDED
     )
     return FallbackTier.WAITS if awaits_failback else FallbackTier.NONE
 
@@ -375,34 +377,34 @@ def _phase(
     cluster_access_key: str,
     status: InRotationStatus,
     overrides: ActiveOverrides,
-) -> tuple[RotationPhase, int, Because | None]:
+) -> tuple[ClusterRotationPhase, int, Because | None]:
     if not status.is_in_rotation:
-        return RotationPhase.OUT, 0, status.because
+        return ClusterRotationPhase.OUT, 0, status.because
     if overrides is NO_OVERRIDES and not service.has_recorded_disruption:
-        return RotationPhase.IN, 100, status.because
+        return ClusterRotationPhase.IN, 100, status.because
     values = {"cluster": cluster_view.name}
     remaining_percent = drain_percent(overrides, service.now)
     if remaining_percent <= 0:
-        return RotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
+        return ClusterRotationPhase.DRAINED, 0, Because(Reason.DRAINED, values)
     if cluster_access_key in service.ledger.out:
         because = failback_blocker(service, cluster_view, cluster_access_key, overrides) or Because(
             Reason.RETURN_UNRECORDED, values
         )
-        return RotationPhase.HELD, 0, because
+        return ClusterRotationPhase.HELD, 0, because
     cancelled_percent = cancelled_drain_percent(service, overrides, cluster_access_key)
     if cancelled_percent is not None:
         return (
-            RotationPhase.IN,
+            ClusterRotationPhase.IN,
             cancelled_percent,
             Because(Reason.RAMPING, values | {"percent": str(cancelled_percent)}),
         )
     ramped_percent = ramp_percent(service, cluster_view, cluster_access_key)
     percent = max(1, ramped_percent * remaining_percent // 100)
     if remaining_percent < 100:
-        return RotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})
+        return ClusterRotationPhase.IN, percent, Because(Reason.DRAINING, values | {"percent": str(percent)})
     if ramped_percent < 100:
-        return RotationPhase.IN, percent, Because(Reason.RAMPING, values | {"percent": str(percent)})
-    return RotationPhase.IN, 100, status.because
+        return ClusterRotationPhase.IN, percent, Because(Reason.RAMPING, values | {"percent": str(percent)})
+    return ClusterRotationPhase.IN, 100, status.because
 
 
 def _availabilities(counts: EndpointCounts, overrides: ActiveOverrides) -> tuple[int, int]:

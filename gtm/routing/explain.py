@@ -18,7 +18,7 @@ from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
 from gtm.routing.compute import compute_plan
-from gtm.routing.eligibility import RotationPhase, RoutingCandidate, build_candidate, rotation_status
+from gtm.routing.eligibility import ClusterRotationPhase, RoutingCandidate, build_candidate, rotation_status
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
@@ -340,11 +340,11 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         return []
     levels = [
         [
-            _locality_hosts(service, route.source.name, target.cluster, target.weight)
+            _assumed_host_counts(service, route.source.name, target.cluster, target.weight)
             for target in route.targets
         ],
         *(
-            [_locality_hosts(service, route.source.name, fallback.cluster, 100)]
+            [_assumed_host_counts(service, route.source.name, fallback.cluster, 100)]
             for fallback in route.fallbacks
         ),
     ]
@@ -369,7 +369,7 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
     return [ExplanationLine(step="gateways", subject=route.source.name, text=text, source=source)]
 
 
-def _locality_hosts(
+def _assumed_host_counts(
     service: ServiceInputs, source_cluster: str, destination_cluster: str, weight: int
 ) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
@@ -394,8 +394,11 @@ def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Sou
 
 def _describe_candidate(candidate: RoutingCandidate) -> str:
     reason = f" ({candidate.because})" if candidate.because is not None else ""
-    if candidate.phase is not RotationPhase.IN:
-        labels = {RotationPhase.HELD: "waiting for failback", RotationPhase.OUT: "out of rotation"}
+    if candidate.phase is not ClusterRotationPhase.IN:
+        labels = {
+            ClusterRotationPhase.HELD: "waiting for failback",
+            ClusterRotationPhase.OUT: "out of rotation",
+        }
         return f"{labels.get(candidate.phase, candidate.phase)}{reason}"
     return (
         f"in rotation, {candidate.healthy_capacity_percent} % available, allowed "

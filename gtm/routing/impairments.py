@@ -78,7 +78,7 @@ def review_impairments(
         forced_up_clusters=[
             name for name in percent_by_cluster if service.active_overrides[name].force_up is not None
         ],
-        is_idle=view.is_idle,
+        is_idle_by_plan=view.is_idle,
         receivers_of=view.receivers,
         receiver_utilisation_without=view.utilisation_without,
         may_fail_back=view.may_fail_back,

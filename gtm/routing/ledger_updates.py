@@ -21,7 +21,7 @@ from gtm.model.world import World
 from gtm.routing.eligibility import (
     DELIBERATE_ABSENCES,
     CandidateClusters,
-    RotationPhase,
+    ClusterRotationPhase,
     RoutingCandidate,
     cancelled_drain_percent,
     failback_blocker,
@@ -112,7 +112,7 @@ def service_write(
             break
         if (
             service.has_recorded_disruption
-            or candidate.phase is not RotationPhase.IN
+            or candidate.phase is not ClusterRotationPhase.IN
             or candidate.allowed_share_percent < 100
         ):
             _transition(ledger_builder, candidate, candidates)
@@ -165,14 +165,14 @@ def _transition(
     ledger_builder: _LedgerBuilder, candidate: RoutingCandidate, candidates: CandidateClusters
 ) -> None:
     key = candidate.cluster_access
-    if candidate.phase is RotationPhase.DRAINED:
+    if candidate.phase is ClusterRotationPhase.DRAINED:
         _record_removal(
             ledger_builder,
             candidate,
             key,
             candidate.because.reason if candidate.because is not None else Reason.DRAINED,
         )
-    elif candidate.phase is RotationPhase.OUT:
+    elif candidate.phase is ClusterRotationPhase.OUT:
         is_confirmed = not _failed_provisionally(ledger_builder.service, candidate)
         if candidate.because is not None and candidate.because.reason in RAMP_AFTER_REASONS and is_confirmed:
             _record_removal(ledger_builder, candidate, key, candidate.because.reason)
@@ -262,7 +262,8 @@ def _update_shared_outage_state(
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
     service = ledger_builder.service
     has_healthy = any(
-        candidate.phase in (RotationPhase.IN, RotationPhase.HELD) for candidate in access_path_candidates
+        candidate.phase in (ClusterRotationPhase.IN, ClusterRotationPhase.HELD)
+        for candidate in access_path_candidates
     )
     for candidate in access_path_candidates:
         absence = ledger_builder.absence_by_cluster_access.get(candidate.cluster_access)
@@ -471,10 +472,10 @@ def _others_in_rotation(
     """Return whether another cluster is in rotation for the same callers, or is likely to be back at once."""
     access = AccessPath.PUBLIC if recovered.access is AccessPath.PUBLIC else AccessPath.INGRESS
     return any(
-        candidate.phase is RotationPhase.IN
+        candidate.phase is ClusterRotationPhase.IN
         or (
             candidate.was_last_in_rotation
-            and (candidate.phase is RotationPhase.HELD or _failed_provisionally(service, candidate))
+            and (candidate.phase is ClusterRotationPhase.HELD or _failed_provisionally(service, candidate))
         )
         for candidate in candidates.values()
         if candidate.cluster != recovered.cluster and candidate.access is access

@@ -24,7 +24,7 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.service_planner import plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 
-LocalPassByDestination = dict[DnsDestination, bool | None]
+LocalPassByDnsAddress = dict[DnsDestination, bool | None]
 """The node's result for each destination of a cluster, or None if it has none that counts."""
 
 
@@ -102,7 +102,7 @@ def plan_with_local_results(
 
 def _own_results(
     service: ServiceInputs, cluster_name: str, local_results: ServiceLocalCheckResults
-) -> LocalPassByDestination:
+) -> LocalPassByDnsAddress:
     destinations = service.destinations_by_cluster.get(cluster_name)
     passed_by_address: dict[str, bool] = {}
     if (destinations is None or not destinations.are_targets) and cluster_name in service.report_by_cluster:
@@ -142,7 +142,7 @@ def _own_result(
 
 def _with_own_results(
     service: ServiceInputs,
-    local_checks_by_cluster: Mapping[str, LocalPassByDestination],
+    local_checks_by_cluster: Mapping[str, LocalPassByDnsAddress],
     clusters_in_use: set[str],
     *,
     allow_unrecorded_recovery: bool,
@@ -178,7 +178,7 @@ def _with_own_results(
 
 
 def _has_passing_address(
-    destinations: ClusterDestinations, passed_by_destination: LocalPassByDestination
+    destinations: ClusterDestinations, passed_by_destination: LocalPassByDnsAddress
 ) -> bool:
     passed = {address.id for address, result in passed_by_destination.items() if result}
     return any(address.healthy and address.id in passed for address in destinations.all)

@@ -56,7 +56,7 @@ class ServicePlanResult:
     """The shares to record, if any."""
     is_complete: bool
     """False for a partial plan."""
-    load_by_ceiling: Mapping[ClusterCeilingKey, float]
+    usage_by_ceiling: Mapping[ClusterCeilingKey, float]
     """The service's load against each ceiling, if its demand and capacity are known."""
 
 
@@ -121,9 +121,9 @@ def plan_service(
         plan = replace(
             plan, subset_split=split_subsets(service.latest_rollout, plan.routes, service.report_by_cluster)
         )
-    loads = _load_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
+    loads = _usage_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
-        plan=plan, shares_to_record=budgeted.shares_to_record, is_complete=is_complete, load_by_ceiling=loads
+        plan=plan, shares_to_record=budgeted.shares_to_record, is_complete=is_complete, usage_by_ceiling=loads
     )
 
 
@@ -191,7 +191,7 @@ def service_endpoints_needed(service: ServiceInputs, fleet: FleetInputs) -> floa
     )
 
 
-def _load_by_ceiling(
+def _usage_by_ceiling(
     service: ServiceInputs, fleet: FleetInputs, routes: Sequence[Route]
 ) -> dict[ClusterCeilingKey, float]:
     loads: dict[ClusterCeilingKey, float] = {}
@@ -229,7 +229,7 @@ def _known_demand(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, fl
 class _PartitionedSources:
     """One problem for all sources with known demand, and the routes of the other sources by row."""
 
-    context: "_ServiceContext"
+    context: "_ServicePlanningContext"
     waterfall_routes_by_row: dict[int, Route]
     problem: FlowProblem | None
 
@@ -304,7 +304,7 @@ def _route_each_source(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    context: "_ServiceContext",
+    context: "_ServicePlanningContext",
     ranked: CandidateRankingBySource,
 ) -> tuple[list[OptimizerSource], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""
@@ -360,7 +360,7 @@ def _route_each_source(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _ServiceContext:
+class _ServicePlanningContext:
     """The values that all sources of one service share."""
 
     weight_override_reasons: Mapping[ClusterName, Because]
@@ -381,7 +381,7 @@ class _ServiceContext:
 
 def _service_context(
     service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
-) -> _ServiceContext:
+) -> _ServicePlanningContext:
     weight_override_reasons = _weight_override_reasons(service)
     endpoint_rps_by_cluster = endpoint_rates(service, service.spec.capacity)
     rps_by_source = (
@@ -396,7 +396,7 @@ def _service_context(
     remote_candidates = [
         candidate for candidate in candidates.values() if candidate.access is not AccessPath.LOCAL
     ]
-    return _ServiceContext(
+    return _ServicePlanningContext(
         weight_override_reasons=weight_override_reasons,
         rps_by_source_row=demand_rows(fleet, rps_by_source, has_client_demand=knows_clients(rps_by_source))
         if rps_by_source
@@ -418,7 +418,7 @@ def _service_context(
 
 def _route_inputs(
     service: ServiceInputs,
-    context: _ServiceContext,
+    context: _ServicePlanningContext,
     traffic_source: TrafficSource,
     candidates: tuple[RoutingCandidate, ...],
     precomputed_fallbacks: tuple[Fallback, ...] | None,

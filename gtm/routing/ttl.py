@@ -14,7 +14,7 @@ from gtm.model.plan import Liveness
 from gtm.model.reason import Reason
 from gtm.routing.eligibility import (
     CandidateClusters,
-    RotationPhase,
+    ClusterRotationPhase,
     drain_percent,
     drain_ramp,
     dwell_until,
@@ -48,7 +48,7 @@ def next_change_at(service: ServiceInputs, candidates: CandidateClusters) -> flo
 def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
     if any(destinations.is_provisional for destinations in service.destinations_by_cluster.values()):
         return True
-    if {candidate.phase for candidate in candidates.values()} == {RotationPhase.OUT}:
+    if {candidate.phase for candidate in candidates.values()} == {ClusterRotationPhase.OUT}:
         return True
     gray_failure = service.spec.routing.gray_failure
     states = [impairment.state for impairment in (service.ledger.impaired or {}).values()]
@@ -65,7 +65,7 @@ def _is_unstable(service: ServiceInputs, candidates: CandidateClusters) -> bool:
         )
         if is_stale and candidate.rotation_status.is_usable_when_all_down:
             return True
-        if candidate.allowed_share_percent < 100 and candidate.phase is RotationPhase.IN:
+        if candidate.allowed_share_percent < 100 and candidate.phase is ClusterRotationPhase.IN:
             return True
         if candidate.because is not None and candidate.because.reason in (
             Reason.DAMPED,
@@ -112,7 +112,7 @@ def _step_times(service: ServiceInputs, candidates: CandidateClusters) -> Iterat
         step = ramp.next_step_at(service.now) if ramp is not None else None
         if step is not None:
             yield step
-        if candidate.phase is RotationPhase.HELD and failback_blocker(
+        if candidate.phase is ClusterRotationPhase.HELD and failback_blocker(
             service, service.view(name, candidate.access), key, service.active_overrides[name]
         ):
             reusable_at = reuse_at(service.ledger.penalty.get(key))

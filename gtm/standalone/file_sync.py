@@ -24,7 +24,7 @@ from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.policy.finding import Severity
-from gtm.policy.load import LoadedManifest, load_text
+from gtm.policy.load import LoadedManifest, load_manifest_text
 from gtm.retry import Backoff
 from gtm.standalone.resource_file import read_resource_file
 from gtm.store.protocol import Put, Store
@@ -46,7 +46,7 @@ class _AppliedFile(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ResourceSyncPlan:
+class ResourceFileSyncPlan:
     """What one version of the file changes. `resource_keys_in_file` lists all of its resources."""
 
     resource_keys_in_file: tuple[DocumentKey, ...]
@@ -57,7 +57,7 @@ class ResourceSyncPlan:
 
 def plan_resource_sync(
     world: World, keys_in_previous_file: Sequence[DocumentKey], file_text: str
-) -> ResourceSyncPlan:
+) -> ResourceFileSyncPlan:
     """Plan replacing the `keys_in_previous_file` resources with those in `file_text`.
 
     Raises ConfigError with all errors.
@@ -80,7 +80,7 @@ def plan_resource_sync(
     ]
     if len(documents) < len(loaded.documents):
         warnings.append("warning: Witness resources are skipped, because `gtm up` is its own only witness")
-    return ResourceSyncPlan(
+    return ResourceFileSyncPlan(
         resource_keys_in_file=tuple(sorted(keys)),
         documents_to_write=written,
         keys_to_delete=deleted,
@@ -183,7 +183,7 @@ class FileSync:
             _log.warning("file_warning", file=str(self._path), finding=warning)
         return True
 
-    def _may_be_partial(self, change: ResourceSyncPlan, file_text: str) -> bool:
+    def _may_be_partial(self, change: ResourceFileSyncPlan, file_text: str) -> bool:
         """The first part of a file is often valid YAML, without the last resources or fields."""
         return bool(change.keys_to_delete) or (
             bool(change.documents_to_write) and self.watcher.may_be_partial(self._applied_text, file_text)
@@ -220,7 +220,7 @@ class FileSync:
 
 
 def _parse(file_text: str) -> LoadedManifest:
-    loaded = load_text(file_text)
+    loaded = load_manifest_text(file_text)
     if errors := [str(finding) for finding in loaded.findings if finding.severity is Severity.ERROR]:
         raise ConfigError(errors)
     return loaded

@@ -81,7 +81,7 @@ StoreRecord = (
 )
 
 
-class KeyKind(StrEnum):
+class StoreKeyKind(StrEnum):
     DOCUMENT = "document"
     HEARTBEAT = "heartbeat"
     VANTAGE = "vantage"
@@ -110,37 +110,37 @@ class KeyKind(StrEnum):
 class ParsedKey:
     """A parsed key: its kind and its variable segments, in key order."""
 
-    kind: KeyKind
+    kind: StoreKeyKind
     variable_segments: tuple[str, ...]
 
 
 # The pattern, kind and JSON type of each key. `_decode_record` decodes the kinds that have no type here.
-_RULES: tuple[tuple[str, KeyKind, type | None], ...] = (
-    ("config/*/*/*", KeyKind.DOCUMENT, None),
-    ("witnesses/*/heartbeat", KeyKind.HEARTBEAT, WitnessHeartbeat),
-    ("witnesses/*/vantage/*", KeyKind.VANTAGE, Vantage),
-    ("witnesses/*/targets/*/*", KeyKind.TARGET_VOTES, TargetVotes),
-    ("clusters/*/profile", KeyKind.PROFILE, ClusterProfile),
-    ("clusters/*/services/*/*", KeyKind.SERVICE, ServiceReport),
-    ("clusters/*/endpoints/*/*/*", KeyKind.ENDPOINTS, HeadlessEndpointShard),
-    ("clusters/*/load/*", KeyKind.LOAD, LoadReport),
-    ("clusters/*/signals/*", KeyKind.SIGNALS, SignalReport),
-    ("clusters/*/gateways/*", KeyKind.GATEWAY, GatewayStatus),
-    ("clusters/*/bundle", KeyKind.BUNDLE, None),
-    ("overrides/_revision", KeyKind.OVERRIDES_REVISION, None),  # must precede "overrides/*"
-    ("overrides/*", KeyKind.OVERRIDE, Override),
-    ("cleared/*", KeyKind.CLEARED, ClearedOverrides),
-    ("ledger/*", KeyKind.CLUSTER_LEDGER, ClusterLedger),
-    ("ledger/*/*", KeyKind.SERVICE_LEDGER, ServiceLedger),
-    ("rollouts/*/*", KeyKind.ROLLOUT, RolloutRecord),
-    ("trust/*", KeyKind.TRUST, None),
-    ("clock", KeyKind.CLOCK, float),
-    ("epoch", KeyKind.EPOCH, Epoch),
-    ("confirm", KeyKind.CONFIRM, DeletionApproval),
-    ("elections/*", KeyKind.ELECTION, LeaderRecord),
+_RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
+    ("config/*/*/*", StoreKeyKind.DOCUMENT, None),
+    ("witnesses/*/heartbeat", StoreKeyKind.HEARTBEAT, WitnessHeartbeat),
+    ("witnesses/*/vantage/*", StoreKeyKind.VANTAGE, Vantage),
+    ("witnesses/*/targets/*/*", StoreKeyKind.TARGET_VOTES, TargetVotes),
+    ("clusters/*/profile", StoreKeyKind.PROFILE, ClusterProfile),
+    ("clusters/*/services/*/*", StoreKeyKind.SERVICE, ServiceReport),
+    ("clusters/*/endpoints/*/*/*", StoreKeyKind.ENDPOINTS, HeadlessEndpointShard),
+    ("clusters/*/load/*", StoreKeyKind.LOAD, LoadReport),
+    ("clusters/*/signals/*", StoreKeyKind.SIGNALS, SignalReport),
+    ("clusters/*/gateways/*", StoreKeyKind.GATEWAY, GatewayStatus),
+    ("clusters/*/bundle", StoreKeyKind.BUNDLE, None),
+    ("overrides/_revision", StoreKeyKind.OVERRIDES_REVISION, None),  # must precede "overrides/*"
+    ("overrides/*", StoreKeyKind.OVERRIDE, Override),
+    ("cleared/*", StoreKeyKind.CLEARED, ClearedOverrides),
+    ("ledger/*", StoreKeyKind.CLUSTER_LEDGER, ClusterLedger),
+    ("ledger/*/*", StoreKeyKind.SERVICE_LEDGER, ServiceLedger),
+    ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
+    ("trust/*", StoreKeyKind.TRUST, None),
+    ("clock", StoreKeyKind.CLOCK, float),
+    ("epoch", StoreKeyKind.EPOCH, Epoch),
+    ("confirm", StoreKeyKind.CONFIRM, DeletionApproval),
+    ("elections/*", StoreKeyKind.ELECTION, LeaderRecord),
 )
 
-_DECODERS: dict[KeyKind, msgspec.json.Decoder[StoreRecord]] = {
+_DECODERS: dict[StoreKeyKind, msgspec.json.Decoder[StoreRecord]] = {
     kind: msgspec.json.Decoder(record_type) for _, kind, record_type in _RULES if record_type
 }
 
@@ -167,8 +167,8 @@ _T = TypeVar("_T")
 _KIND_BY_SEGMENT = {kind.lower(): kind for kind in KINDS}
 
 
-def _index_patterns_by_shape() -> dict[tuple[str, int], tuple[tuple[tuple[str, ...], KeyKind], ...]]:
-    shapes: dict[tuple[str, int], tuple[tuple[tuple[str, ...], KeyKind], ...]] = {}
+def _index_patterns_by_shape() -> dict[tuple[str, int], tuple[tuple[tuple[str, ...], StoreKeyKind], ...]]:
+    shapes: dict[tuple[str, int], tuple[tuple[tuple[str, ...], StoreKeyKind], ...]] = {}
     for pattern, kind, _ in _RULES:
         segments = tuple(pattern.split("/"))
         shape = (segments[0], len(segments))
@@ -186,7 +186,7 @@ def parse_store_key(key: str) -> ParsedKey | None:
         names = _match_key_pattern(pattern, segments)
         if names is None:
             continue
-        if key_kind is KeyKind.DOCUMENT:
+        if key_kind is StoreKeyKind.DOCUMENT:
             resource_kind = _KIND_BY_SEGMENT.get(names[0])
             if not resource_kind:
                 return None
@@ -262,11 +262,11 @@ def decode_at(parsed_key: ParsedKey, key: str, value: bytes) -> StoreRecord:
 
 def _decode_record(parsed_key: ParsedKey, value: bytes) -> StoreRecord:
     match parsed_key.kind:
-        case KeyKind.DOCUMENT:
+        case StoreKeyKind.DOCUMENT:
             return KINDS[parsed_key.variable_segments[0]].model_validate_json(value)
-        case KeyKind.TRUST | KeyKind.OVERRIDES_REVISION:
-            return value.decode("ascii" if parsed_key.kind is KeyKind.OVERRIDES_REVISION else "utf-8")
-        case KeyKind.BUNDLE:
+        case StoreKeyKind.TRUST | StoreKeyKind.OVERRIDES_REVISION:
+            return value.decode("ascii" if parsed_key.kind is StoreKeyKind.OVERRIDES_REVISION else "utf-8")
+        case StoreKeyKind.BUNDLE:
             # The value must be a JSON object; gtm.federation interprets it.
             msgspec.json.decode(value, type=dict[str, msgspec.Raw])
             return value.decode()
@@ -302,7 +302,9 @@ def _validate_record(parsed_key: ParsedKey, record: StoreRecord) -> str | None:
         for load in record.loads:
             if load.requests_per_second < 0:
                 return f"loads: {load.service} from {load.source}: requests_per_second is negative"
-    if parsed_key.kind is KeyKind.OVERRIDES_REVISION and not (isinstance(record, str) and record.isdecimal()):
+    if parsed_key.kind is StoreKeyKind.OVERRIDES_REVISION and not (
+        isinstance(record, str) and record.isdecimal()
+    ):
         return "is not a change counter; the next override change repairs it"
     if isinstance(record, float) and not (math.isfinite(record) and record >= 0):
         return "is not a time in seconds"

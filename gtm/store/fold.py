@@ -27,8 +27,8 @@ from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import Epoch, KeyKind, StoreRecord
-from gtm.store.protocol import Change, Listing
+from gtm.store.codec import Epoch, StoreKeyKind, StoreRecord
+from gtm.store.protocol import Listing, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
 
 BULK_FRACTION = 0.3
@@ -36,7 +36,7 @@ BULK_COUNT = 3
 
 
 def fold_batch(
-    world: World, changes: Sequence[Change], revision: int, *, are_deletions_confirmed: bool = False
+    world: World, changes: Sequence[StoreKeyChange], revision: int, *, are_deletions_confirmed: bool = False
 ) -> World:
     """Return the state after the changes of one revision. Unconfirmed bulk deletions become pending."""
     if revision <= world.position.revision:
@@ -131,7 +131,7 @@ def _mass_deletion_keys(builder: WorldBuilder, deleted_store_keys: Iterable[str]
     deleted_documents: dict[str, DocumentKey] = {}
     for key in deleted_store_keys:
         parsed_key = codec.parse_store_key(key)
-        if parsed_key and parsed_key.kind is KeyKind.DOCUMENT and builder.has(parsed_key):
+        if parsed_key and parsed_key.kind is StoreKeyKind.DOCUMENT and builder.has(parsed_key):
             deleted_documents[key] = DocumentKey(*parsed_key.variable_segments)
     if not deleted_documents:
         return frozenset()
@@ -154,7 +154,7 @@ def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
     pending_deletions = {
         parsed_key.variable_segments
         for parsed_key in parsed_keys
-        if parsed_key and parsed_key.kind is KeyKind.DOCUMENT
+        if parsed_key and parsed_key.kind is StoreKeyKind.DOCUMENT
     }
     return [
         key

@@ -23,7 +23,7 @@ from gtm.store.bulk.stored_format import UNDO
 from gtm.store.bulk.view import BulkView
 from gtm.store.codec import Epoch
 from gtm.store.fold import changed_keys, fold_batch, fold_listing, listed_epoch
-from gtm.store.protocol import Change, Compare, Entry, Listing, Put, RevisionBatch, Store
+from gtm.store.protocol import Compare, Entry, Listing, Put, RevisionBatch, Store, StoreKeyChange
 
 OnWorld = Callable[[World, frozenset[str]], None]
 
@@ -203,7 +203,9 @@ class Follower:
                 _log.info("no_deletions_held")
 
 
-async def _fold_without_blocking(build_world: Callable[[], World], items: Sequence[Change | Entry]) -> World:
+async def _fold_without_blocking(
+    build_world: Callable[[], World], items: Sequence[StoreKeyChange | Entry]
+) -> World:
     if len(items) > _INLINE_KEYS or sum(len(item.value or b"") for item in items) > _INLINE_BYTES:
         return await asyncio.to_thread(build_world)
     return build_world()

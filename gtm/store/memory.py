@@ -12,7 +12,6 @@ from itertools import count
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.store.protocol import (
-    Change,
     Committed,
     Compare,
     Delete,
@@ -22,6 +21,7 @@ from gtm.store.protocol import (
     Member,
     Put,
     RevisionBatch,
+    StoreKeyChange,
     WriteOperation,
     reject_conflicting_operations,
 )
@@ -196,7 +196,7 @@ class MemoryStore:
 
     def _apply(self, operations: Sequence[WriteOperation]) -> None:
         revision = self._revision + 1
-        changes: list[Change] = []
+        changes: list[StoreKeyChange] = []
         for operation in operations:
             match operation:
                 case Put(key, value, lease):
@@ -205,7 +205,7 @@ class MemoryStore:
                     if existing is None:
                         insort(self._keys, key)
                     self._entries[key] = Entry(key, value, revision, created, lease)
-                    changes.append(Change(key, value, revision))
+                    changes.append(StoreKeyChange(key, value, revision))
                 case Delete(key):
                     if key in self._entries:
                         changes.append(self._remove(key, revision))
@@ -216,9 +216,9 @@ class MemoryStore:
             self._record(RevisionBatch(tuple(changes), revision))
             self._notify()
 
-    def _remove(self, key: str, revision: int) -> Change:
+    def _remove(self, key: str, revision: int) -> StoreKeyChange:
         del self._entries[key], self._keys[bisect_left(self._keys, key)]
-        return Change(key, None, revision)
+        return StoreKeyChange(key, None, revision)
 
     def _record(self, batch: RevisionBatch) -> None:
         self._history.append(batch)

@@ -22,7 +22,7 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class StoreKeyChange:
     """One key's new value, or None where it was deleted."""
 
     key: str
@@ -49,7 +49,7 @@ class Listing:
 class RevisionBatch:
     """All changes of one revision. An empty batch reports progress up to `revision`."""
 
-    changes: tuple[Change, ...]
+    changes: tuple[StoreKeyChange, ...]
     revision: int
 
 

@@ -11,45 +11,45 @@ from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.signals import SignalReport
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import DeletionApproval, Epoch, KeyKind, ParsedKey, StoreRecord
+from gtm.store.codec import DeletionApproval, Epoch, ParsedKey, StoreKeyKind, StoreRecord
 
-_FIELDS: dict[KeyKind, str] = {
-    KeyKind.DOCUMENT: "documents",
-    KeyKind.HEARTBEAT: "heartbeats",
-    KeyKind.VANTAGE: "vantages",
-    KeyKind.TARGET_VOTES: "target_votes",
-    KeyKind.PROFILE: "profiles",
-    KeyKind.SERVICE: "services",
-    KeyKind.ENDPOINTS: "endpoints",
-    KeyKind.LOAD: "loads",
-    KeyKind.SIGNALS: "signal_reports",
-    KeyKind.GATEWAY: "gateways",
-    KeyKind.BUNDLE: "bundles",
-    KeyKind.OVERRIDE: "overrides",
-    KeyKind.CLEARED: "cleared",
-    KeyKind.CLUSTER_LEDGER: "cluster_ledgers",
-    KeyKind.SERVICE_LEDGER: "service_ledgers",
-    KeyKind.ROLLOUT: "rollouts",
-    KeyKind.TRUST: "trust",
+_FIELDS: dict[StoreKeyKind, str] = {
+    StoreKeyKind.DOCUMENT: "documents",
+    StoreKeyKind.HEARTBEAT: "heartbeats",
+    StoreKeyKind.VANTAGE: "vantages",
+    StoreKeyKind.TARGET_VOTES: "target_votes",
+    StoreKeyKind.PROFILE: "profiles",
+    StoreKeyKind.SERVICE: "services",
+    StoreKeyKind.ENDPOINTS: "endpoints",
+    StoreKeyKind.LOAD: "loads",
+    StoreKeyKind.SIGNALS: "signal_reports",
+    StoreKeyKind.GATEWAY: "gateways",
+    StoreKeyKind.BUNDLE: "bundles",
+    StoreKeyKind.OVERRIDE: "overrides",
+    StoreKeyKind.CLEARED: "cleared",
+    StoreKeyKind.CLUSTER_LEDGER: "cluster_ledgers",
+    StoreKeyKind.SERVICE_LEDGER: "service_ledgers",
+    StoreKeyKind.ROLLOUT: "rollouts",
+    StoreKeyKind.TRUST: "trust",
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
 
-_WorldMapKeys = tuple[object] | tuple[object, object]
+_NestedMapKeys = tuple[object] | tuple[object, object]
 
 
-def _world_map_keys(parsed_key: ParsedKey) -> _WorldMapKeys:
+def _world_map_keys(parsed_key: ParsedKey) -> _NestedMapKeys:
     """Return the map keys of a record within its `World` field."""
     names = parsed_key.variable_segments
     match parsed_key.kind:
-        case KeyKind.DOCUMENT:
+        case StoreKeyKind.DOCUMENT:
             return (DocumentKey(*names),)
-        case KeyKind.SERVICE | KeyKind.TARGET_VOTES:
+        case StoreKeyKind.SERVICE | StoreKeyKind.TARGET_VOTES:
             return (ServiceKey(names[1], names[2]), names[0])
-        case KeyKind.ENDPOINTS:
+        case StoreKeyKind.ENDPOINTS:
             return (ServiceKey(names[1], names[2]), (names[0], names[3]))
-        case KeyKind.SERVICE_LEDGER | KeyKind.ROLLOUT:
+        case StoreKeyKind.SERVICE_LEDGER | StoreKeyKind.ROLLOUT:
             return (ServiceKey(*names),)
-        case KeyKind.VANTAGE | KeyKind.LOAD | KeyKind.SIGNALS | KeyKind.GATEWAY:
+        case StoreKeyKind.VANTAGE | StoreKeyKind.LOAD | StoreKeyKind.SIGNALS | StoreKeyKind.GATEWAY:
             return (names[0], names[1])
         case _:
             return (names[0],)
@@ -71,7 +71,9 @@ class WorldBuilder:
         parsed_key = codec.parse_store_key(key)
         if parsed_key is None:
             return
-        if parsed_key.kind is KeyKind.DOCUMENT and (create_revision or key not in self.view("revisions")):
+        if parsed_key.kind is StoreKeyKind.DOCUMENT and (
+            create_revision or key not in self.view("revisions")
+        ):
             self._set("created", _world_map_keys(parsed_key), create_revision or mod_revision)
         self._edit("revisions")[key] = mod_revision
         self._discard("held", key)
@@ -89,12 +91,12 @@ class WorldBuilder:
             return
         for field in ("revisions", "rejected", "held"):
             self._discard(field, key)
-        if parsed_key.kind is KeyKind.SIGNALS:
+        if parsed_key.kind is StoreKeyKind.SIGNALS:
             self._index_signals(parsed_key, SignalReport())
         field_name = _FIELDS.get(parsed_key.kind)
         if field_name is not None:
             self._drop(field_name, _world_map_keys(parsed_key))
-        if parsed_key.kind is KeyKind.DOCUMENT:
+        if parsed_key.kind is StoreKeyKind.DOCUMENT:
             self._drop("created", _world_map_keys(parsed_key))
 
     def mark_pending_deletion(self, key: str, revision: int) -> None:
@@ -103,7 +105,7 @@ class WorldBuilder:
         if (
             parsed_key is None
             or parsed_key.kind not in _FIELDS
-            or parsed_key.kind in {KeyKind.HEARTBEAT, KeyKind.SIGNALS}
+            or parsed_key.kind in {StoreKeyKind.HEARTBEAT, StoreKeyKind.SIGNALS}
             or not self.has(parsed_key)
         ):
             self.remove(key)
@@ -141,7 +143,7 @@ class WorldBuilder:
         )
 
     def store(self, parsed_key: ParsedKey, record: StoreRecord) -> None:
-        if parsed_key.kind is KeyKind.CLOCK and isinstance(record, float):
+        if parsed_key.kind is StoreKeyKind.CLOCK and isinstance(record, float):
             self._clock = max(self._clock, record)
         elif isinstance(record, Epoch):
             if record.number >= self._epoch:
@@ -162,7 +164,7 @@ class WorldBuilder:
             if before.get(service) != signal:
                 self._set("signals", (ServiceKey.parse(service), cluster), signal)
 
-    def _set(self, world_field: str, map_keys: _WorldMapKeys, record: object) -> None:
+    def _set(self, world_field: str, map_keys: _NestedMapKeys, record: object) -> None:
         existing = self.view(world_field).get(map_keys[0])
         if len(map_keys) == 1:
             if existing != record:
@@ -172,7 +174,7 @@ class WorldBuilder:
         if inner.get(map_keys[1]) != record:
             self._edit(world_field)[map_keys[0]] = inner.set(map_keys[1], record)
 
-    def _drop(self, world_field: str, map_keys: _WorldMapKeys) -> None:
+    def _drop(self, world_field: str, map_keys: _NestedMapKeys) -> None:
         if len(map_keys) == 1:
             self._discard(world_field, map_keys[0])
             return

@@ -27,8 +27,8 @@ from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
 from gtm.sync.reconcile import (
     IN_EFFECT,
     JsonObject,
+    ObjectSyncResult,
     SyncDiff,
-    SyncResult,
     compute_sync_diff,
     key_of,
     source_of,
@@ -85,7 +85,7 @@ class SyncController:
         self._changed = asyncio.Event()
         self._caches = tuple(ObjectCache(cluster_client, kind, self._changed.set) for kind in watched_kinds())
         self._last_warning: str = ""
-        self._rejected: Mapping[DocumentKey, SyncResult] = {}
+        self._rejected: Mapping[DocumentKey, ObjectSyncResult] = {}
         self._analyzed_resources: object = None
         self._findings: Mapping[str, Sequence[str]] = {}
 
@@ -144,7 +144,7 @@ class SyncController:
     async def _sync_rollouts(
         self,
         caches_and_manifests: Sequence[tuple[ObjectCache, JsonObject]],
-        results: Mapping[DocumentKey, SyncResult],
+        results: Mapping[DocumentKey, ObjectSyncResult],
         now_timestamp: str,
     ) -> None:
         """Start the runs that annotations ask for, and update each Rollout's status."""
@@ -183,10 +183,10 @@ class SyncController:
             )
             await self._write_status(cache, manifest, status)
 
-    async def _write(self, diff: SyncDiff) -> dict[DocumentKey, SyncResult]:
+    async def _write(self, diff: SyncDiff) -> dict[DocumentKey, ObjectSyncResult]:
         """Write in batches. Retry a rejected batch one by one, so that a bad resource blocks no other."""
         keys = list(diff.to_write)
-        results: dict[DocumentKey, SyncResult] = {}
+        results: dict[DocumentKey, ObjectSyncResult] = {}
         for start in range(0, len(keys), WRITE_BATCH_SIZE):
             batch = keys[start : start + WRITE_BATCH_SIZE]
             try:
@@ -197,11 +197,11 @@ class SyncController:
                     results[key] = await self._apply_one(diff.to_write[key])
         return results
 
-    async def _apply_one(self, document: JsonObject) -> SyncResult:
+    async def _apply_one(self, document: JsonObject) -> ObjectSyncResult:
         try:
             await self._apply([document])
         except (ConfigError, GuardRefused) as error:
-            return SyncResult(accepted=False, reason_code="Refused", message=str(error))
+            return ObjectSyncResult(accepted=False, reason_code="Refused", message=str(error))
         return IN_EFFECT
 
     async def _apply(self, documents: Sequence[JsonObject]) -> None:
@@ -244,7 +244,7 @@ class SyncController:
                 # For example, the CRD is outdated. The other objects still get their status.
                 self._warn_once("status_refused", str(error).splitlines()[0], document=str(key_of(manifest)))
 
-    def _log_rejected(self, rejected_results: Mapping[DocumentKey, SyncResult]) -> None:
+    def _log_rejected(self, rejected_results: Mapping[DocumentKey, ObjectSyncResult]) -> None:
         """Log each rejected object once, and again if the reason changes."""
         for key, result in rejected_results.items():
             if self._rejected.get(key) != result:

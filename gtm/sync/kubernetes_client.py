@@ -103,7 +103,7 @@ class _SubclassAdapter(KubernetesApi):
         self, method: str, path: str, response_type: type[Decoded], body: object = None, **_: str
     ) -> Decoded:
         try:
-            listing = await self._cluster.list(*_parse_path(path)[:2])
+            listing = await self._cluster.list(*_parse_collection_url(path)[:2])
         except ClusterRefused as error:
             raise KubernetesApiError(0, str(error), error.retry_after_s) from error
         if listing is None:
@@ -116,12 +116,15 @@ class _SubclassAdapter(KubernetesApi):
         self, path: str, accept_header: str, timeout_s: float
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         try:
-            yield (msgspec.json.encode(event) async for event in self._cluster.changes(*_parse_path(path)))
+            yield (
+                msgspec.json.encode(event)
+                async for event in self._cluster.changes(*_parse_collection_url(path))
+            )
         except ClusterRefused as error:
             raise KubernetesApiError(0, str(error), error.retry_after_s) from error
 
 
-def _parse_path(path: str) -> tuple[GroupVersionPlural, str, str]:
+def _parse_collection_url(path: str) -> tuple[GroupVersionPlural, str, str]:
     collection, _, text = path.partition("?")
     (group, version, plural), query = collection.split("/")[2:], dict(parse_qsl(text))
     return (group, version, plural), query.get("labelSelector", ""), query.get("resourceVersion", "")

@@ -8,12 +8,12 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from gtm.control.views.fleet import JsonView
+from gtm.control.views.fleet import ApiJsonObject
 from gtm.model.ids import DocumentKey
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
 
-JsonObject = JsonView
+JsonObject = ApiJsonObject
 
 SOURCE = "gtm.internal/source"
 """Resource annotation that names the cluster from which it is synced."""
@@ -30,7 +30,7 @@ _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SyncResult:
+class ObjectSyncResult:
     """The sync result of one object. `reason_code` is a machine-readable word."""
 
     accepted: bool
@@ -38,7 +38,7 @@ class SyncResult:
     message: str
 
 
-IN_EFFECT = SyncResult(
+IN_EFFECT = ObjectSyncResult(
     accepted=True, reason_code="Accepted", message="the resource is in effect as specified"
 )
 
@@ -49,7 +49,7 @@ class SyncDiff:
 
     to_write: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
     to_delete: tuple[DocumentKey, ...] = ()
-    known_results: Mapping[DocumentKey, SyncResult] = field(default_factory=dict)
+    known_results: Mapping[DocumentKey, ObjectSyncResult] = field(default_factory=dict)
 
 
 def plural_of(kind: str) -> str:
@@ -76,13 +76,13 @@ def compute_sync_diff(
     """
     stored_by_key = {key_of(manifest): manifest for manifest in stored_resources}
     to_write: dict[DocumentKey, JsonObject] = {}
-    results: dict[DocumentKey, SyncResult] = {}
+    results: dict[DocumentKey, ObjectSyncResult] = {}
     oldest, duplicates = _oldest_and_duplicates(kubernetes_manifests)
     for key, manifest in oldest.items():
         desired_resource, errors = _to_stored_form(manifest, source_cluster)
         stored_resource = stored_by_key.get(key)
         if desired_resource is None:
-            results[key] = SyncResult(accepted=False, reason_code="Invalid", message="; ".join(errors))
+            results[key] = ObjectSyncResult(accepted=False, reason_code="Invalid", message="; ".join(errors))
         elif (
             stored_resource is None
             or source_of(stored_resource) == source_cluster
@@ -95,7 +95,7 @@ def compute_sync_diff(
             else:
                 to_write[key] = desired_resource
         else:
-            results[key] = SyncResult(
+            results[key] = ObjectSyncResult(
                 accepted=False,
                 reason_code="Conflict",
                 message=_ownership_conflict_message(key, stored_resource),
@@ -129,12 +129,12 @@ def _age_sort_key(manifest: JsonObject) -> tuple[str, str]:
     return str((manifest.get("metadata") or {}).get("creationTimestamp")), str(manifest.get("apiVersion"))
 
 
-def _duplicate_result(oldest_manifest: JsonObject, newer_manifest: JsonObject) -> SyncResult:
+def _duplicate_result(oldest_manifest: JsonObject, newer_manifest: JsonObject) -> ObjectSyncResult:
     message = (
         f"the {oldest_manifest['apiVersion']} object is in effect; "
         f"the newer {newer_manifest['apiVersion']} object is ignored"
     )
-    return SyncResult(accepted=True, reason_code="Accepted", message=f"{message}. Give it another name")
+    return ObjectSyncResult(accepted=True, reason_code="Accepted", message=f"{message}. Give it another name")
 
 
 def _to_stored_form(manifest: JsonObject, source_cluster: str) -> tuple[JsonObject | None, list[str]]:

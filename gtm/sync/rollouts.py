@@ -12,7 +12,7 @@ from typing import Literal
 from gtm.control.views.rollouts import NOT_STARTED
 from gtm.model.document.status import RolloutStatus
 from gtm.model.rollout import RolloutPhase
-from gtm.sync.reconcile import JsonObject, SyncResult, key_of
+from gtm.sync.reconcile import JsonObject, ObjectSyncResult, key_of
 from gtm.sync.status import accepted_condition, condition
 
 START = "gtm.internal/start"
@@ -53,7 +53,7 @@ def conflicting_rollouts(rollouts_to_start: Sequence[JsonObject]) -> set[str]:
 
 def render_rollout_status(
     manifest: JsonObject,
-    result: SyncResult,
+    result: ObjectSyncResult,
     latest_run_json: JsonObject,
     *,
     start_error: str,

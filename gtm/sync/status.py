@@ -8,14 +8,14 @@ from collections.abc import Iterable, Mapping
 from typing import Literal
 
 from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus
-from gtm.sync.reconcile import JsonObject, SyncResult
+from gtm.sync.reconcile import JsonObject, ObjectSyncResult
 
 ACCEPTED = "Accepted"
 _MAX_FINDINGS = 20
 
 
 def render_status(
-    manifest: JsonObject, result: SyncResult, status_fields: JsonObject, now_timestamp: str
+    manifest: JsonObject, result: ObjectSyncResult, status_fields: JsonObject, now_timestamp: str
 ) -> JsonObject:
     """Return the object's new `status`."""
     status = DocumentStatus(
@@ -24,7 +24,7 @@ def render_status(
     return status.model_dump(mode="json", by_alias=True)
 
 
-def accepted_condition(manifest: JsonObject, result: SyncResult, now_timestamp: str) -> ConditionPart:
+def accepted_condition(manifest: JsonObject, result: ObjectSyncResult, now_timestamp: str) -> ConditionPart:
     """Return the condition that says whether the object is in effect."""
     condition_status: Literal["True", "False"] = "True" if result.accepted else "False"
     return condition(manifest, ACCEPTED, condition_status, result.reason_code, result.message, now_timestamp)

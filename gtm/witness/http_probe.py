@@ -114,7 +114,7 @@ class PublicProbe:
             stream[1].transport.abort()
 
 
-class PortProbe:
+class LoadBalancerTcpProbe:
     """A TCP health check for an external load balancer.
 
     Failures are tentative, because this witness may lack a route to the network or its address family.

@@ -9,7 +9,7 @@ from gtm.health.quorum import counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
-from gtm.witness.prober import ListenerOrPeerTarget, Prober
+from gtm.witness.prober import ListenerOrWitnessTarget, Prober
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import ListenerTarget
 from gtm.witness.votes import WitnessProbeResult
@@ -31,7 +31,7 @@ def clusters_without_quorum(world: World) -> set[str]:
         counted = counted_witnesses(all_witnesses, name, cluster.site, cluster.spec.locality.region)
         if tally(
             all_witnesses, counted, lambda _: False, is_agent_silent=False, heartbeat_loss=None
-        ).has_quorum:
+        ).has_unreachable_quorum:
             continue
         public = gateways_with_listener(world.profiles[name].gateways, Side.PUBLIC)
         voters = [witness for witness in counted if witness.name in all_witnesses.completed_round_by_voter]
@@ -86,7 +86,9 @@ class LocalGatewayProbes:
                 ]
         self.apply_round(world, await self._prober.probe(targets))
 
-    def apply_round(self, world: World, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]) -> None:
+    def apply_round(
+        self, world: World, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
+    ) -> None:
         """Update `results`. A gateway passes if any of its addresses does. A local error changes nothing."""
         best = {
             (target.cluster, target.gateway): outcome

@@ -27,14 +27,14 @@ from gtm.store.codec import decode, encode
 from gtm.store.protocol import Delete, Put, Store, WriteOperation
 from gtm.waiting import until_tick_s
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
-from gtm.witness.prober import ListenerOrPeerTarget, Prober
+from gtm.witness.prober import ListenerOrWitnessTarget, Prober
 from gtm.witness.registry import target_votes_prefix
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.target_checker import TargetChecker
 from gtm.witness.targets import ListenerTarget, WitnessTargets, find_targets
 from gtm.witness.votes import (
-    ClusterProbeResults,
     ClusterProbeTally,
+    ProbeResultByListener,
     WitnessProbeResult,
     apply_probe_round,
     restore_tally,
@@ -172,7 +172,7 @@ class WitnessLoop:
         return self._cached_targets[1]
 
     def _finish_round(
-        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
+        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
     ) -> None:
         self._round += 1
         self._tally_round(targets, outcomes)
@@ -201,7 +201,7 @@ class WitnessLoop:
         )
 
     def _tally_round(
-        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
+        self, targets: WitnessTargets, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
     ) -> None:
         results = _by_cluster(targets, outcomes)
         errors = (
@@ -377,8 +377,8 @@ def _first_transaction(operations: list[WriteOperation]) -> list[WriteOperation]
 
 
 def _by_cluster(
-    targets: WitnessTargets, outcomes: Mapping[ListenerOrPeerTarget, WitnessProbeResult]
-) -> dict[str, ClusterProbeResults]:
+    targets: WitnessTargets, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
+) -> dict[str, ProbeResultByListener]:
     """Group results by cluster. A listener is reachable if at least one of its addresses responds."""
     merged: dict[str, dict[tuple[str, Side], WitnessProbeResult]] = defaultdict(dict)
     for target in targets.listeners:

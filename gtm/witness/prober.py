@@ -11,7 +11,7 @@ import structlog
 from gtm.federation.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import Side
-from gtm.witness.http_probe import PortProbe, PublicProbe, ReadyConnection
+from gtm.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
 from gtm.witness.targets import ListenerTarget, PeerWitnessTarget
 from gtm.witness.votes import WitnessProbeResult
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger()
 
-ListenerOrPeerTarget = ListenerTarget | PeerWitnessTarget
-WitnessProbeClient = ReadyConnection | PublicProbe | PortProbe
+ListenerOrWitnessTarget = ListenerTarget | PeerWitnessTarget
+WitnessProbeClient = ReadyConnection | PublicProbe | LoadBalancerTcpProbe
 
 PEER_SERVER_NAME = "witness.gtm.internal"
 PROBE_STAGGER_S = 0.002
@@ -47,16 +47,16 @@ class Prober:
         self._stagger_s = gap_between_probes_s
         self._identity = identity
         self._timeout_s = timeout_s
-        self._probes: dict[ListenerOrPeerTarget, WitnessProbeClient] = {}
-        self.local_errors: dict[ListenerOrPeerTarget, str] = {}
+        self._probes: dict[ListenerOrWitnessTarget, WitnessProbeClient] = {}
+        self.local_errors: dict[ListenerOrWitnessTarget, str] = {}
         """The probes of the last round that this process could not run, with the reason."""
 
     async def probe(
-        self, targets: Iterable[ListenerOrPeerTarget]
-    ) -> Mapping[ListenerOrPeerTarget, WitnessProbeResult]:
+        self, targets: Iterable[ListenerOrWitnessTarget]
+    ) -> Mapping[ListenerOrWitnessTarget, WitnessProbeResult]:
         """Probe each verifiable target once. Each probe's timeout runs from its own start."""
         self._sync_probes(targets)
-        tasks: dict[ListenerOrPeerTarget, asyncio.Task[WitnessProbeResult]] = {}
+        tasks: dict[ListenerOrWitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
         async with asyncio.TaskGroup() as group:
             for target, probe in list(self._probes.items()):
                 tasks[target] = group.create_task(probe.probe(self._timeout_s))
@@ -75,7 +75,7 @@ class Prober:
             probe.close()
         self._probes.clear()
 
-    def _sync_probes(self, targets: Iterable[ListenerOrPeerTarget]) -> None:
+    def _sync_probes(self, targets: Iterable[ListenerOrWitnessTarget]) -> None:
         desired = dict.fromkeys(targets)
         for target in self._probes.keys() - desired.keys():
             self._probes.pop(target).close()
@@ -83,12 +83,12 @@ class Prober:
             if target not in self._probes and (probe := self._create_probe(target)):
                 self._probes[target] = probe
 
-    def _create_probe(self, target: ListenerOrPeerTarget) -> WitnessProbeClient | None:
+    def _create_probe(self, target: ListenerOrWitnessTarget) -> WitnessProbeClient | None:
         try:
             if isinstance(target, PeerWitnessTarget):
                 return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
             if target.is_tcp_check_only:
-                return PortProbe(target.address, target.port)
+                return LoadBalancerTcpProbe(target.address, target.port)
             if target.listener is Side.PUBLIC:
                 return PublicProbe(target.address, target.port)
             context = self._gateway_context(target)

@@ -16,8 +16,8 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.health.quorum import clusters_probed_by
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import KeyKind
-from gtm.store.protocol import Change, Listing, Store
+from gtm.store.codec import StoreKeyKind
+from gtm.store.protocol import Listing, Store, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
 
 _log = structlog.get_logger()
@@ -25,8 +25,13 @@ _log = structlog.get_logger()
 _CLUSTERS = "config/cluster/"
 _ALWAYS_WATCHED = (_CLUSTERS, "config/witness/", "ledger/", "trust/")
 _SERVICES = "config/globalservice/"
-_SELECTS_WATCHES = {KeyKind.DOCUMENT, KeyKind.CLUSTER_LEDGER, KeyKind.PROFILE}
-_CACHED_KINDS = _SELECTS_WATCHES | {KeyKind.TRUST, KeyKind.BUNDLE, KeyKind.SERVICE, KeyKind.TARGET_VOTES}
+_SELECTS_WATCHES = {StoreKeyKind.DOCUMENT, StoreKeyKind.CLUSTER_LEDGER, StoreKeyKind.PROFILE}
+_CACHED_KINDS = _SELECTS_WATCHES | {
+    StoreKeyKind.TRUST,
+    StoreKeyKind.BUNDLE,
+    StoreKeyKind.SERVICE,
+    StoreKeyKind.TARGET_VOTES,
+}
 
 
 def target_votes_prefix(witness: str) -> str:
@@ -114,18 +119,18 @@ class WitnessView:
             revision = update.revision
 
     def _apply_listing(self, prefix: str, listing: Listing, *, remove_absent: bool) -> None:
-        changes = [Change(entry.key, entry.value, entry.mod_revision) for entry in listing.entries]
+        changes = [StoreKeyChange(entry.key, entry.value, entry.mod_revision) for entry in listing.entries]
         if remove_absent:
             present = {entry.key for entry in listing.entries}
             removed_keys = [
                 key for key in self._world.revisions if key.startswith(prefix) and key not in present
             ]
-            changes += [Change(key, None, listing.revision) for key in removed_keys]
+            changes += [StoreKeyChange(key, None, listing.revision) for key in removed_keys]
         else:
             _log.warning("store_history_lost", prefix=prefix, revision=listing.revision)
         self._apply_changes(tuple(changes), listing.revision)
 
-    def _apply_changes(self, changes: tuple[Change, ...], revision: int) -> None:
+    def _apply_changes(self, changes: tuple[StoreKeyChange, ...], revision: int) -> None:
         builder = WorldBuilder(self._world)
         affects_watches = False
         for change in changes:

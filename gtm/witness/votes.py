@@ -33,7 +33,7 @@ class WitnessProbeResult:
     is_local_error: bool = False
 
 
-ClusterProbeResults = Mapping[tuple[str, Side], WitnessProbeResult]
+ProbeResultByListener = Mapping[tuple[str, Side], WitnessProbeResult]
 """One cluster's probe results for one round, keyed by gateway and listener."""
 
 
@@ -86,7 +86,7 @@ def restore_tally(vantage: Vantage) -> ClusterProbeTally:
 def apply_probe_round(
     tally: ClusterProbeTally,
     gateway_listener_pairs: Collection[tuple[str, Side]],
-    results: ClusterProbeResults,
+    results: ProbeResultByListener,
     round_number: int,
     thresholds: RiseFallThresholds,
 ) -> ClusterProbeTally:
@@ -136,7 +136,7 @@ def _health_changed(
     )
 
 
-def _round_trip(results: ClusterProbeResults) -> tuple[float, ...]:
+def _round_trip(results: ProbeResultByListener) -> tuple[float, ...]:
     """Return this round's round-trip time to the nearest gateway, or an empty tuple if none responded."""
     times = [
         outcome.round_trip_ms

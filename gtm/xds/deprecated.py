@@ -20,7 +20,7 @@ from gtm.model.document.istio.destination_rule import MergedTrafficPolicy
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart, EndpointPolicyPart
 from gtm.model.document.resilience import AdaptiveConcurrency, ServiceRetryBudget
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.rate_limit import RateLimitListener, ServiceLimits
+from gtm.model.rate_limit import RateLimitListener, ServiceRateLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
 from gtm.model.traffic import ConnectionRule, Destination, HostRules, HttpRoutingRule, Session
@@ -30,10 +30,10 @@ from gtm.policy.incremental.memo import Memo
 from gtm.xds.ir.port import BackendSettings, PortProxyMode, Security, ServicePortConfig, ServiceTimeouts
 from gtm.xds.ir.service import (
     CallerIdentification,
-    RouteDestinationSettings,
+    DestinationServiceSettings,
     Service,
-    ServiceAndPortId,
     ServiceHostNames,
+    ServiceKeyAndPortId,
     SessionPersistence,
 )
 from gtm.xds.resource import Resource
@@ -100,7 +100,7 @@ _PORT_FIELDS = {
 _NESTED_TYPES: Mapping[str, Callable[..., object]] = {
     "hosts": ServiceHostNames,
     "callers": CallerIdentification,
-    "destinations": RouteDestinationSettings,
+    "destinations": DestinationServiceSettings,
     "session_persistence": SessionPersistence,
     "backend": BackendSettings,
     "security": Security,
@@ -128,7 +128,7 @@ class ServicePolicy:
     waits: ServiceTimeouts = ServiceTimeouts()
     retry_budget: ServiceRetryBudget | None = None
     adaptive_concurrency: AdaptiveConcurrency | None = None
-    patience: tuple[tuple[ServiceAndPortId, ServiceTimeouts], ...] = ()
+    patience: tuple[tuple[ServiceKeyAndPortId, ServiceTimeouts], ...] = ()
     localities: tuple[str, ...] = ()
     outside: ExternalEndpoints | None = None
     treatment: MergedTrafficPolicy = MergedTrafficPolicy()
@@ -138,7 +138,7 @@ class ServicePolicy:
     copied: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     by_port: tuple[tuple[str, ServiceSecurity], ...] = ()
     hashes: tuple[tuple[str, ConsistentHashPart], ...] = ()
-    limits: ServiceLimits = ServiceLimits()
+    limits: ServiceRateLimits = ServiceRateLimits()
     connections: ServiceSecurity = ServiceSecurity()
     traffic: tuple[HostRules, ...] = ()
     ways: tuple[ConnectionRule, ...] = ()
@@ -151,7 +151,7 @@ class ServicePolicy:
     sessions: tuple[Session, ...] = ()
     session_clusters: tuple[str, ...] = ()
     identity: WorkloadTrust | None = None
-    closed: frozenset[ServiceAndPortId] = frozenset()
+    closed: frozenset[ServiceKeyAndPortId] = frozenset()
 
     @cached_property
     def ir(self) -> Service:
@@ -180,7 +180,9 @@ class ServicePolicy:
 
     @property
     def astray(self) -> "ServicePolicy":
-        bare = replace(self, security=ServiceSecurity(), limits=ServiceLimits(), telemetry=ServiceTelemetry())
+        bare = replace(
+            self, security=ServiceSecurity(), limits=ServiceRateLimits(), telemetry=ServiceTelemetry()
+        )
         return replace(bare, elsewhere=(*self.elsewhere, (self.service, self.security)))
 
     def timeouts_for(self, ways: Iterable[Destination]) -> ServiceTimeouts:

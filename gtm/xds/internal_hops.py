@@ -18,8 +18,8 @@ from gtm.xds.resource import (
     ENDPOINT,
     LISTENER,
     Resource,
-    ResourceName,
     UpdatedResources,
+    XdsResourceName,
     XdsSnapshot,
     changed_resources,
     make_resource,
@@ -28,7 +28,7 @@ from gtm.xds.resource import (
 )
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, PEER_LABEL
-from gtm.xds.resources.cluster.peer_pool import PeerConnectionPool, pool_resources, pool_suffix_for_timeout
+from gtm.xds.resources.cluster.peer_pool import PeerPoolKey, pool_resources, pool_suffix_for_timeout
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
 from gtm.xds.resources.listener import internal
 from gtm.xds.resources.listener.pool_selection import choose_pool
@@ -61,8 +61,8 @@ class InternalHopInserter:
     """Rewrites one gateway's snapshots. It remembers the last one, so only changed resources are parsed."""
 
     _source_clusters: ResourcesByName | None = None
-    _clusters: dict[ResourceName, _RewrittenResource] = field(default_factory=dict)
-    _endpoints: dict[ResourceName, _RewrittenResource] = field(default_factory=dict)
+    _clusters: dict[XdsResourceName, _RewrittenResource] = field(default_factory=dict)
+    _endpoints: dict[XdsResourceName, _RewrittenResource] = field(default_factory=dict)
     _all_clusters: ResourcesByName = field(default_factory=dict)
     _source_endpoints: ResourcesByName = field(default_factory=dict)
     _all_endpoints: ResourcesByName = field(default_factory=dict)
@@ -155,7 +155,7 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
     for index in reversed(range(len(matches))):
         peer = matches[index].match.fields[PEER_LABEL].string_value
         if peer != names.LOCAL_ZONE:
-            dependencies += pool_resources(PeerConnectionPool(peer, timeout_s))
+            dependencies += pool_resources(PeerPoolKey(peer, timeout_s))
             del matches[index]
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool_suffix_for_timeout(timeout_s))
@@ -189,7 +189,7 @@ def _rewrite_locality(
         if owner != names.LOCAL_ZONE:
             internal.redirect(
                 endpoint,
-                PeerConnectionPool(owner).name,
+                PeerPoolKey(owner).name,
                 uses_consistent_hash=redirect_settings.uses_consistent_hash,
             )
         elif redirect_settings.concurrency_limiter_name:

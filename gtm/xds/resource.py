@@ -48,7 +48,7 @@ PUSH_ORDER = (RUNTIME, SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE, IMPORT, SIDEC
 
 TypeUrl = str
 """The type URL of an xDS resource, such as `CLUSTER`."""
-ResourceName = str
+XdsResourceName = str
 """The name of an xDS resource, which is unique within its type."""
 
 
@@ -130,7 +130,7 @@ class XdsSnapshot:
     """All resources for one group of gateways, by type URL and name."""
 
     position: Position = Position(0, 0)
-    resources: Mapping[TypeUrl, Mapping[ResourceName, Resource]] = field(default_factory=dict)
+    resources: Mapping[TypeUrl, Mapping[XdsResourceName, Resource]] = field(default_factory=dict)
 
     def of(self, type_url: str) -> Mapping[str, Resource]:
         return self.resources.get(type_url, {})

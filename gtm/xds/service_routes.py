@@ -20,7 +20,7 @@ from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.index.hosts import HostIndex, add_unowned_hosts
 from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
-from gtm.policy.translate.http_route import RouteDocument, route_rules
+from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_rules
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
 from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
@@ -53,7 +53,7 @@ def translate_routes(
         declared,
         index_delegates(memo.map_items(_if_delegate, declared).values()),
     )
-    route_documents: Mapping[Rank, RouteDocument] = by_kind.by_age(HTTPRoute, GRPCRoute)
+    route_documents: Mapping[Rank, HttpOrGrpcRoute] = by_kind.by_age(HTTPRoute, GRPCRoute)
     host_index = add_unowned_hosts(host_index, [virtual_services, route_documents], memo)
     http_routes = _translate_http_routes(virtual_services, route_documents, host_index, memo)
     tcp_routes = translate_connection_routes(by_kind.of(TCPRoute, TLSRoute), host_index, services)
@@ -82,7 +82,7 @@ def _if_tcp_or_tls(document: VirtualService) -> VirtualService | None:
 
 def _translate_http_routes(
     virtual_services: Mapping[Rank, VirtualService],
-    route_documents: Mapping[Rank, RouteDocument],
+    route_documents: Mapping[Rank, HttpOrGrpcRoute],
     host_index: HostIndex,
     memo: Memo,
 ) -> Mapping[ServiceKey, tuple[HostRules, ...]]:

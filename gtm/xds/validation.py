@@ -49,21 +49,24 @@ MatchNameAndSecret = tuple[str, str]
 """The name of a transport socket match, and the name of a secret that it uses."""
 
 
-def check_snapshot(snapshot: XdsSnapshot, last_valid: XdsSnapshot | None = None) -> list[str]:
+def check_snapshot(snapshot: XdsSnapshot, last_validated: XdsSnapshot | None = None) -> list[str]:
     """Return a message for each inconsistency. An empty list means that the snapshot can be published.
 
     A manager's assignment, which has a marker, may refer to the agent's two key pairs and may lack the local
-    endpoints. `last_valid` is an earlier snapshot of the same kind. Resources that are unchanged from it, and
-    whose dependencies are unchanged, are not checked again.
+    endpoints. `last_validated` is an earlier snapshot of the same kind. Resources that are unchanged from it,
+    and whose dependencies are unchanged, are not checked again.
     """
-    if last_valid is not None and (updated := _endpoint_changes_since(snapshot, last_valid)) is not None:
+    if (
+        last_validated is not None
+        and (updated := _endpoint_changes_since(snapshot, last_validated)) is not None
+    ):
         return list(_check_assignments(snapshot, updated))
-    to_check = _resources_to_check(snapshot, last_valid or XdsSnapshot())
+    to_check = _resources_to_check(snapshot, last_validated or XdsSnapshot())
     messages = [
         *_check_clusters(snapshot, to_check[CLUSTER]),
         *_check_assignments(snapshot, to_check[ENDPOINT]),
     ]
-    if last_valid is None or not _listeners_unchanged(snapshot, last_valid):
+    if last_validated is None or not _listeners_unchanged(snapshot, last_validated):
         messages.extend(_check_listeners(snapshot))
     messages.extend(_check_routes(snapshot, to_check[ROUTE]))
     messages.extend(_check_secrets(to_check[SECRET]))
@@ -74,15 +77,15 @@ ResourcesByName = Mapping[str, Resource]
 LocalityGroups = Sequence["_LocalityGroup"]
 
 
-def _endpoint_changes_since(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> ResourcesByName | None:
+def _endpoint_changes_since(snapshot: XdsSnapshot, last_validated: XdsSnapshot) -> ResourcesByName | None:
     """Return the changed load assignments, or None if any other resource may have changed."""
-    current, before = snapshot.resources, last_valid.resources
+    current, before = snapshot.resources, last_validated.resources
     if current.keys() != before.keys():
         return None
     for type_url, by_name in current.items():
         if by_name is not before[type_url] and type_url not in (ENDPOINT, ASSIGNMENT):
             return None
-    old, new = last_valid.of(ENDPOINT), snapshot.of(ENDPOINT)
+    old, new = last_validated.of(ENDPOINT), snapshot.of(ENDPOINT)
     return None if removed_names(old, new) else changed_resources(old, new)
 
 
@@ -94,20 +97,20 @@ def _secret_names(snapshot: XdsSnapshot) -> set[str]:
     return {*snapshot.of(SECRET), *(() if _is_gateway_snapshot(snapshot) else AGENT_SECRETS)}
 
 
-def _listeners_unchanged(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> bool:
+def _listeners_unchanged(snapshot: XdsSnapshot, last_validated: XdsSnapshot) -> bool:
     """Return whether the listeners are unchanged and their routes and secrets still exist."""
     return (
-        snapshot.of(LISTENER) == last_valid.of(LISTENER)
-        and snapshot.of(ROUTE).keys() == last_valid.of(ROUTE).keys()
-        and not removed_names(last_valid.of(SECRET), snapshot.of(SECRET))
+        snapshot.of(LISTENER) == last_validated.of(LISTENER)
+        and snapshot.of(ROUTE).keys() == last_validated.of(ROUTE).keys()
+        and not removed_names(last_validated.of(SECRET), snapshot.of(SECRET))
     )
 
 
-def _resources_to_check(snapshot: XdsSnapshot, last_valid: XdsSnapshot) -> dict[str, ResourcesByName]:
-    """Return the resources, by type, that differ from `last_valid` or depend on a resource that does."""
+def _resources_to_check(snapshot: XdsSnapshot, last_validated: XdsSnapshot) -> dict[str, ResourcesByName]:
+    """Return the resources, by type, that differ from `last_validated` or depend on a resource that does."""
     type_urls = (SECRET, CLUSTER, ENDPOINT, ROUTE)
     current = {type_url: snapshot.of(type_url) for type_url in type_urls}
-    before = {type_url: last_valid.of(type_url) for type_url in type_urls}
+    before = {type_url: last_validated.of(type_url) for type_url in type_urls}
     removed = {type_url: removed_names(before[type_url], current[type_url]) for type_url in type_urls}
     to_check: dict[str, ResourcesByName] = {
         type_url: changed_resources(before[type_url], current[type_url]) for type_url in type_urls
@@ -348,7 +351,7 @@ def _check_policy(policy: endpoint_pb2.ClusterLoadAssignment.Policy) -> Iterator
         yield "endpoint_stale_after is set, so endpoints could expire while they still exist"
 
 
-class _ClusterSettings(NamedTuple):
+class _EnvoyClusterSettings(NamedTuple):
     """The Envoy cluster settings that validation needs: whether it uses EDS, the secrets of each transport
     socket match, the peers that have a transport socket, locality weighting and outlier detection."""
 
@@ -361,22 +364,24 @@ class _ClusterSettings(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 14)
-def _merged_cluster_settings(resource: Resource) -> _ClusterSettings:
+def _merged_cluster_settings(resource: Resource) -> _EnvoyClusterSettings:
     """Parse an Envoy cluster. A peer's transport socket is shared by its services and is parsed once."""
     *common, specific = resource.parts
     parts = [*map(_TRAITS.__getitem__, common), _read_cluster_settings(specific)]
     uses_eds, secrets, peers, weighs, ejects, sets_limit = zip(*parts, strict=True)
     all_secrets = tuple(chain.from_iterable(secrets))
     all_peers = frozenset[str]().union(*peers)
-    return _ClusterSettings(any(uses_eds), all_secrets, all_peers, any(weighs), any(ejects), any(sets_limit))
+    return _EnvoyClusterSettings(
+        any(uses_eds), all_secrets, all_peers, any(weighs), any(ejects), any(sets_limit)
+    )
 
 
-def _read_cluster_settings(serialised_cluster: bytes) -> _ClusterSettings:
+def _read_cluster_settings(serialised_cluster: bytes) -> _EnvoyClusterSettings:
     cluster = cluster_pb2.Cluster.FromString(serialised_cluster)
     sockets = cluster.transport_socket_matches[:]
     matches = [match.match.fields for match in sockets]
     outlier = cluster.outlier_detection
-    return _ClusterSettings(
+    return _EnvoyClusterSettings(
         uses_eds=cluster.HasField("eds_cluster_config"),
         socket_match_secrets=tuple(
             (match.name, secret)
@@ -397,7 +402,7 @@ _TRAITS = SizeBoundedMemo(_read_cluster_settings)
 
 
 def _check_against_cluster(
-    envoy_cluster_name: str, locality_groups: LocalityGroups, cluster_settings: _ClusterSettings
+    envoy_cluster_name: str, locality_groups: LocalityGroups, cluster_settings: _EnvoyClusterSettings
 ) -> Iterator[str]:
     """Check a load assignment for anything that its Envoy cluster would reject or ignore."""
     peers = {group.endpoints.peer_labels for group in locality_groups}

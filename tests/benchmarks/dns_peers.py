@@ -41,7 +41,7 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.config import ServerOptions
 from gtm.dns.dnssec.keyfile import ZoneKeyPair
 from gtm.dns.protocol.name import name_from_text
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
@@ -67,7 +67,7 @@ from tests.support.ports import free_port
 QTYPES = {"A": 1, "MX": 15, "TXT": 16, "AAAA": 28}
 LIMITED_LOADS = ("rate limits", "limited flood")
 LOADS = ("weighted", "mixed types", "random names", "client subnets", "cookies", "tcp", *LIMITED_LOADS)
-RATE_LIMITS = RateLimits(answers_per_s=1000, slip=1)
+RATE_LIMITS = ResponseRateLimits(answers_per_s=1000, slip=1)
 """With `slip` 1 no response is dropped, so dnsperf never waits for a timeout."""
 
 TARGET_RUNS = {

@@ -18,7 +18,7 @@ import yaml
 from gtm.lab.lab import Lab, StartupMessageCallback
 from gtm.lab.setup.config_files import FreePorts
 from gtm.lab.setup.manifests import render_services
-from gtm.lab.stub_resolver import StubResolver
+from gtm.lab.stub_resolver import LabClientResolver
 from gtm.lab.topology import DNS_ORIGIN, BackendLayout, ClusterLayout
 from gtm.model.document_base import API_VERSION
 from gtm.xds.resources.names import CLUSTER_HEADER
@@ -220,7 +220,7 @@ async def load(lab: DefaultTimersLab) -> AsyncIterator[dict[str, Traffic]]:
     """Send open-loop requests and DNS queries from ap. On exit, wait for those in flight."""
     traffic = {name: Traffic() for name in lab.backends}
     gateway = lab.ap.gateways[0]
-    resolver = StubResolver(lab.ap.client_address, [lab.topology.dns_nodes[1].dns_address])
+    resolver = LabClientResolver(lab.ap.client_address, [lab.topology.dns_nodes[1].dns_address])
 
     async def call(name: str, sent: float) -> None:
         method, cluster = random.choice(("GET", "POST")), ""

@@ -14,7 +14,7 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from gtm.lab.demo.gray_failure import GrayFailureMeasurement, measure_gray_failure
+from gtm.lab.demo.gray_failure import GrayFailureDemoResult, measure_gray_failure
 from gtm.lab.demo.observer import Observer
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.lab import Lab
@@ -32,7 +32,7 @@ COLUMNS = {
 }
 
 
-async def measure(symptom, action) -> GrayFailureMeasurement:
+async def measure(symptom, action) -> GrayFailureDemoResult:
     with tempfile.TemporaryDirectory() as directory:
         async with Lab(Path(directory, "lab"), lambda _text: None) as lab:
             observer = Observer(lab.paths, lab.topology)

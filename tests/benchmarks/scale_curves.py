@@ -38,7 +38,7 @@ from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.codec import StoreRecord, encode
 from gtm.store.fold import fold_batch
-from gtm.store.protocol import Change
+from gtm.store.protocol import StoreKeyChange
 from gtm.store.state_file import dump_world, records_of
 from gtm.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.resource import XdsSnapshot, changed_resources
@@ -214,7 +214,9 @@ def _loss(cluster: str) -> dict[str, bytes]:
 
 def _fold(world: World, values: Mapping[str, bytes]) -> World:
     revision = world.position.revision + 1
-    return fold_batch(world, [Change(key, value, revision) for key, value in values.items()], revision)
+    return fold_batch(
+        world, [StoreKeyChange(key, value, revision) for key, value in values.items()], revision
+    )
 
 
 def _plan(before: Cycle, values: Mapping[str, bytes]) -> Cycle:

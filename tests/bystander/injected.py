@@ -11,11 +11,11 @@ from contextlib import asynccontextmanager, contextmanager
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import CaptureRules, ClusterService
+from gtm.model.interception import CaptureRules, ExportedKubernetesService
 from gtm.settings.load import load_settings
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.gateways.assignment_cache import AssignmentCache
-from gtm_agent.identities import AgentIdentities
+from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sidecars.packet_rules import install_nftables_rules
 from gtm_agent.sidecars.server import SidecarXdsServer
@@ -26,7 +26,7 @@ from tests.support.pods import run_ip, start_injected_sidecar
 from tests.support.ports import free_port
 
 _CLUSTER_IP = "172.30.0.10"
-_SERVICE = ClusterService(
+_SERVICE = ExportedKubernetesService(
     key=ServiceKey(LOCAL.namespace, LOCAL.name),
     intercepted_cluster_ips=(_CLUSTER_IP,),
     selector=frozenset(),
@@ -48,7 +48,7 @@ async def injected_caller(fleet):
     """Run the sidecar, and yield the path through it. The lab must run in `intercepted_network`."""
     site, address = fleet.topology.cluster("eu"), f"127.0.0.1:{free_port()}"
     settings = load_settings(AgentSettings, fleet.paths.config("agent-eu"), {})
-    identities, cache = AgentIdentities(settings), AssignmentCache(settings.state_dir)
+    identities, cache = AgentIdentityFiles(settings), AssignmentCache(settings.state_dir)
     server = SidecarXdsServer(
         settings.sidecars.model_copy(update={"listen": address}),
         "eu",
@@ -65,7 +65,7 @@ async def injected_caller(fleet):
 
     sidecar = await start_injected_sidecar(
         fleet.paths.root / "injected-sidecar",
-        SidecarOptions(intercept="ipv4", outbound=f"127.0.0.1:{free_port()}"),
+        SidecarNodeMetadata(intercept="ipv4", outbound=f"127.0.0.1:{free_port()}"),
         token=(fleet.paths.identity(site.sidecars[0].name) / "token").read_text(),
         trust_domain=site.trust_domain,
         bundle=identities.cluster.bundle_path,

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gtm.store import codec
-from gtm.store.codec import KeyKind, StoreRecord
+from gtm.store.codec import StoreKeyKind, StoreRecord
 from tests.support.records import examples
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -26,7 +26,7 @@ def test_a_record_is_written_and_read_as_in_its_golden_file(key: str) -> None:
 
 def test_every_slot_has_an_example() -> None:
     places = [codec.parse_store_key(key) for key in EXAMPLES]
-    assert {place.kind for place in places if place} == set(KeyKind)
+    assert {place.kind for place in places if place} == set(StoreKeyKind)
 
 
 def test_every_golden_file_is_still_read() -> None:

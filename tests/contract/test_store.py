@@ -11,7 +11,16 @@ from prometheus_client import CollectorRegistry
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Change, Compare, Delete, DeletePrefix, Listing, Put, RevisionBatch, Store
+from gtm.store.protocol import (
+    Compare,
+    Delete,
+    DeletePrefix,
+    Listing,
+    Put,
+    RevisionBatch,
+    Store,
+    StoreKeyChange,
+)
 from gtm.store.sqlite import SqliteStore
 from tests.support.etcd import EtcdCluster
 
@@ -149,10 +158,10 @@ async def test_following_starts_with_a_listing_and_then_gives_every_revision_who
         first = await store.commit([], [Put("b", b"1"), Put("c", b"2"), Delete("a"), Delete("absent")])
         second = await store.commit([], [DeletePrefix("b")])
         got = [await anext(items), await anext(items)]
-    changes = {Change("a", None, first.revision), Change("b", b"1", first.revision)}
+    changes = {StoreKeyChange("a", None, first.revision), StoreKeyChange("b", b"1", first.revision)}
     assert isinstance(got[0], RevisionBatch)
-    assert set(got[0].changes) == changes | {Change("c", b"2", first.revision)}
-    assert got[1] == RevisionBatch((Change("b", None, second.revision),), second.revision)
+    assert set(got[0].changes) == changes | {StoreKeyChange("c", b"2", first.revision)}
+    assert got[1] == RevisionBatch((StoreKeyChange("b", None, second.revision),), second.revision)
 
 
 async def test_following_from_a_revision_gives_the_history_after_it(store: Store) -> None:
@@ -168,7 +177,9 @@ async def test_following_a_prefix_skips_the_rest(store: Store) -> None:
         assert isinstance(await anext(items), Listing)
         await store.commit([], [Put("y", b"")])
         made = await store.commit([], [Put("x/1", b"1"), Put("z", b"")])
-        assert await anext(items) == RevisionBatch((Change("x/1", b"1", made.revision),), made.revision)
+        assert await anext(items) == RevisionBatch(
+            (StoreKeyChange("x/1", b"1", made.revision),), made.revision
+        )
 
 
 async def test_history_that_was_compacted_means_a_new_listing(
@@ -183,7 +194,7 @@ async def test_history_that_was_compacted_means_a_new_listing(
         assert not listing.history_regressed
         assert [entry.value for entry in listing.entries] == [b"4"]
         last = await store.commit([], [Put("k", b"5")])
-        assert await anext(items) == RevisionBatch((Change("k", b"5", last.revision),), last.revision)
+        assert await anext(items) == RevisionBatch((StoreKeyChange("k", b"5", last.revision),), last.revision)
 
 
 async def test_a_revision_that_is_not_there_yet_counts_as_a_regression(store: Store) -> None:

@@ -26,7 +26,7 @@ from gtm.federation.key_files import replace_files_atomically
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.installer.certificates.consumers import find_outdated_gateway, is_mount_current
-from gtm.installer.certificates.inventory import SecretRef, managed_trust_domains
+from gtm.installer.certificates.inventory import ClusterSecretRef, managed_trust_domains
 from gtm.installer.certificates.rotation import rotate_roots
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.identities import plan_secrets
@@ -72,12 +72,14 @@ class Kubelet:
         site_files = (pki.manager(), pki.etcd(), pki.operator(), pki.etcd_root())
         self._store = store
         self._directories = {
-            SecretRef(AWAY, name): files.directory
+            ClusterSecretRef(AWAY, name): files.directory
             for name, files in zip(MANAGER_JOB.identity_secret_names, site_files, strict=True)
         }
         for cluster in (HOME, AWAY):
             for role in ("control", "cluster", "gateway"):
-                self._directories[SecretRef(cluster, f"edge-{role}")] = pki.agent_folder(cluster) / role
+                self._directories[ClusterSecretRef(cluster, f"edge-{role}")] = (
+                    pki.agent_folder(cluster) / role
+                )
         self.mounted = {}
         self.certificate_counts = Counter()
         for secret, directory in self._directories.items():

@@ -16,7 +16,7 @@ from gtm.dns.config import ServerOptions
 from gtm.dns.native.loop import CompiledLoop, CompiledRateLimiter, load_loop
 from gtm.dns.protocol.cookies import make_cookie
 from gtm.dns.protocol.name import name_from_text
-from gtm.dns.responder.response_rate_limit import RateLimiter, RateLimits, ResponseKind
+from gtm.dns.responder.response_rate_limit import RateLimiter, ResponseKind, ResponseRateLimits
 from gtm.native.build import NotBuilt
 from tests.property.test_dns_native import (
     CLIENT_COOKIE,
@@ -34,7 +34,7 @@ from tests.support.effort import tries
 CLIENTS = (*HOSTS, "10.1.2.200", "10.1.3.3", "2001:db8:e:80::1", "::ffff:10.1.2.3", "a01:203::")
 RATES = st.sampled_from((0, 1, 2, 5, 2**31 - 1))
 LIMITS = st.builds(
-    RateLimits,
+    ResponseRateLimits,
     answers_per_s=RATES,
     nodata_per_s=RATES,
     nxdomain_per_s=RATES,
@@ -51,7 +51,7 @@ LIMITS = st.builds(
 class LimitedPair:
     """Python alone, and Python behind the compiled loop, with the same limits."""
 
-    def __init__(self, table: AnswerTable, secrets: ResponderSettings, limits: RateLimits) -> None:
+    def __init__(self, table: AnswerTable, secrets: ResponderSettings, limits: ResponseRateLimits) -> None:
         self.pair = pair = Pair(table, secrets, 1)
         self.alone = RateLimitedResponder(pair.alone, limits)
         self.behind = RateLimitedResponder(pair.behind, limits, CompiledRateLimiter(pair.loop, limits))
@@ -78,7 +78,7 @@ def query_for(name: str, qtype: int = 1, flags: int = 0, cookie: bytes = b"") ->
 @settings(max_examples=tries(40))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), LIMITS)
 def test_limited_responses_and_counts_are_those_of_python_alone(
-    seed: int, table: AnswerTable, secrets: ResponderSettings, limits: RateLimits
+    seed: int, table: AnswerTable, secrets: ResponderSettings, limits: ResponseRateLimits
 ) -> None:
     chance, second = random.Random(seed), 1000
     limited = LimitedPair(table, secrets, limits)
@@ -105,7 +105,9 @@ def test_limited_responses_and_counts_are_those_of_python_alone(
     ids=["answer", "signed answer", "nodata", "signed nodata", "nxdomain"],
 )
 def test_the_compiled_loop_sends_drops_and_slips(kind: str, table: AnswerTable, query: bytes) -> None:
-    limited = LimitedPair(table, SECRETS[0], RateLimits(answers_per_s=2, nodata_per_s=2, nxdomain_per_s=2))
+    limited = LimitedPair(
+        table, SECRETS[0], ResponseRateLimits(answers_per_s=2, nodata_per_s=2, nxdomain_per_s=2)
+    )
     _, sent, dropped, slipped = (limited.ask(query, HOSTS[0], 5) for _ in range(4))
     assert sent
     assert not sent[2] & 0x02
@@ -116,14 +118,14 @@ def test_the_compiled_loop_sends_drops_and_slips(kind: str, table: AnswerTable, 
 
 
 def test_nonexistent_names_share_their_zones_account_between_c_and_python() -> None:
-    limited = LimitedPair(TABLES[0], SECRETS[0], RateLimits(nxdomain_per_s=2, slip=0))
+    limited = LimitedPair(TABLES[0], SECRETS[0], ResponseRateLimits(nxdomain_per_s=2, slip=0))
     assert limited.ask(query_for("a\\000b"), HOSTS[0], 5) is None  # only Python parses a zero byte
     assert limited.ask(query_for("none"), HOSTS[0], 5)
     assert limited.ask(query_for("x.NONE"), HOSTS[0], 5) == b""
 
 
 def test_a_valid_cookie_is_exempt() -> None:
-    limited = LimitedPair(TABLES[0], SECRETS[0], RateLimits(all_per_s=1, slip=0))
+    limited = LimitedPair(TABLES[0], SECRETS[0], ResponseRateLimits(all_per_s=1, slip=0))
     cookie = CLIENT_COOKIE + make_cookie(CLIENT_COOKIE, ip_address(HOSTS[0]).packed, NOW, COOKIES)
     query = query_for("one", cookie=cookie)
     assert all(limited.ask(query, HOSTS[0], 5) for _ in range(5))
@@ -131,7 +133,7 @@ def test_a_valid_cookie_is_exempt() -> None:
 
 
 def test_a_flood_evicts_the_same_accounts_as_in_python() -> None:
-    limits, chance = RateLimits(answers_per_s=1, slip=3), random.Random(1)
+    limits, chance = ResponseRateLimits(answers_per_s=1, slip=3), random.Random(1)
     python, compiled = RateLimiter(limits), CompiledRateLimiter(CompiledLoop(LIBRARY, 7), limits)
     for _ in range(90_000):
         charge = (chance.randrange(60_000).to_bytes(4, "big"), ResponseKind.ANSWER, b"\0\0\1", 5.0)
@@ -142,4 +144,4 @@ def test_a_flood_evicts_the_same_accounts_as_in_python() -> None:
 @pytest.mark.parametrize("rate", [2**31, 2**40])
 def test_a_limit_beyond_the_range_of_c_leaves_the_worker_in_python(rate: int) -> None:
     with pytest.raises(NotBuilt, match="rate limit settings only up to"):
-        load_loop(ServerOptions(rates=RateLimits(answers_per_s=rate)))
+        load_loop(ServerOptions(rates=ResponseRateLimits(answers_per_s=rate)))

@@ -22,7 +22,7 @@ from gtm.dns.config import TcpLimits
 from gtm.dns.native.loop import CompiledLoop, CompiledRateLimiter
 from gtm.dns.native.tcp import CompiledTcp
 from gtm.dns.protocol.proxy_protocol import TrustedProxies
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.dns.transport.tcp import CloseReason, TcpConnections
 from tests.property.test_dns_native import HOSTS, SECRETS, TABLES, Pair, some_query
 from tests.property.test_dns_native_rate_limit import query_for
@@ -152,7 +152,7 @@ def test_a_slow_reader_gets_every_pipelined_response_in_order(flags: int, batch:
 
 def test_udp_limits_do_not_apply_to_compiled_tcp_answers() -> None:
     pair = Pair(TABLES[0], SECRETS[1], 0)  # strict cookies
-    CompiledRateLimiter(pair.loop, RateLimits(all_per_s=1, slip=0))
+    CompiledRateLimiter(pair.loop, ResponseRateLimits(all_per_s=1, slip=0))
     with servers(pair) as (_, server):
         client = server.connect()
         for _ in range(5):

@@ -12,7 +12,7 @@ from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.codec import Epoch, StoreRecord
 from gtm.store.fold import changed_keys, fold_batch, fold_listing
-from gtm.store.protocol import Change, Entry, Listing
+from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from gtm.store.state_file import dump_world, load_world, records_of, without_signals
 from tests.support.effort import tries
 from tests.support.records import cluster, examples, heartbeat, report, service
@@ -55,18 +55,18 @@ def _steps() -> st.SearchStrategy[list[Step]]:
     )
 
 
-def _batches(steps: list[Step]) -> list[tuple[tuple[Change, ...], int]]:
+def _batches(steps: list[Step]) -> list[tuple[tuple[StoreKeyChange, ...], int]]:
     """Steps as batches, from revision 2 on; the clock moves and the epoch is set, as in real life."""
     epoch = codec.encode(Epoch(number=1, cluster_id=CLUSTER_ID))
-    batches: list[tuple[tuple[Change, ...], int]] = [((Change("epoch", epoch, 2),), 2)]
+    batches: list[tuple[tuple[StoreKeyChange, ...], int]] = [((StoreKeyChange("epoch", epoch, 2),), 2)]
     for revision, step in enumerate(steps, 3):
-        clock = Change("clock", codec.encode(float(revision)), revision)
-        changes = tuple(Change(key, value, revision) for key, value in step.changes.items())
+        clock = StoreKeyChange("clock", codec.encode(float(revision)), revision)
+        changes = tuple(StoreKeyChange(key, value, revision) for key, value in step.changes.items())
         batches.append(((*changes, clock), revision))
     return batches
 
 
-def _listing(batches: list[tuple[tuple[Change, ...], int]]) -> Listing:
+def _listing(batches: list[tuple[tuple[StoreKeyChange, ...], int]]) -> Listing:
     live: dict[str, Entry] = {}
     for changes, revision in batches:
         for change in changes:
@@ -78,7 +78,7 @@ def _listing(batches: list[tuple[tuple[Change, ...], int]]) -> Listing:
     return Listing(tuple(live[key] for key in sorted(live)), batches[-1][1], CLUSTER_ID)
 
 
-def _fold(world: World, batches: list[tuple[tuple[Change, ...], int]]) -> World:
+def _fold(world: World, batches: list[tuple[tuple[StoreKeyChange, ...], int]]) -> World:
     for changes, revision in batches:
         world = fold_batch(world, changes, revision)
     return world
@@ -122,11 +122,11 @@ def test_a_value_that_cannot_be_read_leaves_the_last_good_one(steps: list[Step],
     key = data.draw(st.sampled_from(sorted(readable)))
     bad = data.draw(st.sampled_from([b"", b"{", b'"x"', b"[1]", b"\xff", b"[" * 100_000]))
     revision = world.position.revision + 1
-    spoilt = fold_batch(world, [Change(key, bad, revision)], revision)
+    spoilt = fold_batch(world, [StoreKeyChange(key, bad, revision)], revision)
     assert spoilt.rejected[key].startswith(f"{key}: ")
     assert spoilt.revisions == world.revisions.set(key, revision)
     assert dict(records_of(spoilt)) == dict(records_of(world))
-    cured = fold_batch(spoilt, [Change(key, None, revision + 1)], revision + 1)
+    cured = fold_batch(spoilt, [StoreKeyChange(key, None, revision + 1)], revision + 1)
     assert not cured.rejected
     assert key not in cured.revisions
 

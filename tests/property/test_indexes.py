@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gtm.model.document import AuthorizationPolicy, DestinationRule, EnvoyFilter, GlobalService
-from gtm.model.document.index import Index, Item, Subject
+from gtm.model.document.index import Index, IndexSubject, Item
 from gtm.model.document.istio.destination_rule import host_match_rank, index_rules_by_host, rules_for
 from gtm.model.document.istio.mixer_quota import QuotaSpecBinding
 from gtm.model.document_base import DocumentBase
@@ -49,10 +49,10 @@ SERVICES = _some(
 
 
 def _check(
-    index: Index[Subject, Item],
-    subjects: list[Subject],
+    index: Index[IndexSubject, Item],
+    subjects: list[IndexSubject],
     items: list[Item],
-    fits: Callable[[Subject, Item], object],
+    fits: Callable[[IndexSubject, Item], object],
 ) -> None:
     for subject in subjects:
         assert list(index.of(subject)) == [item for item in items if fits(subject, item)]

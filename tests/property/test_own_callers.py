@@ -8,11 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.model.security import (
+    AccessCondition,
     AccessPolicy,
     All,
     AnyOf,
     AttributeMatch,
-    Condition,
     Not,
     RequestAttribute,
     ServiceSecurity,
@@ -34,7 +34,7 @@ OF_REQUEST = (
 CALLERS = [set(each) for count in range(len(OF_CALLER) + 1) for each in combinations(OF_CALLER, count)]
 
 
-def _nested(inner: st.SearchStrategy[Condition]) -> st.SearchStrategy[Condition]:
+def _nested(inner: st.SearchStrategy[AccessCondition]) -> st.SearchStrategy[AccessCondition]:
     parts = st.lists(inner, max_size=3).map(tuple)
     return st.one_of(inner.map(Not), parts.map(All), parts.map(AnyOf))
 
@@ -43,7 +43,7 @@ CONDITIONS = st.recursive(st.sampled_from(OF_CALLER + OF_REQUEST), _nested, max_
 POLICIES = st.lists(st.builds(AccessPolicy, st.just("one"), CONDITIONS), max_size=2).map(tuple)
 
 
-def fits(condition: Condition, true: set[AttributeMatch]) -> bool:
+def fits(condition: AccessCondition, true: set[AttributeMatch]) -> bool:
     if isinstance(condition, AttributeMatch):
         return condition in true
     if isinstance(condition, Not):
@@ -51,12 +51,12 @@ def fits(condition: Condition, true: set[AttributeMatch]) -> bool:
     return (all if isinstance(condition, All) else any)(fits(part, true) for part in condition.conditions)
 
 
-def admission(held: ServiceSecurity) -> Condition:
+def admission(held: ServiceSecurity) -> AccessCondition:
     allowed = All() if held.allow is None else AnyOf(tuple(each.condition for each in held.allow))
     return All((allowed, *(Not(each.condition) for each in held.deny)))
 
 
-def signs(condition: Condition, sign: int = 1) -> Iterator[tuple[AttributeMatch, int]]:
+def signs(condition: AccessCondition, sign: int = 1) -> Iterator[tuple[AttributeMatch, int]]:
     if isinstance(condition, AttributeMatch):
         yield condition, sign
     elif isinstance(condition, Not):

@@ -12,7 +12,7 @@ from statistics import NormalDist
 import numpy as np
 
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
-from gtm.xds.server.load_reports import INTERVAL_S, AttemptCounts, GatewayLoad
+from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad, LocalAttemptCounts
 from tests.simulation.resources import SERVICE
 
 IDLE_TIMEOUT_S = 300
@@ -94,7 +94,7 @@ class GatewayStats:
         due = self._events.pop(self._reports, Counter())
         self._reports += 1
         return [
-            AttemptCounts(
+            LocalAttemptCounts(
                 SERVICE,
                 *series,
                 error_count=due[series, "errors"],

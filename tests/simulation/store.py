@@ -4,7 +4,7 @@
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.fold import fold_batch, fold_listing
-from gtm.store.protocol import Change, Entry, Listing
+from gtm.store.protocol import Entry, Listing, StoreKeyChange
 
 
 class Store:
@@ -16,7 +16,9 @@ class Store:
         """Write the values that differ, in one revision. None deletes a key."""
         revision = self.world.position.revision + 1
         changes = [
-            Change(key, value, revision) for key, value in values.items() if self._values.get(key) != value
+            StoreKeyChange(key, value, revision)
+            for key, value in values.items()
+            if self._values.get(key) != value
         ]
         if changes:
             self._values.update(values)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A fleet's Kubernetes Secrets in memory, for the installer and the renewal jobs."""
 
-from gtm.installer.certificates.inventory import SecretRef
+from gtm.installer.certificates.inventory import ClusterSecretRef
 from gtm.model.errors import GtmError
 
 
@@ -31,11 +31,11 @@ class _ClusterSecrets:
         self._last_seen = {}
 
     async def read(self, name):
-        self._last_seen[name] = self._data[SecretRef(self._cluster, name)]
+        self._last_seen[name] = self._data[ClusterSecretRef(self._cluster, name)]
         return self._last_seen[name]
 
     async def write(self, name, data):
-        secret = SecretRef(self._cluster, name)
+        secret = ClusterSecretRef(self._cluster, name)
         if self._data[secret] != self._last_seen[name]:
             raise GtmError(MemorySecrets.CONFLICT)
         self._data[secret] = self._last_seen[name] = data

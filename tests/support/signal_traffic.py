@@ -15,7 +15,7 @@ from gtm.model.signals import LATENCY_BOUNDS_MS, signal_shard
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
 from gtm.witness.settings import WitnessTiming
-from gtm.xds.server.load_reports import INTERVAL_S, AttemptCounts, GatewayLoad
+from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad, LocalAttemptCounts
 from gtm_agent.reporting import load as load_reporting
 from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.writer import SignalWriter
@@ -55,7 +55,7 @@ def draw(rng, service, traffic, noise=0.0, share=1.0, caller="local"):
         errors = sum(rng.random() < ratio for _ in range(attempts))
     else:
         errors = min(attempts, poisson(rng, attempts * ratio))
-    return AttemptCounts(service, traffic.subset, caller, errors, latency)
+    return LocalAttemptCounts(service, traffic.subset, caller, errors, latency)
 
 
 def report(attempts):

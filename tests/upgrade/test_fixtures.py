@@ -237,7 +237,7 @@ async def test_the_identity_and_the_dnssec_keys_open(files, expected):
 @since_0_2_0
 def test_the_records_include_signals_demand_and_an_active_rollout(records):
     kinds = {parsed.kind for key in records if (parsed := codec.parse_store_key(key))}
-    assert {codec.KeyKind.SIGNALS, codec.KeyKind.LOAD} <= kinds
+    assert {codec.StoreKeyKind.SIGNALS, codec.StoreKeyKind.LOAD} <= kinds
     assert json.loads(records["rollouts/shop/web"])["finished_at"] is None
 
 

@@ -8,8 +8,8 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.model.document.drill_plan import (
     CutFault,
     DelayFault,
+    DrillFault,
     ErrorFault,
-    FaultPart,
     FreezeFault,
     ProcessFault,
 )
@@ -61,7 +61,7 @@ class FaultInjector:
         self._active_settings: dict[int, Mapping[str, float]] = {}
 
     async def prepare(
-        self, fault: FaultPart, partitioned_caller_spiffe_ids: Sequence[str], *, is_resumed: bool
+        self, fault: DrillFault, partitioned_caller_spiffe_ids: Sequence[str], *, is_resumed: bool
     ) -> PreparedFault:
         """Prepare a fault. Pods are deleted immediately, unless `is_resumed` is set.
 
@@ -99,19 +99,19 @@ class FaultInjector:
                 )
         raise OrderRejected(f"{fault.fault}: agents cannot inject this fault")
 
-    async def _kill(self, fault: ProcessFault) -> str:
+    async def _kill(self, pod_kill_fault: ProcessFault) -> str:
         if self._kubernetes is None:
             raise OrderRejected("this agent has no Kubernetes source, so it cannot delete pods")
         services = self._gateway_services
-        if fault.process == "backend":
+        if pod_kill_fault.process == "backend":
             exported = self._backing_services()
-            targets = [ServiceKey.parse(fault.service)] if fault.service else list(exported)
+            targets = [ServiceKey.parse(pod_kill_fault.service)] if pod_kill_fault.service else list(exported)
             if not exported.keys() >= set(targets):
-                raise OrderRejected(f"{fault.service} isn't exported here")
+                raise OrderRejected(f"{pod_kill_fault.service} isn't exported here")
             services = [backing for key in targets for backing in exported[key]]
         elif not services:
             raise OrderRejected("no gateway in agent.yaml names its Service, so its pods aren't known")
-        killed = await kill_pods(self._kubernetes, services, only_one=fault.count == "one")
+        killed = await kill_pods(self._kubernetes, services, only_one=pod_kill_fault.count == "one")
         return f"ended {', '.join(killed)}"
 
     def _prepare_at_gateways(

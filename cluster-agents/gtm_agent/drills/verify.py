@@ -11,7 +11,7 @@ import pydantic
 from gtm.federation.bundle import Bundle
 from gtm.federation.signed_text import SignedText, verify_signed_text
 from gtm.federation.spiffe_id import MANAGER, allow_kinds
-from gtm.model.document.drill_plan import CutFault, FaultPart, agent_fault_name
+from gtm.model.document.drill_plan import CutFault, DrillFault, agent_fault_name
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, FaultOrder
 from gtm.model.errors import GtmError
 
@@ -20,8 +20,8 @@ class OrderRejected(GtmError):
     """The agent rejects a drill order."""
 
 
-_FAULT: pydantic.TypeAdapter[FaultPart] = pydantic.TypeAdapter(
-    Annotated[FaultPart, pydantic.Field(discriminator="fault")]
+_FAULT: pydantic.TypeAdapter[DrillFault] = pydantic.TypeAdapter(
+    Annotated[DrillFault, pydantic.Field(discriminator="fault")]
 )
 
 
@@ -45,7 +45,7 @@ def read_order(signed_order: bytes, bundle: Bundle, now_s: float) -> FaultOrder:
     return order
 
 
-def read_fault(order: FaultOrder, cluster: str, allowed_fault_kinds: Collection[str]) -> FaultPart:
+def read_fault(order: FaultOrder, cluster: str, allowed_fault_kinds: Collection[str]) -> DrillFault:
     """Return the order's fault. Raises OrderRejected if it is for another cluster or is not allowed."""
     try:
         fault = _FAULT.validate_python(order.fault)

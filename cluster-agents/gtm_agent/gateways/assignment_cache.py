@@ -19,7 +19,7 @@ _log = structlog.get_logger()
 FILE_NAME = "assignment.bin"
 
 
-class _CachedResource(msgspec.Struct, frozen=True, array_like=True):
+class _OnDiskXdsResource(msgspec.Struct, frozen=True, array_like=True):
     type_url: str
     name: str
     version: str
@@ -30,7 +30,7 @@ class _CachedAssignment(msgspec.Struct, frozen=True, kw_only=True):
     position: PositionText
     """The assignment's `Position`, as text."""
     region: str
-    resources: tuple[_CachedResource, ...]
+    resources: tuple[_OnDiskXdsResource, ...]
 
 
 class AssignmentCache:
@@ -45,7 +45,7 @@ class AssignmentCache:
             position=str(assignment.position),
             region=region,
             resources=tuple(
-                _CachedResource(resource.type_url, resource.name, resource.version, resource.body)
+                _OnDiskXdsResource(resource.type_url, resource.name, resource.version, resource.body)
                 for resources_by_name in assignment.resources.values()
                 for resource in resources_by_name.values()
             ),

@@ -291,7 +291,7 @@ class _CurrentRegistryCollector:
         return self.registry.collect()
 
 
-class ManagerConnection:
+class ReconnectingManagerClient:
     """The agent's connection to the managers. It reconnects when the identity is renewed."""
 
     def __init__(

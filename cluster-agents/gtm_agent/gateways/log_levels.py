@@ -18,7 +18,7 @@ import structlog
 from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.log_levels import EnvoyLogLevels, GatewayLogLevels, LogOverride
 from gtm.store import keys
-from gtm.store.protocol import Change, Entry, Listing, Store
+from gtm.store.protocol import Entry, Listing, Store, StoreKeyChange
 from gtm.xds.gateway.log_control import (
     LOG_CONTROL,
     METHOD,
@@ -93,7 +93,7 @@ class LogLevelService:
                 for change in changes:
                     self._on_change(change)
 
-    def _on_change(self, etcd_change: Entry | Change) -> None:
+    def _on_change(self, etcd_change: Entry | StoreKeyChange) -> None:
         name = etcd_change.key.removeprefix(keys.log_requests(self._cluster)).partition("/")[0]
         gateway = self._gateways.get(name)
         if gateway is None:
@@ -123,7 +123,7 @@ class LogLevelService:
                 async with asyncio.timeout(_POLL_TIMEOUT_S):
                     while (
                         gateway.open_request_revision == request_revision
-                        and _SILENT in self._levels(gateway_name).values()
+                        and _SILENT in self._reported_levels(gateway_name).values()
                     ):
                         await gateway.request_or_reply_received.wait()
                         gateway.request_or_reply_received.clear()
@@ -132,12 +132,12 @@ class LogLevelService:
                 continue
             until_s = override.until_s if (override := gateway.active_override) else None
             report = GatewayLogLevels(
-                revision=request_revision, replicas=self._levels(gateway_name), until_s=until_s
+                revision=request_revision, replicas=self._reported_levels(gateway_name), until_s=until_s
             )
             publish_levels_report(keys.log_report(self._cluster, gateway_name), msgspec.json.encode(report))
             gateway.open_request_revision = 0
 
-    def _levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
+    def _reported_levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
         reported = self._gateways[gateway_name].levels_by_node_id
         return {
             node_id: reported.get(node_id, _SILENT if LOG_CONTROL in extensions else _OLD_BOOTSTRAP)
@@ -162,7 +162,7 @@ class LogLevelService:
         return log_level_poll_reply(gateway.open_request_revision, override.levels if override else {})
 
 
-def _read_override(etcd_change: Entry | Change) -> LogOverride | None:
+def _read_override(etcd_change: Entry | StoreKeyChange) -> LogOverride | None:
     try:
         return msgspec.json.decode(etcd_change.value, type=LogOverride) if etcd_change.value else None
     except msgspec.MsgspecError as error:

@@ -17,7 +17,7 @@ from gtm.injection.probe_listeners import probe_cluster, probe_listener
 from gtm.model.errors import ConfigError
 from gtm.model.interception import CaptureRules
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families
 
 
@@ -47,7 +47,7 @@ def write_bootstrap(
 ) -> None:
     """Write bootstrap.json and the files that it refers to. Raises OSError."""
     agent = config.agent
-    options = SidecarOptions(
+    options = SidecarNodeMetadata(
         intercept=ip_families(),
         # The downward API writes one name="value" on each line.
         labels=",".join((pod_info_directory / "labels").read_text().replace('"', "").split()),

@@ -53,7 +53,7 @@ class ServiceSpec(msgspec.Struct, frozen=True, rename="camel"):
         return client.timeout_seconds if self.session_affinity == "ClientIP" else 0
 
 
-class IngressPoint(msgspec.Struct, frozen=True, rename="camel", gc=False):
+class LoadBalancerIngress(msgspec.Struct, frozen=True, rename="camel", gc=False):
     """The IP address or host name of a load balancer."""
 
     ip: str = ""
@@ -63,10 +63,10 @@ class IngressPoint(msgspec.Struct, frozen=True, rename="camel", gc=False):
 class LoadBalancerStatus(msgspec.Struct, frozen=True, rename="camel"):
     """`status.loadBalancer`."""
 
-    ingress: tuple[IngressPoint, ...] | None = None
+    ingress: tuple[LoadBalancerIngress, ...] | None = None
 
 
-class ServiceStatus(msgspec.Struct, frozen=True, rename="camel"):
+class KubeServiceStatus(msgspec.Struct, frozen=True, rename="camel"):
     load_balancer: LoadBalancerStatus = LoadBalancerStatus()
 
 
@@ -74,7 +74,7 @@ class KubeService(KubernetesObject, frozen=True, rename="camel"):
     """core/v1 Service."""
 
     spec: ServiceSpec = ServiceSpec()
-    status: ServiceStatus = ServiceStatus()
+    status: KubeServiceStatus = KubeServiceStatus()
 
 
 class SliceEndpointConditions(msgspec.Struct, frozen=True, rename="camel", gc=False):

@@ -48,7 +48,7 @@ class IngressRule(msgspec.Struct, frozen=True):
     http: HttpIngressPaths | None = None
 
 
-class IngressTls(msgspec.Struct, frozen=True):
+class KubeIngressTlsEntry(msgspec.Struct, frozen=True):
     """An entry of `tls`."""
 
     hosts: tuple[str, ...] | None = None
@@ -56,7 +56,7 @@ class IngressTls(msgspec.Struct, frozen=True):
 
 class IngressSpec(msgspec.Struct, frozen=True, rename="camel"):
     rules: tuple[IngressRule, ...] | None = None
-    tls: tuple[IngressTls, ...] | None = None
+    tls: tuple[KubeIngressTlsEntry, ...] | None = None
     default_backend: IngressBackend | None = None
 
 

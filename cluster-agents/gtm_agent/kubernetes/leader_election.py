@@ -55,7 +55,7 @@ class KubeLease(KubernetesObject, frozen=True, rename="camel"):
     spec: LeaseSpec = LeaseSpec()
 
 
-class _LeaseExpiry:
+class _KubeLeaseExpiryTracker:
     """Measures how long the Lease has gone unrenewed while its holder could have renewed it."""
 
     def __init__(self, now: float) -> None:
@@ -138,7 +138,7 @@ class LeaseElection:
         """Stand by, and return once this agent holds the Lease."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(POLL_INTERVAL_S, 2 * POLL_INTERVAL_S)
-        expiry_tracker = _LeaseExpiry(loop.time())
+        expiry_tracker = _KubeLeaseExpiryTracker(loop.time())
         # A restarted container inherits the label of its pod.
         unlabelling = asyncio.create_task(self._set_pod_label(None))
         _log.info("standing_by", lease=str(self._lease_key), identity=self._identity)
@@ -180,7 +180,7 @@ class LeaseElection:
             self._is_leader.set(0)
             await cancel_and_wait(labelling)
 
-    async def _try_acquire(self, expiry_tracker: _LeaseExpiry) -> bool:
+    async def _try_acquire(self, expiry_tracker: _KubeLeaseExpiryTracker) -> bool:
         async with asyncio.timeout(_TIMEOUT_S):
             lease = await self._read()
             expired = expiry_tracker.record_read(

@@ -88,7 +88,7 @@ class ImportObjectKind(StrEnum):
 
 LocalEgressEndpoints = Sequence[GatewayAddressesOnPort] | None
 """The local gateways' egress endpoints. None means that callers use other clusters' public listeners."""
-Objects = Mapping[ImportObjectKind, Mapping[str, ImportedObject]]
+ImportObjectsByKind = Mapping[ImportObjectKind, Mapping[str, ImportedObject]]
 """The existing objects of one import, by kind and name."""
 
 
@@ -114,7 +114,7 @@ class ImportWrite:
 def plan_import_writes(
     key: ServiceKey,
     service_import: ImportedService | None,
-    existing_objects: Objects,
+    existing_objects: ImportObjectsByKind,
     egress_endpoints: LocalEgressEndpoints,
     service_import_crd_version: str,
 ) -> Iterator[ImportWrite]:
@@ -162,7 +162,7 @@ def _needs_recreation(existing: ImportedObject, desired_manifest: JsonObject) ->
 def _wanted_manifests(
     key: ServiceKey,
     service_import: ImportedService,
-    existing_objects: Objects,
+    existing_objects: ImportObjectsByKind,
     egress_endpoints: LocalEgressEndpoints,
     service_import_crd_version: str,
 ) -> dict[ImportObjectKind, dict[str, JsonObject]]:

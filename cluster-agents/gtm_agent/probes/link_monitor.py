@@ -14,7 +14,7 @@ from gtm.xds.gateway.unreachable_peers import PeerGateways, first_priority_peers
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
 from gtm.xds.resources.names import egress_service
-from gtm_agent.probes.link_probe import PeerLinkProber, TcpHandshaker
+from gtm_agent.probes.link_probe import SinglePeerLinkProber, TcpHandshaker
 
 _log = structlog.get_logger()
 
@@ -29,7 +29,7 @@ class LinkMonitor:
     def __init__(
         self, on_change: Callable[[frozenset[GatewayAddress]], None], registry: CollectorRegistry
     ) -> None:
-        self.probes: dict[ClusterName, PeerLinkProber] = {}
+        self.probes: dict[ClusterName, SinglePeerLinkProber] = {}
         self._on_change = on_change
         self._idle_rounds: dict[ClusterName, int] = {}
         self._avoided: dict[ClusterName, frozenset[GatewayAddress]] = {}
@@ -87,7 +87,7 @@ class LinkMonitor:
         if probe is None or probe.gateways.isdisjoint(gateways):
             if probe:
                 probe.close()
-            self.probes[peer] = PeerLinkProber(gateways, TcpHandshaker())
+            self.probes[peer] = SinglePeerLinkProber(gateways, TcpHandshaker())
         elif probe.gateways != gateways:
             probe.set_gateways(gateways)
 

@@ -57,7 +57,7 @@ class TcpHandshaker:
         }
 
 
-class PeerLinkProber:
+class SinglePeerLinkProber:
     """Tries a peer's gateways in turn. A response from any of them shows that the link works."""
 
     def __init__(self, gateways: Collection[GatewayAddress], handshakes: TcpHandshaker) -> None:

@@ -13,9 +13,9 @@ from typing import Self
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.checks.checker import AddressCheck, SharedCheckState
+from gtm.checks.checker import AddressChecker, SharedCheckResources
 from gtm.checks.local_errors import unexpected_errors_are_local
-from gtm.checks.scheduler import CheckScheduler, HealthCheckOutcome
+from gtm.checks.scheduler import CheckOutcomeLabel, CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
@@ -53,7 +53,7 @@ ProbeInconclusive or LocalCheckError if the check is inconclusive.
 
 
 @dataclass(slots=True)
-class _PrometheusProbe:
+class _PrometheusHealthProbe:
     spec: ProbeSpec
     task: "asyncio.Task[None]"
     state: ProbeState = UNKNOWN
@@ -85,7 +85,7 @@ class ProbeScheduler:
         self._prometheus = prometheus
         self._group = asyncio.TaskGroup()
         self._stack = AsyncExitStack()
-        self._queries: dict[ServiceEndpointKey, _PrometheusProbe] = {}
+        self._queries: dict[ServiceEndpointKey, _PrometheusHealthProbe] = {}
         self._endpoints: dict[ServiceEndpointKey, EndpointProbeStatus] = {}
         self._checks = CheckScheduler[ServiceEndpointKey](
             check_settings or CheckSettings(),
@@ -145,7 +145,7 @@ class ProbeScheduler:
         for key, spec in query_specs.items():
             query = self._queries.get(key)
             if query is None:
-                self._queries[key] = _PrometheusProbe(spec, self._start_prometheus_probe(key, spec))
+                self._queries[key] = _PrometheusHealthProbe(spec, self._start_prometheus_probe(key, spec))
             elif query.spec != spec:
                 query.task.cancel()
                 query.spec, query.task = spec, self._start_prometheus_probe(key, spec)
@@ -174,7 +174,7 @@ class ProbeScheduler:
     def _statuses(self) -> list[EndpointProbeStatus]:
         return [*self._endpoints.values(), *(query.status for query in self._queries.values())]
 
-    def _count(self, outcome: HealthCheckOutcome) -> None:
+    def _count(self, outcome: CheckOutcomeLabel) -> None:
         self._results.labels("unanswered" if outcome == "local_error" else outcome).inc()
 
     def _on_health_changed(self, key: ServiceEndpointKey) -> None:
@@ -297,8 +297,8 @@ def open_check(
     """Create a single check for an endpoint, with the default `checks` settings. `stack` closes it."""
     if spec.kind is ProbeKind.PROMETHEUS:
         return partial(check_query, prometheus, spec)
-    check = AddressCheck(
-        SharedCheckState(CheckSettings(), USER_AGENT), check_target(spec, endpoint), endpoint.address
+    check = AddressChecker(
+        SharedCheckResources(CheckSettings(), USER_AGENT), check_target(spec, endpoint), endpoint.address
     )
     stack.callback(check.close)
     return check.run

@@ -20,7 +20,7 @@ from gtm.federation.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
 from gtm.model.ids import UnixTime
-from gtm.model.interception import ClusterService
+from gtm.model.interception import ExportedKubernetesService
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
@@ -29,10 +29,10 @@ from gtm.xds.resources.tls.secrets import key_pair
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.sidecar.interception import InterceptedServices, build_interception, intercepted_services
-from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarOptions
+from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarNodeMetadata
 from gtm.xds.sidecar.sidecar_snapshot import SidecarClusterSettings, build_sidecar_snapshot, inbound_resources
 from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
-from gtm_agent.identities import AgentIdentities
+from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.sidecars.tokens import TokenVerifier, WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid
@@ -46,7 +46,7 @@ _REAUTHENTICATE_S = 1800.0
 
 
 @dataclass(slots=True)
-class _Certificate:
+class _SidecarCertificateState:
     sds_secret: Resource | None = None
     renew_at_s: UnixTime = 0.0
 
@@ -59,7 +59,7 @@ class _SidecarGroup:
     """
 
     workload: WorkloadServiceAccount
-    options: SidecarOptions
+    options: SidecarNodeMetadata
     last_snapshot_inputs: object = None
 
 
@@ -73,12 +73,12 @@ class SidecarXdsServer:
         self,
         settings: SidecarSettings,
         cluster: str,
-        identities: AgentIdentities,
+        identities: AgentIdentityFiles,
         kubernetes: KubernetesApi | None,
         egress_addresses: Callable[[], GatewayEgressAddresses],
         registry: CollectorRegistry,
         *,
-        get_exported_services: Callable[[], Iterable[ClusterService]] = tuple,
+        get_exported_services: Callable[[], Iterable[ExportedKubernetesService]] = tuple,
     ) -> None:
         self._cluster_services = get_exported_services
         self._intercepted = InterceptedServices()
@@ -97,7 +97,7 @@ class SidecarXdsServer:
         self._trust_domain = trial.spiffe_id.trust_domain
         self._snapshots = SnapshotCache()
         self._groups_by_view: dict[str, _SidecarGroup] = {}
-        self._certificates: dict[WorkloadServiceAccount, _Certificate] = {}
+        self._certificates: dict[WorkloadServiceAccount, _SidecarCertificateState] = {}
         self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
         self._server = XdsServer(
@@ -147,7 +147,7 @@ class SidecarXdsServer:
 
     def _identify(self, token_identity: PeerIdentity, node: NodeInfo) -> str:
         (spiffe_id,) = token_identity.spiffe_ids
-        options = SidecarOptions.from_metadata(node.metadata)
+        options = SidecarNodeMetadata.from_metadata(node.metadata)
         *_, namespace, _, account = spiffe_id.split("/")
         return json.dumps([namespace, account, asdict(options)])
 
@@ -155,7 +155,7 @@ class SidecarXdsServer:
         if status.connected and group_key_json not in self._groups_by_view:
             namespace, account, options = json.loads(group_key_json)
             self._groups_by_view[group_key_json] = _SidecarGroup(
-                WorkloadServiceAccount(namespace, account), SidecarOptions(**options)
+                WorkloadServiceAccount(namespace, account), SidecarNodeMetadata(**options)
             )
             self._changed.set()
 
@@ -165,7 +165,7 @@ class SidecarXdsServer:
             self._snapshots.withdraw(name)
         workloads = {view.workload for view in self._groups_by_view.values()}
         self._certificates = {
-            workload: self._certificates.get(workload) or _Certificate() for workload in workloads
+            workload: self._certificates.get(workload) or _SidecarCertificateState() for workload in workloads
         }
 
     async def _publish(self, assignment: XdsSnapshot) -> None:
@@ -184,7 +184,7 @@ class SidecarXdsServer:
             if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
                 self._intercepted = current
         for name, group in self._groups_by_view.items():
-            secret = self._certificates.get(group.workload, _Certificate()).sds_secret
+            secret = self._certificates.get(group.workload, _SidecarCertificateState()).sds_secret
             inbound = inbound_resources(assignment, group.workload.namespace, group.options.service)
             intercepted = self._intercepted if group.options.intercept else None
             inputs = (local, secret, inbound, intercepted)
@@ -197,7 +197,7 @@ class SidecarXdsServer:
             self._snapshots.publish(name, snapshot, wake_pending_of_all_views=False)
             group.last_snapshot_inputs = inputs
 
-    async def _renew(self, workload: WorkloadServiceAccount, certificate: _Certificate) -> None:
+    async def _renew(self, workload: WorkloadServiceAccount, certificate: _SidecarCertificateState) -> None:
         """Issue a new certificate. After a failure, the current one stays in effect."""
         settings = self._settings
         agent_identities = [files.current() for files in self._identities.in_use]

@@ -53,18 +53,18 @@ class TokenVerifier:
         self._kubernetes = kubernetes
         self._reviews = asyncio.Semaphore(_CONCURRENT_REVIEWS)
 
-    async def verify(self, token: str) -> WorkloadServiceAccount:
+    async def verify(self, sidecar_token: str) -> WorkloadServiceAccount:
         """Return the token's workload.
 
         Raises PermissionError for an invalid token, and ConnectionAbortedError if the review fails.
         """
-        if not token:
+        if not sidecar_token:
             raise PermissionError("the sidecar sent no token; check its token file")
-        if workload := self._static.get(hashlib.sha256(token.encode()).hexdigest()):
+        if workload := self._static.get(hashlib.sha256(sidecar_token.encode()).hexdigest()):
             return workload
-        if self._kubernetes is None or not _JWT.fullmatch(token):
+        if self._kubernetes is None or not _JWT.fullmatch(sidecar_token):
             raise PermissionError("unknown token; add its hash to sidecars.workloads in agent.yaml")
-        status = await self._review(self._kubernetes, token)
+        status = await self._review(self._kubernetes, sidecar_token)
         account = _SERVICE_ACCOUNT.fullmatch(status.user.username)
         if not (status.authenticated and AUDIENCE in status.audiences and account):
             raise PermissionError(f"not a valid service account token for the audience {AUDIENCE}")

@@ -38,7 +38,7 @@ def issue_workload_svid(
     ca_directory: Path,
     workload: WorkloadServiceAccount,
     ttl_s: float,
-    agent_identities: Iterable[Identity],
+    identities_to_protect: Iterable[Identity],
     *,
     dns_names: Sequence[str] = (),
 ) -> IssuedSvid:
@@ -53,7 +53,7 @@ def issue_workload_svid(
         else:
             authority = Authority.open(ca_directory)
             issued = authority.issue(SpiffeId(authority.trust_domain, path), ttl_s=ttl_s, dns_names=dns_names)
-        for identity in agent_identities:
+        for identity in identities_to_protect:
             _check_ca_is_separate(issued, identity)
     except (OSError, ValueError, TypeError, WireError) as error:
         raise ConfigError([f"sidecars.ca: {ca_directory} is unusable: {error}"]) from error

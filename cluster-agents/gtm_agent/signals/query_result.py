@@ -55,7 +55,7 @@ def _series_with_label(series: InstantVector, label_name: str, label_value: str)
     return [sample for sample in series if sample[1].get(label_name) == label_value]
 
 
-def _are_rates(series: InstantVector) -> bool:
+def _are_finite_and_nonnegative(series: InstantVector) -> bool:
     """Return False for NaN, an infinity or a negative value."""
     return all(0 <= value < _MAX_RATE for value, _ in series)
 
@@ -66,7 +66,7 @@ def _signal(
     error_rates: InstantVector,
     latency_buckets: InstantVector,
 ) -> Signal | None:
-    if not (_are_rates(request_rates) and _are_rates(error_rates)):
+    if not (_are_finite_and_nonnegative(request_rates) and _are_finite_and_nonnegative(error_rates)):
         return None
     window_s = queries.window_s
     attempts, failed = (
@@ -89,7 +89,7 @@ def _histogram(series: InstantVector, ms_per_unit: float, window_s: float) -> tu
     points = sorted(
         (bound, count) for bound, count in totals.items() if _MIN_BOUND_MS < bound < _MAX_BOUND_MS
     )
-    if not (points and math.inf in totals and _are_rates(series)):
+    if not (points and math.inf in totals and _are_finite_and_nonnegative(series)):
         return ()
     # The first and last buckets have an open end. Each is taken to span a factor of 2.
     points = [(points[0][0] / 2, 0.0), *points, (points[-1][0] * 2, totals[math.inf])]

@@ -14,7 +14,7 @@ from itertools import accumulate, pairwise
 from operator import add, sub
 
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET, CallerClass, Signal, latency_quantile_ms
-from gtm.xds.server.load_reports import AttemptCounts
+from gtm.xds.server.load_reports import LocalAttemptCounts
 from gtm_agent.signals.significance import latency_change_score, rate_change_score, ratio_change_score
 from gtm_agent.signals.usual_latency import UsualLatency
 
@@ -74,7 +74,7 @@ class AttemptSample:
             counts[column + 1] += error_count
         counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_bucket_counts)
 
-    def add_counts(self, report: AttemptCounts) -> None:
+    def add_counts(self, report: LocalAttemptCounts) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
         self.add(
             report.caller_class,

@@ -8,7 +8,7 @@ import pytest
 
 from gtm.health.link_state import SILENT_ROUNDS
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
-from gtm_agent.probes.link_probe import PeerLinkProber
+from gtm_agent.probes.link_probe import SinglePeerLinkProber
 
 GATEWAYS = tuple(GatewayAddress(f"192.0.2.{host}", 15443) for host in range(1, 7))
 
@@ -29,7 +29,7 @@ class Link:
         self.delay_rounds = delay_rounds
         self.is_losing = False
         self.round = self.delivered = self.avoided_rounds = 0
-        self.probe = PeerLinkProber(gateways, self)
+        self.probe = SinglePeerLinkProber(gateways, self)
 
     def run(self, rounds):
         for _ in range(rounds):

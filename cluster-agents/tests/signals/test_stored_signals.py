@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gtm.model.ids import ServiceKey
-from gtm.xds.server.load_reports import AttemptCounts
+from gtm.xds.server.load_reports import LocalAttemptCounts
 from tests.support.signal_traffic import (
     UNITS,
     SimulatedAgent,
@@ -71,7 +71,7 @@ def test_a_trickle_shows_the_failure_while_it_lasts_and_recovery_within_90_secon
 def test_errors_that_stop_at_a_low_rate_are_marked_long_before_they_leave_the_window():
     def stored_after(seconds, errors):
         for _ in range(seconds // 5):
-            agent.take(report([AttemptCounts(WEB, "", "local", errors, [5])]))
+            agent.take(report([LocalAttemptCounts(WEB, "", "local", errors, [5])]))
         return agent.stored(WEB)
 
     agent = SimulatedAgent()
@@ -131,7 +131,9 @@ def test_a_bad_subset_shows_beside_a_healthy_one():
 
 def test_gateways_are_summed_and_one_can_stop():
     agent = SimulatedAgent()
-    local, public = (report([AttemptCounts(WEB, "", *each, [50])]) for each in (("local", 0), ("public", 25)))
+    local, public = (
+        report([LocalAttemptCounts(WEB, "", *each, [50])]) for each in (("local", 0), ("public", 25))
+    )
     for _ in range(20):
         agent.take(local, "gw-1", after_s=1)
         agent.take(public, "gw-2", after_s=4)
@@ -156,6 +158,8 @@ def test_an_error_that_arrives_without_its_attempt_keeps_the_record_valid():
     agent = SimulatedAgent()
     for _ in range(10):
         agent.take(
-            report([AttemptCounts(WEB, "", "local", 9, [5]), AttemptCounts(WEB, "v2", "public", 1, [])])
+            report(
+                [LocalAttemptCounts(WEB, "", "local", 9, [5]), LocalAttemptCounts(WEB, "v2", "public", 1, [])]
+            )
         )
     assert agent.stored(WEB).error_ratio == 1

@@ -12,7 +12,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.xds.gateway.bootstrap import render_bootstrap
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.server.load_reports import AttemptCounts
+from gtm.xds.server.load_reports import LocalAttemptCounts
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
@@ -55,7 +55,7 @@ async def test_one_envoy_without_signals_means_no_data(older):
         gateway.record_status(node, ClientStatus(connected=True))
 
     def has_data_after_a_report():
-        tracker.record("gw.new", report([AttemptCounts(WEB, "", "local", 0, [100])]))
+        tracker.record("gw.new", report([LocalAttemptCounts(WEB, "", "local", 0, [100])]))
         return bool(store.values)
 
     task = asyncio.create_task(tracker.run("eu", store))

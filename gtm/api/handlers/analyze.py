@@ -19,7 +19,7 @@ from gtm.model.ids import DocumentName, RuleId, Sentence
 from gtm.model.world import World
 from gtm.policy.analysis.rules import RULES
 from gtm.policy.finding import Severity, describe_rules, rule_of, sort_by_severity, with_dead_ends_as_errors
-from gtm.policy.load import LoadedManifest, load_text
+from gtm.policy.load import LoadedManifest, load_manifest_text
 from gtm.policy.multicluster.implicit_services import is_implied
 
 
@@ -84,7 +84,7 @@ def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool
     from gtm.control.diagnostics import reported_state
     from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 
-    loaded = LoadedManifest([], [], {}) if manifest_text is None else load_text(manifest_text)
+    loaded = LoadedManifest([], [], {}) if manifest_text is None else load_manifest_text(manifest_text)
     check_zone_sizes(
         document for document in loaded.documents if world.documents.get(document.key) != document
     )

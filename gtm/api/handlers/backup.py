@@ -21,7 +21,7 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import check_file_owned
-from gtm.control.writes.plan_change import PlannedChangeSet, prepare
+from gtm.control.writes.plan_change import ResourceChangePreview, prepare
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
@@ -91,7 +91,7 @@ def take_backup(world: World, now_s: float) -> Backup:
 class RestorePlan:
     """The changes that restore a backup."""
 
-    resource_change: PlannedChangeSet
+    resource_change: ResourceChangePreview
     keys_to_delete: Sequence[DocumentKey]
     missing_records: Sequence[Put]
     """The puts for the overrides and trust bundles that the store lacks."""
@@ -173,12 +173,12 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
         parsed_key = codec.parse_store_key(key)
         try:
             if parsed_key is None or parsed_key.kind not in (
-                codec.KeyKind.DOCUMENT,
-                codec.KeyKind.OVERRIDE,
-                codec.KeyKind.TRUST,
+                codec.StoreKeyKind.DOCUMENT,
+                codec.StoreKeyKind.OVERRIDE,
+                codec.StoreKeyKind.TRUST,
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
-            if parsed_key.kind is codec.KeyKind.TRUST:
+            if parsed_key.kind is codec.StoreKeyKind.TRUST:
                 bundle_by_domain[parsed_key.variable_segments[0]] = msgspec.json.decode(value, type=str)
                 continue
             record = codec.decode(key, bytes(value))

@@ -33,7 +33,7 @@ from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, FractionOfOne, OverrideId, ServiceName, Side
 from gtm.model.override import Action, Override, is_address_or_host_name
-from gtm.model.syntax.target_address import canonical_address
+from gtm.model.syntax.target_address import canonical_ip_or_host_name
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
@@ -45,7 +45,7 @@ from gtm.supervision import log_and_suppress
 
 DEFAULT_STEP = 0.1
 
-KindNamespaceAndName = tuple[str, str, str]
+KindNamespaceNameTuple = tuple[str, str, str]
 """The kind, namespace and name of a resource."""
 
 
@@ -78,7 +78,7 @@ class Apply(DryRunRequest):
 class Deletion(DryRunRequest):
     """Body of `DELETE documents`."""
 
-    documents: list[KindNamespaceAndName]
+    documents: list[KindNamespaceNameTuple]
     """The kind, namespace and name of each resource. The namespace is empty for cluster-scoped kinds."""
 
 
@@ -286,7 +286,7 @@ def _canonical_subject(cluster_or_address: str) -> str:
     """Return a cluster's name as it is, and an address or host name as resources store it."""
     try:
         return (
-            canonical_address(cluster_or_address)
+            canonical_ip_or_host_name(cluster_or_address)
             if is_address_or_host_name(cluster_or_address)
             else cluster_or_address
         )
@@ -334,12 +334,12 @@ def _validate_override(body: NewOverride, world: World) -> None:
         errors.append(f"weight: {body.weight} is not in 0..{transactions.MAX_WEIGHT}")
     if body.for_s is not None and not 0 < body.for_s < math.inf:
         errors.append(f"for_s: {body.for_s:g} is not a positive number of seconds")
-    errors += check_ramp(body.step, body.every_s)
+    errors += check_drain_ramp(body.step, body.every_s)
     if errors:
         raise ConfigError(errors)
 
 
-def check_ramp(step_fraction: float, step_interval_s: float) -> Iterator[str]:
+def check_drain_ramp(step_fraction: float, step_interval_s: float) -> Iterator[str]:
     if not 0 < step_fraction <= 1:
         yield f"step: {step_fraction:g} is not in 0..1; 1 drains all at once"
     if not 0 <= step_interval_s < math.inf:

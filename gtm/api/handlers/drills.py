@@ -18,7 +18,7 @@ from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import Event
-from gtm.drill.scenarios.parser import ParsedScenario, read_scenario
+from gtm.drill.scenarios.parser import ParsedScenario, read_drill_scenario
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, OneBasedIndex
@@ -81,11 +81,11 @@ class DrillReads:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._repository = DrillRepository(manager)
-        self._index: history.DrillIndex | None = None
+        self._index: history.DrillSummaryCache | None = None
 
     async def overview(self, request: web.Request) -> web.Response:
         """List the running and past drills, and show whether drills are stopped."""
-        self._index = self._index or history.DrillIndex(self._manager.store)
+        self._index = self._index or history.DrillSummaryCache(self._manager.store)
         overview = await self._index.overview(self._manager.world.clock)
         rows, status, headers = paginate(request, overview["drills"], lambda row: str(row["id"]))
         return json_response({**overview, "drills": rows}, status, headers)
@@ -201,7 +201,7 @@ def _scenario_of(drill_request: Wanted, world: World) -> ParsedScenario:
     if bool(drill_request.text) == bool(drill_request.plan):
         raise ConfigError(["give a scenario's text, or the name of a DrillPlan"])
     if drill_request.text:
-        return read_scenario(drill_request.text)
+        return read_drill_scenario(drill_request.text)
     document = world.documents.get(DocumentKey("DrillPlan", "", drill_request.plan))
     if not isinstance(document, DrillPlan):
         raise NotFound([f"{drill_request.plan}: there is no such DrillPlan; see `gtm get drillplan`"])

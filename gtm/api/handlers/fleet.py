@@ -124,7 +124,7 @@ class FleetHandlers:
         await maintenance.step()
         return maintenance.database
 
-    async def _cluster_rows(self, world: World, plan: RoutingPlan) -> list[fleet.JsonView]:
+    async def _cluster_rows(self, world: World, plan: RoutingPlan) -> list[fleet.ApiJsonObject]:
         """Sum all reports on a dedicated thread, which delays no assignment and waits for no forecast."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._status_thread, fleet.cluster_views, world, plan)
@@ -250,7 +250,7 @@ async def documents_response(request: web.Request, world: World) -> web.Response
     return json_response(*paginate(request, documents, _document_cursor))
 
 
-def _document_cursor(document: fleet.JsonView) -> str:
+def _document_cursor(document: fleet.ApiJsonObject) -> str:
     metadata = document["metadata"]
     return " ".join((document["kind"], metadata.get("namespace") or "", metadata["name"]))
 
@@ -338,7 +338,7 @@ def _validate_whatif(body: WhatIf, known_clusters: Sequence[str]) -> None:
 
 def _forecast(
     world: World, body: WhatIf, assumed_demand: scenarios.RpsByServiceAndSource, *, etcd_connected: bool
-) -> fleet.JsonView:
+) -> fleet.ApiJsonObject:
     after = scenarios.with_demand(world, assumed_demand) if assumed_demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
@@ -349,7 +349,7 @@ def _forecast(
         after, replan(planned.plan_cache, after), body.without, is_store_reachable=etcd_connected
     )
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
-    result: fleet.JsonView = fleet.to_json_value(
+    result: fleet.ApiJsonObject = fleet.to_json_value(
         msgspec.structs.replace(outlook, undetected=loss.undetected_loss_warnings or msgspec.UNSET)
     )
     return result

@@ -154,7 +154,7 @@ class Rollbacks:
         )
         failed_checks = [
             *file_errors,
-            *_changed_since_errors(body.record, rollback_plan.resources_changed_since),
+            *_rollback_conflict_errors(body.record, rollback_plan.resources_changed_since),
             *prepared.failed_checks,
         ]
         result = {
@@ -220,7 +220,7 @@ class Rollbacks:
         raise NotFound([f"record {audit_sequence}: is not in the audit log; see `gtm rollback`"])
 
 
-def _changed_since_errors(audit_sequence: int, changed_resources: Sequence[str]) -> list[str]:
+def _rollback_conflict_errors(audit_sequence: int, changed_resources: Sequence[str]) -> list[str]:
     if not changed_resources:
         return []
     return [
@@ -282,7 +282,7 @@ def _undo_key(
 ) -> None:
     """The change wrote `change_revisions`. A resource with another revision was changed since."""
     parsed_key = codec.parse_store_key(store_key)
-    if parsed_key is None or parsed_key.kind is not codec.KeyKind.DOCUMENT:
+    if parsed_key is None or parsed_key.kind is not codec.StoreKeyKind.DOCUMENT:
         raise ValueError(f"{store_key}: is not a resource key")
     document_key = DocumentKey(*parsed_key.variable_segments)
     current_revision = world.revisions.get(store_key, 0)

@@ -12,7 +12,13 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
-from gtm.api.handlers.changes import DryRunRequest, actor_of, check_ramp, dry_run_overrides, require_reason
+from gtm.api.handlers.changes import (
+    DryRunRequest,
+    actor_of,
+    check_drain_ramp,
+    dry_run_overrides,
+    require_reason,
+)
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
@@ -135,6 +141,6 @@ def _validate_cluster_switchover(switchover_request: Switch, world: World) -> No
     errors = []
     if not named or len(set(named)) != len(named):
         errors.append("on, off: name at least one cluster, and each once")
-    errors += check_ramp(switchover_request.step, switchover_request.every_s)
+    errors += check_drain_ramp(switchover_request.step, switchover_request.every_s)
     if errors:
         raise ConfigError(errors)

@@ -28,7 +28,7 @@ from gtm.model.ids import (
     WholePercent,
 )
 from gtm.model.incident import Activity, Incident
-from gtm.model.ledger import ClusterAndSide, SourceClusterName
+from gtm.model.ledger import ClusterAndSideText, SourceClusterName
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
 from gtm.model.report import GatewayTrafficByListener, ServiceReport
@@ -101,7 +101,7 @@ class WitnessRow(Struct):
     """Whether the witness reached another site in that round. Its votes count only if it did."""
     version: str
     """The gtm version, or empty if unknown."""
-    unreachable: list[ClusterAndSide]
+    unreachable: list[ClusterAndSideText]
     """The listeners that the witness cannot reach, as `cluster/side`."""
 
 

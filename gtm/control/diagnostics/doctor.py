@@ -274,7 +274,7 @@ def _has_failover_quorum(voters: WitnessRoster, cluster_name: str, cluster: Clus
     counted = counted_witnesses(voters, cluster_name, cluster.site, cluster.spec.locality.region)
     return tally(
         voters, counted, lambda _witness: False, is_agent_silent=False, heartbeat_loss=None
-    ).has_quorum
+    ).has_unreachable_quorum
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import msgspec
 
 from gtm.control.drills.agent_orders import AllowedFaultsByCluster, disallowed_faults
-from gtm.control.views.fleet import JsonView
+from gtm.control.views.fleet import ApiJsonObject
 from gtm.drill import safety_checks
 from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
 from gtm.model.document import DrillPlanSpec
@@ -23,7 +23,7 @@ from gtm.model.world import World
 class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
     """A drill's forecast and its failed safety checks."""
 
-    scenario: JsonView
+    scenario: ApiJsonObject
     """The DrillPlanSpec as JSON, with a cluster chosen for `random`."""
     clusters: tuple[str, ...]
     """The clusters that the drill would fail."""

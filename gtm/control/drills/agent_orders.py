@@ -19,7 +19,7 @@ from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
 from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id
 from gtm.model.document import DrillPlanSpec
-from gtm.model.document.drill_plan import CutFault, DrainFault, FaultPart, WithdrawFault, agent_fault_name
+from gtm.model.document.drill_plan import CutFault, DrainFault, DrillFault, WithdrawFault, agent_fault_name
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import GuardRefused
 from gtm.model.world import World
@@ -140,11 +140,11 @@ def delete_orders(order_entries: Sequence[Entry]) -> list[Delete]:
     return [Delete(entry.key) for entry in order_entries]
 
 
-def _fault_label(fault: FaultPart) -> str:
+def _fault_label(fault: DrillFault) -> str:
     return f"{fault.fault} {getattr(fault, 'process', '')}".strip()
 
 
-def _injecting_clusters(fault: FaultPart, world: World) -> list[str]:
+def _injecting_clusters(fault: DrillFault, world: World) -> list[str]:
     """Return the clusters whose agents inject the fault. A link is cut at both ends."""
     if isinstance(fault, CutFault):
         agent_clusters = active_agent_clusters(world)
@@ -153,10 +153,10 @@ def _injecting_clusters(fault: FaultPart, world: World) -> list[str]:
     return [cluster] if cluster else []
 
 
-def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]:
+def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, DrillFault]]:
     now_s = round(time.time(), 3)
     spec = DrillPlanSpec.model_validate(state.scenario)
-    orders: list[tuple[FaultOrder, FaultPart]] = []
+    orders: list[tuple[FaultOrder, DrillFault]] = []
     for number, action in enumerate(spec.method, start=1):
         if not agent_fault_name(action.provider, in_lab=state.lab):
             continue
@@ -174,7 +174,7 @@ def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, FaultPart]]
 
 
 def _with_blocked_callers(
-    order: FaultOrder, fault: FaultPart, world: World, manager_identity: "Identity"
+    order: FaultOrder, fault: DrillFault, world: World, manager_identity: "Identity"
 ) -> FaultOrder:
     """For a cut link, add the SPIFFE IDs of the gateways and witnesses at the other end to the order."""
     if not isinstance(fault, CutFault):

@@ -8,7 +8,7 @@ import msgspec
 
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at
 from gtm.control.errors import NotFound
-from gtm.control.views.fleet import JsonView
+from gtm.control.views.fleet import ApiJsonObject
 from gtm.drill.records import (
     HEAD,
     LOCK,
@@ -39,11 +39,11 @@ class DrillStateOrReportSummary:
 
     mod_revision: int
     size_bytes: int
-    list_columns: JsonView
+    list_columns: ApiJsonObject
     chain_link_or_error: ReportChainLink | str | None
 
 
-class DrillIndex:
+class DrillSummaryCache:
     """A summary of every stored drill, by key. A state or report is read again only after it changes."""
 
     def __init__(self, store: Store) -> None:
@@ -62,7 +62,7 @@ class DrillIndex:
         read_bytes = 0
         is_complete = True
         async for start, chunk in read_values(self._store, listed, keys_to_skip=frozenset(summaries)):
-            summaries |= {entry.key: _summarize(entry) for entry in chunk}
+            summaries |= {entry.key: _summarize_state_or_report(entry) for entry in chunk}
             read_bytes += sum(len(entry.value) for entry in chunk)
             if max_read_bytes is not None and read_bytes >= max_read_bytes and start != listed[0].key:
                 is_complete = False
@@ -70,7 +70,7 @@ class DrillIndex:
         self.summaries = summaries
         return is_complete
 
-    async def overview(self, plan_time: float) -> JsonView:
+    async def overview(self, plan_time: float) -> ApiJsonObject:
         """The kill switch, the drill that runs at `plan_time`, all drills (latest first), and faults."""
         chain_ends = await self._read_chain_ends()
         while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
@@ -113,12 +113,12 @@ class DrillIndex:
         return [entry.value if entry else None for entry in entries]
 
 
-async def overview(store: Store, plan_time: float) -> JsonView:
-    """`DrillIndex.overview` for a caller that asks only once."""
-    return await DrillIndex(store).overview(plan_time)
+async def overview(store: Store, plan_time: float) -> ApiJsonObject:
+    """`DrillSummaryCache.overview` for a caller that asks only once."""
+    return await DrillSummaryCache(store).overview(plan_time)
 
 
-async def read_drill(store: Store, drill_id: str) -> JsonView:
+async def read_drill(store: Store, drill_id: str) -> ApiJsonObject:
     """A drill's state, and its report once it is over. Raises NotFound."""
     entry, report = await asyncio.gather(
         entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
@@ -129,7 +129,7 @@ async def read_drill(store: Store, drill_id: str) -> JsonView:
     return {"state": msgspec.to_builtins(state), "report": decode_entry(report, dict)}
 
 
-def _summarize(entry: Entry) -> DrillStateOrReportSummary:
+def _summarize_state_or_report(entry: Entry) -> DrillStateOrReportSummary:
     if entry.key.endswith("/report"):
         measured = decode_entry(entry, _ReportTimings)
         times = (

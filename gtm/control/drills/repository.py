@@ -23,7 +23,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill import safety_checks
-from gtm.drill.forecast import overrides_of, trim_forecast
+from gtm.drill.forecast import overrides_of, trim_forecast_for_storage
 from gtm.drill.records import (
     DRILL_TTL_S,
     HEAD,
@@ -110,7 +110,7 @@ class DrillRepository:
             clusters=assessment.clusters,
             phase="approval" if needs_approval else "steady",
             scenario=assessment.scenario,
-            forecast=msgspec.to_builtins(trim_forecast(assessment.forecast)),
+            forecast=msgspec.to_builtins(trim_forecast_for_storage(assessment.forecast)),
         )
         lock = DrillLock(drill=drill_id, owner=actor.name, expires_at=world.clock + DRILL_TTL_S)
         puts = [_put(LOCK, lock), _put(state_key(drill_id), state)]

@@ -15,7 +15,7 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import RoutingPlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.conditions import AlertConditionState, take_cluster_messages, track_conditions
+from gtm.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
 from gtm.notify.message import NotificationMessage
 
 GROUP_S = 60.0
@@ -58,12 +58,12 @@ _STAGE_TOPICS = {
 
 def record_changes(
     draft: TimelineUpdate,
-    previous_conditions: AlertConditionState,
+    previous_conditions: FleetAlertConditions,
     world: World,
     plan: RoutingPlan,
     *,
     is_backfill: bool,
-) -> AlertConditionState:
+) -> FleetAlertConditions:
     """Add the changes since `previous_conditions` to the draft. Those that do not fit stay in the result.
 
     Only a backfill takes the times from the ledger, because plan time lags for a moment after an outage.

@@ -22,7 +22,7 @@ from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import AlertConditionState
+from gtm.notify.conditions import FleetAlertConditions
 from gtm.notify.records import decode, pack_condition_state, unpack_condition_state
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
@@ -66,7 +66,7 @@ class TimelineRecorder:
         head = stored.head or TimelineHead(
             position=world.position,
             audit_sequence=max(0, last_sequence - _AUDIT_BACKFILL),
-            changes=pack_condition_state(AlertConditionState(plan_time=world.clock)),
+            changes=pack_condition_state(FleetAlertConditions(plan_time=world.clock)),
         )
         if head.audit_sequence > last_sequence:  # the audit log was deleted, and its numbers start again
             head = replace(head, audit_sequence=0)

@@ -16,7 +16,7 @@ from gtm.store.ranges import read_values
 HEAD = keys.TIMELINE + "head"
 EVENTS = keys.TIMELINE + "events/"
 
-FailoverStageKey = str
+ClusterStageKey = str
 """A stage and the cluster that is in it, as `<stage> <cluster>`."""
 RunIdAndEventNumber = tuple[str, int]
 """The ID of a rollout run, and the number of its last recorded event."""
@@ -31,7 +31,7 @@ class TimelineHead(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the last audit record that the timeline has processed."""
     changes: StoredAlertConditionState
     """The packed state of the condition changes that have been recorded so far."""
-    stages: dict[FailoverStageKey, Sentence] = {}
+    stages: dict[ClusterStageKey, Sentence] = {}
     """The last recorded sentence of each stage that a cluster is in, by `<stage> <cluster>`."""
     overrides: tuple[str, ...] = ()
     """The overrides whose end is not recorded yet."""

@@ -17,7 +17,7 @@ from gtm.model.world import World
 from gtm.routing.inputs.service import service_inputs_of
 from gtm.routing.target_status import TargetStatus, WitnessVote, target_statuses
 
-CheckState = Literal["unhealthy", "disputed", "healthy", "unchecked"]
+AddressHealthLabel = Literal["unhealthy", "disputed", "healthy", "unchecked"]
 MAX_CHANGES = 20
 
 
@@ -26,7 +26,7 @@ class CheckChange(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
     at_s: UnixTime
     """The Unix time at which this process saw it."""
-    state: CheckState
+    state: AddressHealthLabel
     """The new state."""
     reason: str
     """The first witness's failure, or empty if no witness failed."""
@@ -43,7 +43,7 @@ class AddressCheck(msgspec.Struct, frozen=True, kw_only=True):
     """The target as configured, or the gateway and its listener."""
     address: str
     """The address or CNAME, or all addresses of a gateway. Empty if a host name is not resolved."""
-    state: CheckState
+    state: AddressHealthLabel
     """`disputed`: some witnesses fail, but no quorum. `unchecked`: no witness has a result that counts."""
     votes: tuple[WitnessVote, ...]
     """The result of each witness that has one."""
@@ -92,7 +92,7 @@ class CheckTable:
 
     def rows(self, service_filter: str = "", search: str = "") -> list[AddressCheck]:
         """Return the addresses of one service or of all, the worst first. `search` matches any name."""
-        order = get_args(CheckState)
+        order = get_args(AddressHealthLabel)
         search_text = search.lower()
         return sorted(
             (
@@ -138,7 +138,7 @@ def _failures(status: TargetStatus) -> list[WitnessVote]:
     return [vote for vote in status.votes if vote.counts and not vote.healthy]
 
 
-def _state_of(status: TargetStatus) -> CheckState:
+def _state_of(status: TargetStatus) -> AddressHealthLabel:
     if not status.healthy:
         return "unhealthy"
     if _failures(status):

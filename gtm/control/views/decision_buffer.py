@@ -14,7 +14,7 @@ import msgspec
 import structlog
 
 from gtm.control.manager_protocol import Manager
-from gtm.control.views.decision_log import Decision, decisions_between, may_have_decisions
+from gtm.control.views.decision_log import RoutingDecision, decisions_between, may_have_decisions
 from gtm.model.ids import PlanTime, PositionText, UnixTime
 from gtm.model.plan import RoutingPlan
 
@@ -22,7 +22,7 @@ _log = structlog.get_logger()
 MAX_ENTRIES = 2000
 
 
-class Entry(Decision, frozen=True, kw_only=True):
+class Entry(RoutingDecision, frozen=True, kw_only=True):
     """One entry of the decision log."""
 
     id: str
@@ -106,7 +106,7 @@ class DecisionBuffer:
         finally:
             unsubscribe()
 
-    def _add(self, decisions: list[Decision], plan: RoutingPlan) -> None:
+    def _add(self, decisions: list[RoutingDecision], plan: RoutingPlan) -> None:
         now = time.time()
         for decision in decisions:
             self._count += 1

@@ -27,7 +27,7 @@ class Kind(StrEnum):
     """An override was set or removed."""
 
 
-class Decision(msgspec.Struct, frozen=True, kw_only=True):
+class RoutingDecision(msgspec.Struct, frozen=True, kw_only=True):
     """One change between two plans."""
 
     kind: Kind
@@ -54,14 +54,16 @@ def may_have_decisions(before: tuple[World, RoutingPlan], after: tuple[World, Ro
     )
 
 
-def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, RoutingPlan]) -> list[Decision]:
+def decisions_between(
+    before: tuple[World, RoutingPlan], after: tuple[World, RoutingPlan]
+) -> list[RoutingDecision]:
     """Return all differences: overrides first, then health, then traffic splits."""
     old_world, old = before
     new_world, new = after
     decisions = list(_override_decisions(old_world.overrides, new_world.overrides))
     for name in sorted(changed_keys(new.clusters, old.clusters)):
         decisions += _liveness_decisions(name, old.clusters.get(name), new.clusters.get(name))
-    shares: list[Decision] = []
+    shares: list[RoutingDecision] = []
     for name in sorted(changed_keys(new.services, old.services)):
         old_service = old.services.get(name)
         new_service = new.services.get(name)
@@ -70,11 +72,13 @@ def decisions_between(before: tuple[World, RoutingPlan], after: tuple[World, Rou
     return decisions + shares
 
 
-def _override_decisions(old: Mapping[str, Override], new: Mapping[str, Override]) -> Iterator[Decision]:
+def _override_decisions(
+    old: Mapping[str, Override], new: Mapping[str, Override]
+) -> Iterator[RoutingDecision]:
     for override_id in sorted(set(old) ^ set(new)):
         override = new.get(override_id) or old[override_id]
         actions: dict[str, int | str] = {override.cluster: override.action.value}
-        yield Decision(
+        yield RoutingDecision(
             kind=Kind.INTENT,
             subject=override.service or override.cluster,
             before={} if override_id in new else actions,
@@ -85,11 +89,11 @@ def _override_decisions(old: Mapping[str, Override], new: Mapping[str, Override]
 
 def _liveness_decisions(
     cluster: str, old: ClusterVerdict | None, new: ClusterVerdict | None
-) -> Iterator[Decision]:
+) -> Iterator[RoutingDecision]:
     old_text, new_text = _liveness_text(old), _liveness_text(new)
     if old_text != new_text:
         before: dict[str, int | str] = {cluster: old_text} if old_text else {}
-        yield Decision(
+        yield RoutingDecision(
             kind=Kind.HEALTH, subject=cluster, before=before, after={cluster: new_text} if new_text else {}
         )
 
@@ -102,13 +106,15 @@ def _liveness_text(verdict: ClusterVerdict | None) -> str:
     return ", ".join([verdict.liveness.value, *unreachable, *links])
 
 
-def _health_decisions(service: str, old: ServicePlan | None, new: ServicePlan | None) -> Iterator[Decision]:
+def _health_decisions(
+    service: str, old: ServicePlan | None, new: ServicePlan | None
+) -> Iterator[RoutingDecision]:
     old_counts, new_counts = _health_by_cluster(old), _health_by_cluster(new)
     changed = sorted(
         name for name in old_counts.keys() | new_counts.keys() if old_counts.get(name) != new_counts.get(name)
     )
     if changed:
-        yield Decision(
+        yield RoutingDecision(
             kind=Kind.HEALTH,
             subject=service,
             before={name: old_counts[name] for name in changed if name in old_counts},
@@ -121,14 +127,14 @@ def _health_by_cluster(plan: ServicePlan | None) -> dict[str, int | str]:
     return {name: f"{cluster.healthy} of {cluster.total} healthy" for name, cluster in clusters.items()}
 
 
-def _share_decisions(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[Decision]:
+def _share_decisions(service: str, old: ServicePlan | None, new: ServicePlan | None) -> list[RoutingDecision]:
     """Return one entry for all sources that change in the same way, so that one failure is one line."""
     if old and new and old.routes == new.routes:
         return []
     old_routes = {str(route.source): route for route in old.routes} if old else {}
     new_routes = {str(route.source): route for route in new.routes} if new else {}
     sources_by_change: dict[tuple[object, ...], list[str]] = {}
-    decisions: dict[tuple[object, ...], Decision] = {}
+    decisions: dict[tuple[object, ...], RoutingDecision] = {}
     for source in sorted(old_routes.keys() | new_routes.keys()):
         before, after = _targets(old_routes.get(source)), _targets(new_routes.get(source))
         if before == after:
@@ -136,7 +142,7 @@ def _share_decisions(service: str, old: ServicePlan | None, new: ServicePlan | N
         reason = _change_reason(before, after, new_routes.get(source))
         key = (tuple(before.items()), tuple(after.items()), reason)
         sources_by_change.setdefault(key, []).append(source)
-        decisions[key] = Decision(
+        decisions[key] = RoutingDecision(
             kind=Kind.SHARES, subject=service, before=before, after=after, reason=reason
         )
     return [

@@ -50,11 +50,11 @@ class DnsRateTable:
             }
             self._history.record(at_s, label, rates)
 
-    def read(self, now_s: float, range_s: float) -> DnsRates:
-        """Return the last `range_s` seconds."""
+    def read(self, now_s: float, chart_range_s: float) -> DnsRates:
+        """Return the last `chart_range_s` seconds."""
 
         def series_of(label_name: str) -> TimeSeries:
             busiest = self._window[-1][1][label_name].most_common(MAX_CHARTED_SERIES) if self._window else []
-            return self._history.read(label_name, sorted(name for name, _ in busiest), now_s, range_s)
+            return self._history.read(label_name, sorted(name for name, _ in busiest), now_s, chart_range_s)
 
         return DnsRates(by_rcode=series_of("rcode"), by_cluster=series_of("cluster"))

@@ -33,7 +33,7 @@ from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
 from gtm.routing.target_status import TargetStatus, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
 
-JsonView = dict[str, Any]
+ApiJsonObject = dict[str, Any]
 NO_AGENT = "it has no agent, and routing follows the health checks of its targets"
 AGENT_RECONNECT_S = 3.0
 """The time that an agent may take to move to another manager, as it does when its connection ages out."""
@@ -44,7 +44,7 @@ def to_json_value(value: object) -> Any:
     return msgspec.to_builtins(value, str_keys=True)
 
 
-def cluster_views(world: World, plan: RoutingPlan) -> list[JsonView]:
+def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
     """Return one row per cluster: its declared state, liveness, gateways and endpoint counts."""
     reports_by_cluster: dict[str, list[ServiceReport]] = {}
     for by_cluster in world.services.values():
@@ -128,7 +128,7 @@ def liveness_sentence(cluster: str, liveness: Liveness | None) -> str:
             return "not in the plan yet"
 
 
-def witness_views(world: World) -> list[JsonView]:
+def witness_views(world: World) -> list[ApiJsonObject]:
     """Return one row per witness: its location, its heartbeat and the listeners that it cannot reach."""
     rows = []
     for name, witness in world.witnesses().items():
@@ -161,12 +161,12 @@ def witness_views(world: World) -> list[JsonView]:
 
 def service_views(
     plan: RoutingPlan, search: str = "", source_kind: SourceKind | None = None
-) -> list[JsonView]:
+) -> list[ApiJsonObject]:
     """Return one row per service and source, with the traffic split and its reason. `search` filters by a
     substring of the name or a host, and `source_kind` by the kind of source.
     """
     search_text = search.lower()
-    rows: list[JsonView] = []
+    rows: list[ApiJsonObject] = []
     for name, service in sorted(plan.services.items()):
         if search_text not in " ".join((name, *service.hosts)).lower():
             continue
@@ -186,7 +186,7 @@ def service_views(
     return rows
 
 
-def share_views(world: World, plan: RoutingPlan) -> list[JsonView]:
+def share_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
     """Return one row per service: each cluster's endpoints, and its planned share of the demand."""
     split = FleetTrafficSplits(world, plan)
     return [
@@ -208,7 +208,7 @@ def _cluster_shares(
     share_by_cluster: Mapping[str, float],
     shares_at_equal_demand: Mapping[str, float],
     report_by_cluster: Mapping[str, ServiceReport],
-) -> JsonView:
+) -> ApiJsonObject:
     reasons: dict[str, str] = {}
     for route in service.routes:
         for target in route.targets:
@@ -233,7 +233,7 @@ def _route_reason(route: Route) -> str:
     return "; ".join(str(target.because) for target in route.targets)
 
 
-def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> JsonView:
+def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> ApiJsonObject:
     """Return one service in detail: each cluster's report and failback state, and the plan."""
     return {
         "service": str(service),
@@ -252,7 +252,7 @@ def _target_rows(world: World, service: ServiceKey) -> list[TargetStatus]:
     return target_statuses(world, service_inputs_of(world, view_fleet(world), overrides, service, document))
 
 
-def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[JsonView]:
+def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[ApiJsonObject]:
     """Return the failback state by cluster and listener: time out of rotation, reason and flap penalty."""
     rows = []
     for path in sorted(ledger.out.keys() | ledger.penalty.keys() | ledger.returned.keys()):
@@ -276,7 +276,7 @@ def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[JsonView]:
     return rows
 
 
-def override_views(world: World) -> list[JsonView]:
+def override_views(world: World) -> list[ApiJsonObject]:
     """Return the overrides as stored, each with its remaining time in seconds."""
     return [
         {
@@ -292,7 +292,7 @@ def override_views(world: World) -> list[JsonView]:
 
 def document_views(
     world: World, *, kind: str = "", namespace: str = "", name: str = "", include_implied: bool = False
-) -> list[JsonView]:
+) -> list[ApiJsonObject]:
     """Return the stored resources, sorted. An empty filter matches everything. `include_implied` adds the
     GlobalServices that are derived from exports.
     """
@@ -308,7 +308,7 @@ def document_views(
 
 def gateway_views(
     world: World, assignment_digest_by_cluster: Mapping[str, str], *, etcd_connected: bool = True
-) -> list[JsonView]:
+) -> list[ApiJsonObject]:
     """Return one row per gateway: its applied and desired configuration and its NACKs.
 
     `etcd_connected` says whether etcd is reachable.
@@ -349,7 +349,7 @@ def _gateway_state(
     wanted_agent_assignment_digest: str,
     *,
     etcd_connected: bool,
-) -> JsonView:
+) -> ApiJsonObject:
     """Return the sync state, its start time, and the reason if the agent's SYNCED cannot be trusted. That
     status stays in etcd after the agent is gone, and an agent without a manager may have an old assignment.
     """
@@ -364,7 +364,7 @@ def _gateway_state(
         state, since_s, reason = "UNKNOWN", 0.0, "this manager can't reach etcd"
     elif liveness_of(world, cluster) is not Liveness.FRESH:
         state, since_s, reason = "UNKNOWN", 0.0, "its agent is silent"
-    elif (unserved_s := control_plane.unserved_s(world.heartbeats[cluster])) > AGENT_RECONNECT_S:
+    elif (unserved_s := control_plane.time_without_manager_s(world.heartbeats[cluster])) > AGENT_RECONNECT_S:
         state = "PENDING"
         since_s = world.heartbeats[cluster].wall_time_s - unserved_s
         reason = "its agent is not connected to a manager"

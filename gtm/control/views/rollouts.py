@@ -182,11 +182,11 @@ def _wave_weight(record: RolloutRecord, wave_index: int) -> int:
     return 100 if wave_index < record.wave else 0
 
 
-def _version_row(name: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:
+def _version_row(subset_or_clusters: str, sample: RequestSample, limits: RolloutLimits) -> VersionRow:
     rate = sample.success_rate
     latency = latency_quantile_ms(sample.latency, limits.latency_percentile / 100)
     return VersionRow(
-        name=name,
+        name=subset_or_clusters,
         requests=round(sample.requests),
         success_rate=None if rate is None else round(rate, 5),
         latency_ms=None if latency is None else round(latency, 1),

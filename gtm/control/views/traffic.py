@@ -21,7 +21,7 @@ from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, changed_services, demand_of, offered_load
 
-Health = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
+ServiceHealthLabel = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
 FAILING_RATIO = 0.05
 FAILING_ERRORS = 5
 """Fewer errors than this are too small a sample to call a cluster failing."""
@@ -58,7 +58,7 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     """The service, as `namespace/name`."""
     hosts: tuple[str, ...]
     """The service's DNS host names."""
-    health: Health
+    health: ServiceHealthLabel
     """The first that applies. `down`: no endpoint is healthy. `impaired`: a cluster has a gray failure.
     `failing`: a cluster fails 5 % of its requests. `recovering`: a cluster is returning from a gray failure.
     `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints."""
@@ -184,7 +184,7 @@ class TrafficTable:
 
     def services(self, search: str = "") -> list[ServiceSummary]:
         """Return the services whose name or host contains `search`, the worst first and then the busiest."""
-        order = get_args(Health)
+        order = get_args(ServiceHealthLabel)
         search_text = search.lower()
         return sorted(
             (
@@ -253,7 +253,7 @@ class TrafficTable:
             for cluster, counts in plan.clusters.items()
             if cluster not in silent.lost_by_quorum
         )
-        causes: dict[Health, list[str]] = {
+        causes: dict[ServiceHealthLabel, list[str]] = {
             "impaired": _impaired_clusters(plan, ImpairmentState.IMPAIRED),
             "failing": [cluster for cluster, signal in signals.items() if _is_failing(signal)],
             "recovering": _impaired_clusters(plan, ImpairmentState.RECOVERING),
@@ -265,7 +265,9 @@ class TrafficTable:
                 or counts.healthy < DEGRADED_BELOW * counts.total
             ),
         }
-        health: Health = next((state for state in causes if causes[state]), "healthy") if is_up else "down"
+        health: ServiceHealthLabel = (
+            next((state for state in causes if causes[state]), "healthy") if is_up else "down"
+        )
         return ServiceSummary(
             service=service_name,
             hosts=plan.hosts,

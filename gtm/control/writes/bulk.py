@@ -19,7 +19,7 @@ from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.bulk import staging
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange
-from gtm.store.bulk.stored_format import UndoEntry, Write
+from gtm.store.bulk.stored_format import StoreKeyWrite, UndoEntry
 from gtm.store.protocol import Store
 from gtm.waiting import cancel_and_wait, until_tick_s
 
@@ -27,7 +27,7 @@ RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0
 _AUDITED_NAME_BYTES = 500_000
 
-PreCommitCheck = Callable[[audit_log.AuditLogHead], Awaitable[None]]
+PreCommitConflictCheck = Callable[[audit_log.AuditLogHead], Awaitable[None]]
 """Runs before each attempt to append to the audit log. Raises StaleWrite to stop the change."""
 
 _log = structlog.get_logger()
@@ -35,9 +35,9 @@ _log = structlog.get_logger()
 
 async def write_bulk(
     store: Store,
-    writes: Sequence[Write],
+    writes: Sequence[StoreKeyWrite],
     previous_values: Sequence[UndoEntry],
-    commit: Callable[[StagedChange, PreCommitCheck], Awaitable[object]],
+    commit: Callable[[StagedChange, PreCommitConflictCheck], Awaitable[object]],
     *,
     deletion_approver_and_reason: tuple[str, str] | None,
     on_progress: FractionDoneCallback,

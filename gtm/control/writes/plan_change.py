@@ -22,7 +22,7 @@ from gtm.policy.multicluster.implicit_services import is_implied
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PlannedChangeSet:
+class ResourceChangePreview:
     """A planned change. It fails a safety check if it adds an error or empties the fleet."""
 
     documents: Sequence[Document]
@@ -40,7 +40,7 @@ class PlannedChangeSet:
         return {"diff": self.diff_lines} if dry_run else {}
 
 
-def prepare_text(world: World, manifest_text: str) -> PlannedChangeSet:
+def prepare_text(world: World, manifest_text: str) -> ResourceChangePreview:
     """Plan applying the manifests in `manifest_text`. Raises ConfigError with all their validation errors."""
     documents, findings = load.load_documents(manifest_text)
     errors = [str(finding) for finding in findings if finding.severity is Severity.ERROR]
@@ -56,7 +56,7 @@ def prepare(
     keys_to_delete: Collection[DocumentKey] = (),
     *,
     load_findings: Sequence[Finding] = (),
-) -> PlannedChangeSet:
+) -> ResourceChangePreview:
     """Plan writing `documents` and deleting `keys_to_delete`.
 
     `load_findings` are listed first in the result.
@@ -90,11 +90,11 @@ def prepare(
         and document.key in current_documents
         and not _is_in_observe_mode(current_documents[document.key])
     ]
-    return PlannedChangeSet(
+    return ResourceChangePreview(
         documents=documents,
         change_descriptions=[*map(str, changes), *restored],
         diff_lines=[*(line for change in changes for line in change.lines()), *restored],
-        findings=[*load_findings, *new_findings, *_drain_warnings(world, new_world)],
+        findings=[*load_findings, *new_findings, *_listener_drain_warnings(world, new_world)],
         failed_checks=[
             *(error for error in errors if error not in old_findings),
             *check_not_emptying(world, documents, keys_to_delete),
@@ -105,11 +105,12 @@ def prepare(
 def deletion_warnings(world: World, keys_to_delete: Collection[DocumentKey]) -> list[str]:
     """Return the warnings about the connections that deleting these resources closes."""
     return [
-        str(finding) for finding in _drain_warnings(world, with_changes_applied(world, (), keys_to_delete))
+        str(finding)
+        for finding in _listener_drain_warnings(world, with_changes_applied(world, (), keys_to_delete))
     ]
 
 
-def _drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
+def _listener_drain_warnings(stored_world: World, new_world: World) -> list[Finding]:
     """Only a fleet with gateways loads Envoy's API."""
     if not stored_world.gateways:
         return []

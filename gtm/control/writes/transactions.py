@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
-from gtm.control.writes.bulk import PreCommitCheck, audited_names, write_bulk
+from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write_bulk
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
@@ -23,10 +23,10 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
 from gtm.store import codec, keys
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange, finish, no_progress
-from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, UndoEntry, Write, size_of
+from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, StoreKeyWrite, UndoEntry, size_of
 from gtm.store.codec import DeletionApproval
 from gtm.store.fold import fold_batch
-from gtm.store.protocol import Change, Committed, Compare, Delete, Put, Store
+from gtm.store.protocol import Committed, Compare, Delete, Put, Store, StoreKeyChange
 
 MAX_WEIGHT = 1_000_000
 _ATTEMPTS = 10
@@ -219,7 +219,7 @@ async def write_documents(
             if not writes:
                 raise
 
-    async def commit_staged(staged: StagedChange, check_before_attempt: PreCommitCheck) -> Committed:
+    async def commit_staged(staged: StagedChange, check_before_attempt: PreCommitConflictCheck) -> Committed:
         body = {
             "documents": audited_names(names),
             "deleted": audited_names(deleted_keys),
@@ -247,13 +247,13 @@ async def write_documents(
 
 def _encode(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Sequence[DocumentKey]
-) -> tuple[list[Write], list[UndoEntry], str | None]:
+) -> tuple[list[StoreKeyWrite], list[UndoEntry], str | None]:
     """The new and previous values, and the audit record's `before`, which is None for a bulk change."""
     values = [
         *((document.key, codec.encode(document)) for document in documents_to_write),
         *((key, None) for key in keys_to_delete),
     ]
-    writes: list[Write] = [(keys.document(key), value) for key, value in values]
+    writes: list[StoreKeyWrite] = [(keys.document(key), value) for key, value in values]
     previous = [
         UndoEntry(
             stored,
@@ -415,7 +415,7 @@ async def write_audit_record(
 def _would_be_pending(world: World, keys_to_delete: Collection[DocumentKey]) -> bool:
     """Return whether followers would keep this deletion pending, by running their own rule."""
     revision = world.position.revision + 1
-    changes = [Change(keys.document(key), None, revision) for key in keys_to_delete]
+    changes = [StoreKeyChange(keys.document(key), None, revision) for key in keys_to_delete]
     return len(fold_batch(world, changes, revision).held) > len(world.held)
 
 
@@ -436,7 +436,7 @@ async def commit(
     audit_action: str,
     audit_details: Mapping[str, object],
     *,
-    check_before_attempt: PreCommitCheck | None = None,
+    check_before_attempt: PreCommitConflictCheck | None = None,
 ) -> Committed:
     """Commit a change and its audit record in one transaction. Raises what `Store.commit` raises."""
     body = {

@@ -38,7 +38,7 @@ class ServiceSteeredSets(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class NameLayout:
+class ServedNameLayout:
     """The other inputs that decide which names exist.
 
     `zones` is ordered and compared by identity. `names_by_service` holds the names assigned to each service,
@@ -71,7 +71,7 @@ class TableInputs:
     services: Mapping[ServiceName, ServiceDns]
     steered_sets: Mapping[ServiceName, ServiceSteeredSets]
     stale_clusters: frozenset[str] = frozenset()
-    layout: NameLayout | None = None
+    layout: ServedNameLayout | None = None
 
     def has_same_claims(self, previous: "TableInputs") -> bool:
         """Return whether every service claims the same names as before."""

@@ -12,7 +12,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.model.ids import ServiceName
 
 FALLBACK = "(fallback)"
@@ -29,7 +29,7 @@ Ipv4AndIpv6PrefixLengths = tuple[int, int]
 IndexIntoShares = int
 """An index into `SteeredSet.shares`, or -1 for none."""
 AnswerCaveatCode = int
-"""The value of a `DnsAnswerCaveat`."""
+"""The value of a `DegradedAnswerReason`."""
 ReasonName = str
 """The name of a reason for a cluster's share."""
 
@@ -90,8 +90,10 @@ class SteeredSet(msgspec.Struct, frozen=True, array_like=True):
         pairs = zip(self.shares[index], self.reasons[index], strict=True)
         return {cluster: self.words[reason_index] for (cluster, _), reason_index in pairs}
 
-    def caveat_of(self, locality_index: int) -> DnsAnswerCaveat:
-        return DnsAnswerCaveat(self.caveats[locality_index]) if self.caveats else DnsAnswerCaveat.NONE
+    def caveat_of(self, locality_index: int) -> DegradedAnswerReason:
+        return (
+            DegradedAnswerReason(self.caveats[locality_index]) if self.caveats else DegradedAnswerReason.NONE
+        )
 
     def shares_of(self, locality_index: int) -> Shares | None:
         """Return the shares of a locality, or None if it gets no addresses."""

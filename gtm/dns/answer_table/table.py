@@ -18,7 +18,7 @@ from gtm.dns.answer_table.steering import Shares, SteeredSet, interleave
 from gtm.dns.geo.ranges import ClientLocalities, IPAddress, pack_intervals, unpack_intervals
 from gtm.dns.protocol.key_set import Signing
 from gtm.dns.protocol.message import Rrset, RRType, name_end
-from gtm.dns.zones.transfer_acl import TransferRules
+from gtm.dns.zones.transfer_acl import ZoneTransferRules
 from gtm.model.errors import GtmError
 from gtm.model.ids import RecordTypeCode
 
@@ -74,7 +74,7 @@ class ZoneTable(msgspec.Struct, frozen=True, array_like=True):
     nodes: dict[bytes, Node]
     client_subnet: bool = True
     signing: Signing | None = None
-    transfer: TransferRules | None = None
+    transfer: ZoneTransferRules | None = None
 
 
 class TableBody(msgspec.Struct, frozen=True, array_like=True):

@@ -17,13 +17,13 @@ from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.message import Rcode
 
 QueryCounter = list[int]
-Variant = tuple[bytes, QueryCounter]
+CachedDnsVariant = tuple[bytes, QueryCounter]
 VariantRotationKey = tuple[bytes, int, int]
 QueryLabels = tuple[int, int, str, str]
 """Metric labels: query type, RCODE, decision, and the cluster and reason joined by a space (or empty)."""
 
 
-class AnswerMetricCategory(StrEnum):
+class DnsAnswerKind(StrEnum):
     """The kind of answer that a query got: the `decision` label of gtm_dns_queries_total."""
 
     STEERED = "steered"
@@ -87,20 +87,20 @@ class CacheEntry:
     """
 
     next_variant_index: Callable[[], int]
-    variants: list[Variant | None]
+    variants: list[CachedDnsVariant | None]
     cycle: VariantCycle
     normalized_query: bytes
     client: IPAddress
     transport: str
     rcode: int
     qtype: int
-    decision: AnswerMetricCategory
+    decision: DnsAnswerKind
     is_steered: bool
     locality_index: int
     ede_option_encodings: tuple[bytes, ...] = ()
 
 
-class LocalityEntryPool:
+class LocalityResponsePool:
     """The entries of one locality and transport, by normalized query. Entries in use survive the eviction of
     the older of two generations. `raw` indexes them by the exact bytes of queries without options.
     """
@@ -123,9 +123,7 @@ _LABELED_META_TYPES = frozenset((251, 252, 255))
 """The types above 65 that get their own metric label: IXFR, AXFR and ANY."""
 
 
-def query_labels(
-    qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str
-) -> QueryLabels:
+def query_labels(qtype: int, rcode: int, decision: DnsAnswerKind, cluster_and_reason: str) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
     return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster_and_reason
 
@@ -176,22 +174,22 @@ def to_native_entry(
     )
 
 
-def decision_of(response: Response) -> AnswerMetricCategory:
+def decision_of(response: Response) -> DnsAnswerKind:
     """Classify a response for the query metrics."""
     result = response.lookup_result
     if result is None:
-        return AnswerMetricCategory.REFUSED if response.rcode == Rcode.REFUSED else AnswerMetricCategory.ERROR
+        return DnsAnswerKind.REFUSED if response.rcode == Rcode.REFUSED else DnsAnswerKind.ERROR
     if result.rcode == Rcode.NXDOMAIN:
-        return AnswerMetricCategory.NXDOMAIN
+        return DnsAnswerKind.NXDOMAIN
     if result.selection is not None:
-        return AnswerMetricCategory.STEERED
+        return DnsAnswerKind.STEERED
     if not result.authoritative:
-        return AnswerMetricCategory.REFERRAL
-    return AnswerMetricCategory.STATIC if result.answer else AnswerMetricCategory.NODATA
+        return DnsAnswerKind.REFERRAL
+    return DnsAnswerKind.STATIC if result.answer else DnsAnswerKind.NODATA
 
 
-def with_fallback_decision(decision: AnswerMetricCategory, cluster_and_reason: str) -> AnswerMetricCategory:
+def with_fallback_decision(decision: DnsAnswerKind, cluster_and_reason: str) -> DnsAnswerKind:
     """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    if decision == AnswerMetricCategory.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
-        return AnswerMetricCategory.FALLBACK
+    if decision == DnsAnswerKind.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
+        return DnsAnswerKind.FALLBACK
     return decision

@@ -57,7 +57,7 @@ class SignedDenials:
         nsec = Rrset(name, NSEC, ttl, (nsec_rdata(name, _NXNAME_TYPES),))
         try:
             signatures = signer.sign(
-                nsec, zone.origin, signing, charge_budget=lambda: signer.spend(now, over_tcp=over_tcp)
+                nsec, zone.origin, signing, charge_denial_budget=lambda: signer.spend(now, over_tcp=over_tcp)
             )
             section = self._sections.get((zone.origin, origin_offset_in_qname)) or self._signed_soa_section(
                 zone, origin_offset_in_qname

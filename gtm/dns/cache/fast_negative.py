@@ -6,7 +6,7 @@ no EDNS options and a definitely negative answer. Its responses match gtm.dns.an
 """
 
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
-from gtm.dns.cache.entry import AnswerMetricCategory
+from gtm.dns.cache.entry import DnsAnswerKind
 from gtm.dns.cache.fast_denial import SignedDenials
 from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.edns import UDP_SIZE
@@ -24,7 +24,7 @@ _PROOF_TYPES = frozenset((46, 47))
 """RRSIG and NSEC. A query for these types gets the proof itself as its answer."""
 
 
-NegativeResponse = tuple[bytes, Rcode, int, AnswerMetricCategory]
+NegativeResponse = tuple[bytes, Rcode, int, DnsAnswerKind]
 """The response, RCODE, query type and decision. The decision may differ from the RCODE (RFC 9824)."""
 
 
@@ -139,7 +139,7 @@ class NegativeResponder:
         ):
             return None
         is_truncated = denial[0][2] & 0x02
-        return *denial, qtype, AnswerMetricCategory.ERROR if is_truncated else AnswerMetricCategory.NXDOMAIN
+        return *denial, qtype, DnsAnswerKind.ERROR if is_truncated else DnsAnswerKind.NXDOMAIN
 
     def _has_delegation_or_dname(self, origin: bytes, zone: ZoneTable) -> bool:
         """Return whether the zone has any delegation or DNAME. The result is cached."""
@@ -213,7 +213,7 @@ class NegativeResponder:
             return None
         flags = bytes((0x84 | (query[2] & 1), (query[3] & 0x10) | rcode))
         counts = b"\0\1\0\0\0\1\0\1" if opt else b"\0\1\0\0\0\1\0\0"
-        decision = AnswerMetricCategory.NODATA if rcode == Rcode.NOERROR else AnswerMetricCategory.NXDOMAIN
+        decision = DnsAnswerKind.NODATA if rcode == Rcode.NOERROR else DnsAnswerKind.NXDOMAIN
         return query[:2] + flags + counts + query[12:question_end] + section + opt, rcode, qtype, decision
 
 

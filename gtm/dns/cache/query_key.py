@@ -34,8 +34,8 @@ class EdnsShape:
     `rdlength_and_scoped_options` and `rdlength_and_unscoped_options` are the response's OPT RDLENGTH and
     options, with and without an ECS scope; they replace the last two bytes of a cached response.
     `has_valid_cookie` means that a cookie proves the source address. `has_cookie` means that there is a
-    cookie, which expires. A query is not `is_cacheable` if its cookie lifts the size limit that cached
-    responses obey.
+    cookie, which expires. A query is not `can_use_response_cache` if its cookie lifts the size limit that
+    cached responses obey.
     """
 
     normalized_opt: bytes
@@ -45,7 +45,7 @@ class EdnsShape:
     rdlength_and_unscoped_options: bytes
     has_valid_cookie: bool
     has_cookie: bool
-    is_cacheable: bool = True
+    can_use_response_cache: bool = True
 
 
 class EdnsShapeCache:
@@ -148,7 +148,7 @@ def _shape_from_edns(
         rdlength_and_unscoped_options=options_without_scope,
         has_valid_cookie=has_valid_cookie,
         has_cookie=bool(server_cookie),
-        is_cacheable=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),
+        can_use_response_cache=not (transport == "udp" and has_valid_cookie and secrets.nocookie_size),
     )
 
 

@@ -13,8 +13,8 @@ from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.responder.response_rate_limit import (
     RateLimitAction,
     RateLimiter,
-    RateLimits,
     ResponseKind,
+    ResponseRateLimits,
     classify_response,
     client_prefix,
     slip_response,
@@ -40,7 +40,10 @@ class RateLimitedResponder:
     """Applies rate limits to the responses of one worker. The compiled loop supplies `native_limiter`."""
 
     def __init__(
-        self, cache: ResponseCache, limits: RateLimits, native_limiter: RateLimitAccounts | None = None
+        self,
+        cache: ResponseCache,
+        limits: ResponseRateLimits,
+        native_limiter: RateLimitAccounts | None = None,
     ) -> None:
         self._cache = cache
         self._limits = limits

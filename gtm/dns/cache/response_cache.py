@@ -13,13 +13,13 @@ from gtm.dns.answer import ResponderSettings, Response, respond
 from gtm.dns.answer_table.steering import VariantCycle, static_cycle
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.entry import (
-    AnswerMetricCategory,
+    CachedDnsVariant,
     CacheEntry,
+    DnsAnswerKind,
     FrontCache,
-    LocalityEntryPool,
+    LocalityResponsePool,
     QueryCounter,
     QueryLabels,
-    Variant,
     VariantRotationKey,
     decision_of,
     query_labels,
@@ -66,7 +66,7 @@ class ResponseCache:
         self._secrets = secrets
         self._pick_cycle_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
-        self._negative_counters: dict[tuple[int, int, AnswerMetricCategory], QueryCounter] = {}
+        self._negative_counters: dict[tuple[int, int, DnsAnswerKind], QueryCounter] = {}
         self._rotations: dict[VariantRotationKey, tuple[VariantCycle, Callable[[], int]]] = {}
         self.dropped = 0
         self.now = 0.0
@@ -102,14 +102,14 @@ class ResponseCache:
         self._negative_responder = NegativeResponder(table, max_size, self._secrets.signer)
         self._static_responder = StaticResponder(table, max_size)
         locality_count = len(table.localities.names)
-        self._udp_pools = [LocalityEntryPool() for _ in range(locality_count)]
-        self._tcp_pools = [LocalityEntryPool() for _ in range(locality_count)]
+        self._udp_pools = [LocalityResponsePool() for _ in range(locality_count)]
+        self._tcp_pools = [LocalityResponsePool() for _ in range(locality_count)]
         self._entry_count = self._raw_key_count = 0
         self._located_clients: dict[str, tuple[int, IPAddress]] = {}
         self.caches: dict[str, dict[bytes, CacheEntry]] = {}
         self._shapes = EdnsShapeCache(self._secrets, table.localities, self._locate_client, self.now)
 
-    def _find(self, pool: LocalityEntryPool, key: bytes) -> CacheEntry | None:
+    def _find(self, pool: LocalityResponsePool, key: bytes) -> CacheEntry | None:
         """Return the entry for `key`, promoting it from the older generation if necessary."""
         entry = pool.young.get(key)
         if entry is None and pool.old:
@@ -118,7 +118,7 @@ class ResponseCache:
                 self._store(pool, key, entry)
         return entry
 
-    def _store(self, pool: LocalityEntryPool, key: bytes, entry: CacheEntry) -> None:
+    def _store(self, pool: LocalityResponsePool, key: bytes, entry: CacheEntry) -> None:
         """Store an entry. When the young generations together reach the limit, evict all the old ones."""
         if self._entry_count >= CACHE_LIMIT:
             for locality_pool in (*self._udp_pools, *self._tcp_pools):
@@ -127,7 +127,7 @@ class ResponseCache:
         self._entry_count += 1
         pool.young[key] = entry
 
-    def _index_raw(self, pool: LocalityEntryPool, raw_query_key: bytes, entry: CacheEntry) -> None:
+    def _index_raw(self, pool: LocalityResponsePool, raw_query_key: bytes, entry: CacheEntry) -> None:
         """Also index the entry by these raw query bytes."""
         if self._raw_key_count >= CACHE_LIMIT:
             for locality_pool in (*self._udp_pools, *self._tcp_pools):
@@ -186,7 +186,7 @@ class ResponseCache:
             return self._answer_without_options(query, qname_end, name, lower_name, client_ip, transport)
         shape = self._shapes.get(client_ip, query[qname_end + 4 :], transport, self.now)
         self.last_query_had_valid_cookie = shape is not None and shape.has_valid_cookie
-        if shape is None or not shape.is_cacheable:
+        if shape is None or not shape.can_use_response_cache:
             return self._answer_uncached(query, client_ip, transport)
         return self._answer_with_options(query, qname_end, lower_name, shape, client_ip, transport)
 
@@ -362,16 +362,14 @@ class ResponseCache:
         """Create an entry with a single variant."""
         return CacheEntry(
             next_variant_index=_ALWAYS_FIRST,
-            variants=[
-                (response_wire[2:], self._counter(qtype, Rcode.NOERROR, AnswerMetricCategory.STATIC, ""))
-            ],
+            variants=[(response_wire[2:], self._counter(qtype, Rcode.NOERROR, DnsAnswerKind.STATIC, ""))],
             cycle=_SINGLE_VARIANT_CYCLE,
             normalized_query=normalized_query,
             client=client,
             transport=transport,
             rcode=Rcode.NOERROR,
             qtype=qtype,
-            decision=AnswerMetricCategory.STATIC,
+            decision=DnsAnswerKind.STATIC,
             is_steered=False,
             locality_index=locality_index,
         )
@@ -396,21 +394,25 @@ class ResponseCache:
         shared = self._front_cache.create_rotation(variant_order) if self._front_cache is not None else None
         return cycle(variant_order).__next__ if shared is None else shared
 
-    def render_variant(self, entry: CacheEntry, variant_index: int) -> Variant | None:
+    def render_variant(self, entry: CacheEntry, variant_index: int) -> CachedDnsVariant | None:
         """Render and cache the variant at `variant_index`."""
         draw = entry.cycle.draw_by_variant[variant_index]
         response = self._respond(entry.normalized_query, entry.client, entry.transport, draw)
         return None if response is None else self._render(entry, variant_index, response)
 
-    def _render(self, entry: CacheEntry, variant_index: int, response: Response) -> Variant:
+    def _render(self, entry: CacheEntry, variant_index: int, rendered_response: Response) -> CachedDnsVariant:
         label = entry.cycle.metric_labels[variant_index]
         decision = with_fallback_decision(entry.decision, label)
-        variant = (response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
+        variant = (rendered_response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
         entry.variants[variant_index] = variant
         if self._front_cache is not None:
             labels = query_labels(entry.qtype, entry.rcode, decision, label)
             native_entry = to_native_entry(
-                entry, variant_index, response, labels, table_has_signed_zone=self.table.has_signed_zone
+                entry,
+                variant_index,
+                rendered_response,
+                labels,
+                table_has_signed_zone=self.table.has_signed_zone,
             )
             if native_entry is not None and not self._front_cache.add_entry(native_entry):
                 self._clear_caches(entry, variant_index)
@@ -462,21 +464,17 @@ class ResponseCache:
         )
 
     def _counter(
-        self, qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str
+        self, qtype: int, rcode: int, decision: DnsAnswerKind, cluster_and_reason: str
     ) -> QueryCounter:
         return self._counters.setdefault(query_labels(qtype, rcode, decision, cluster_and_reason), [0])
 
-    def _count(
-        self, qtype: int, rcode: int, decision: AnswerMetricCategory, cluster_and_reason: str = ""
-    ) -> None:
+    def _count(self, qtype: int, rcode: int, decision: DnsAnswerKind, cluster_and_reason: str = "") -> None:
         self._counter(qtype, rcode, decision, cluster_and_reason)[0] += 1
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""
         qname_end = query.find(b"\0", 12) + 1
-        self._count(
-            (query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, AnswerMetricCategory.STATIC
-        )
+        self._count((query[qname_end] << 8) | query[qname_end + 1], Rcode.NOERROR, DnsAnswerKind.STATIC)
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield query counts by type, RCODE, decision and cluster. The counts survive table changes."""

@@ -14,7 +14,7 @@ from gtm.dns.answer_table.provenance import Outside
 from gtm.dns.answer_table.steering import SteeredSet
 from gtm.dns.answer_table.table import Node, Records, ZoneTable, encode_steered
 from gtm.dns.compiler.host_claims import apex_of
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import ROOT, WILDCARD, ancestors, name_to_text
 from gtm.dns.rdata.parser import MAX_TTL
@@ -176,7 +176,7 @@ class AliasFlattener:
 
     def _unresolved_set(self) -> bytes:
         no_shares = (-1,) * self.locality_count
-        caveats = (int(DnsAnswerCaveat.UNRESOLVED),) * self.locality_count
+        caveats = (int(DegradedAnswerReason.UNRESOLVED),) * self.locality_count
         return encode_steered(SteeredSet("", _RETRY_S, 1, (), (), (), no_shares, None, caveats))
 
     def _add_finding(self, owner: bytes, reason: str) -> None:

@@ -78,7 +78,7 @@ class CnameTargetRewriter:
         self.findings += [
             warning for warning in warnings if warning not in self.inputs.steered_sets[service].warnings
         ]
-        if self.chains.zones[apex].transfer is not None and _is_split(sets.get(RRType.CNAME)):
+        if self.chains.zones[apex].transfer is not None and _is_split_across_clusters(sets.get(RRType.CNAME)):
             self.findings.append(
                 f"{service}: host {_text(owner_name)}: "
                 "a zone transfer cannot share a name between a CNAME and "
@@ -118,7 +118,7 @@ class CnameTargetRewriter:
                 self._add_static(resolution, end.name, end.node)
             elif claiming_service not in seen:
                 seen.add(claiming_service)
-                for rtype, ttl, rdatas in self._current_targets(claiming_service):
+                for rtype, ttl, rdatas in self._current_steered_records(claiming_service):
                     if rtype == RRType.CNAME:
                         pending += rdatas
                     else:
@@ -136,13 +136,13 @@ class CnameTargetRewriter:
             resolution.add(RRType.A, addresses.ttl, addresses.v4)
             resolution.add(RRType.AAAA, addresses.ttl, addresses.v6)
 
-    def _current_targets(self, service: str) -> Iterator[tuple[int, int, tuple[bytes, ...]]]:
+    def _current_steered_records(self, service: str) -> Iterator[tuple[int, int, tuple[bytes, ...]]]:
         for rtype, steered in service_sets(service, self.inputs)[0].items():
             for cluster in {cluster for shares in steered.shares for cluster, _ in shares}:
                 yield rtype, steered.ttl, steered.addresses[cluster]
 
 
-def _is_split(cnames: SteeredSet | None) -> bool:
+def _is_split_across_clusters(cnames: SteeredSet | None) -> bool:
     """Return whether any locality's weight is shared between a CNAME and another cluster."""
     return cnames is not None and any(len(shares) > 1 for shares in cnames.shares)
 

@@ -32,7 +32,7 @@ from gtm.dns.compiler.address_families import (
 )
 from gtm.dns.compiler.address_weights import with_address_weights
 from gtm.dns.geo.ranges import ClientLocalities
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.rdata.parser import MAX_TTL
@@ -40,7 +40,7 @@ from gtm.model.changes import changed_keys
 from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.reason import Reason
 
-_Routes = Sequence[Route | None]
+_RoutesByLocality = Sequence[Route | None]
 
 
 _steering_settings = attrgetter("affinity_prefixlens", "answers_partial_family", "fails_open")
@@ -197,7 +197,7 @@ def service_sets(
             ):
                 weights[locality] = _first_fallback(route, records)
                 if not weights[locality]:
-                    caveats[locality] = DnsAnswerCaveat.UNRESOLVED
+                    caveats[locality] = DegradedAnswerReason.UNRESOLVED
     answered_weights = [
         family_weights(route_weights, records, route, answers_partial_family=settings.answers_partial_family)
         for route_weights, route in zip(weights, routes, strict=True)
@@ -259,7 +259,7 @@ def _failed_families(service_plan: ServicePlan) -> dict[str, int]:
 
 def _family_sets(
     template_set: SteeredSet,
-    routes: _Routes,
+    routes: _RoutesByLocality,
     family_weights_per_route: Sequence[Mapping[int, Weights]],
     records: ClusterRecordsByType,
 ) -> dict[int, SteeredSet]:
@@ -279,7 +279,7 @@ def _family_sets(
 
 def _cname_set(
     template_set: SteeredSet,
-    routes: _Routes,
+    routes: _RoutesByLocality,
     weights_by_locality: Sequence[Weights],
     records: ClusterRecordsByType,
 ) -> dict[int, SteeredSet]:
@@ -323,19 +323,19 @@ def _first_fallback(route: Route, records: ClusterRecordsByType) -> Weights:
     return next(({name: 1} for name in names if records.get(name)), {})
 
 
-def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> DnsAnswerCaveat:
+def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> DegradedAnswerReason:
     """Return the caveat for this route's clients. It is the same for both address families."""
     reason = route.outcome.reason if route is not None and route.outcome is not None else None
     if reason == Reason.FAIL_OPEN:
-        return DnsAnswerCaveat.FAIL_OPEN
+        return DegradedAnswerReason.FAIL_OPEN
     if reason == Reason.ALL_DOWN_FALLBACK:
-        return DnsAnswerCaveat.FALLBACK
+        return DegradedAnswerReason.FALLBACK
     if route is None or not route.targets:
-        return DnsAnswerCaveat.ALL_DOWN
+        return DegradedAnswerReason.ALL_DOWN
     has_stale_target = clusters_with_stale_reports and any(
         target.cluster in clusters_with_stale_reports for target in route.targets
     )
-    return DnsAnswerCaveat.STALE if has_stale_target else DnsAnswerCaveat.NONE
+    return DegradedAnswerReason.STALE if has_stale_target else DegradedAnswerReason.NONE
 
 
 def _cluster_records(
@@ -398,7 +398,7 @@ def _client_routes(service_plan: ServicePlan, localities: Sequence[str]) -> list
 def _with_shares(
     template_set: SteeredSet,
     clusters: tuple[str, ...],
-    routes: _Routes,
+    routes: _RoutesByLocality,
     weights_by_locality: Sequence[Weights],
 ) -> SteeredSet:
     """Add each locality's shares, in cluster name order."""
@@ -444,5 +444,5 @@ def _weights(route: Route | None) -> Weights:
     return {target.cluster: target.weight for target in route.targets}
 
 
-def _target_clusters(routes: _Routes) -> set[str]:
+def _target_clusters(routes: _RoutesByLocality) -> set[str]:
     return {target.cluster for route in routes if route for target in route.targets}

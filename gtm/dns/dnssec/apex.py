@@ -7,7 +7,7 @@ Results are cached so that unchanged zones are not compiled again.
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gtm.dns.dnssec.key_timing import DnssecKeySets, ZoneKey, key_sets
+from gtm.dns.dnssec.key_timing import ZoneKey, ZonePublicKeySets, key_sets
 from gtm.dns.dnssec.records import CDNSKEY, CDS, DNSKEY, NSEC, RRSIG
 from gtm.dns.protocol.key_set import VALIDITY_S, Signing
 from gtm.dns.protocol.message import RRType
@@ -45,7 +45,7 @@ def _increase_serial(soa: RecordSet, serial_increase: int) -> RecordSet:
 
 
 def with_keys(
-    zone: Zone, key_sets: DnssecKeySets, signature_validity_s: int = VALIDITY_S, serial_increase: int = 0
+    zone: Zone, key_sets: ZonePublicKeySets, signature_validity_s: int = VALIDITY_S, serial_increase: int = 0
 ) -> Zone:
     """Return the zone with these keys and its serial increased by `serial_increase`.
 
@@ -69,7 +69,7 @@ def with_keys(
     return replace(
         zone,
         records={owner: types for owner, types in records.items() if types},
-        signing=Signing(key_sets.signing_keys, signature_validity_s),
+        signing=Signing(key_sets.active_public_keys, signature_validity_s),
         warnings=(*zone.warnings, warning) if has_dnssec_records else zone.warnings,
     )
 
@@ -77,7 +77,7 @@ def with_keys(
 @dataclass(frozen=True, slots=True)
 class _CachedZone:
     unsigned_zone: Zone
-    key_sets: DnssecKeySets
+    key_sets: ZonePublicKeySets
     serial_increase: int
     zone_with_keys: Zone
 

@@ -84,16 +84,16 @@ def _has_passed(timestamp: int | None, now: float) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class DnssecKeySets:
+class ZonePublicKeySets:
     """A zone's signing keys and the RDATA of its DNSKEY, CDS and CDNSKEY RRsets."""
 
-    signing_keys: tuple[SigningKey, ...]
+    active_public_keys: tuple[SigningKey, ...]
     dnskey_rdatas: tuple[bytes, ...]
     cds_rdatas: tuple[bytes, ...]
     cdnskey_rdatas: tuple[bytes, ...]
 
 
-def key_sets(keys: Iterable[ZoneKey], now: float) -> DnssecKeySets:
+def key_sets(keys: Iterable[ZoneKey], now: float) -> ZonePublicKeySets:
     """Return the signing keys and key RRsets at `now`.
 
     A KSK signs DNSKEY, CDS and CDNSKEY from activation to deletion, so both keys sign during a rollover. One
@@ -117,7 +117,7 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> DnssecKeySets:
         for key in ksks
         if _has_passed(key.times.sync_publish, now) and not _has_passed(key.times.sync_delete, now)
     ]
-    return DnssecKeySets(
+    return ZonePublicKeySets(
         signing,
         tuple(key.dnskey for key in published),
         tuple(key.ds for key in cds_keys),

@@ -163,11 +163,11 @@ class Signer:
         signing: Signing,
         *,
         original_ttl: int | None = None,
-        charge_budget: Callable[[], None] | None = None,
+        charge_denial_budget: Callable[[], None] | None = None,
     ) -> Rrset:
         """Return the RRSIG records of `rrset`. `original_ttl` is the original TTL, if a lower one is served.
 
-        Pass `charge_budget` for a nonexistent name. It is called on each cache miss and may raise.
+        Pass `charge_denial_budget` for a nonexistent name. It is called on each cache miss and may raise.
         Raises MissingPrivateKey.
         """
         signed_ttl = rrset.ttl if original_ttl is None else original_ttl
@@ -179,7 +179,7 @@ class Signer:
                 key,
                 rrsig_head(rrset, signed_ttl, origin, key.algorithm, key.tag, *window),
                 rrset_wire,
-                charge_budget,
+                charge_denial_budget,
             )
             for key in signing.keys
             if (key.entry if is_key_rrset else key.data)
@@ -191,17 +191,17 @@ class Signer:
         public_key: SigningKey,
         rrsig_header: bytes,
         rrset_wire: bytes,
-        charge_budget: Callable[[], None] | None,
+        charge_denial_budget: Callable[[], None] | None,
     ) -> bytes:
         cache_key = blake2b(rrsig_header + rrset_wire, digest_size=16, key=public_key.dnskey[-32:]).digest()
-        is_nonexistent = charge_budget is not None
+        is_nonexistent = charge_denial_budget is not None
         signature = self.cache.get(cache_key, is_nonexistent_name=is_nonexistent)
         if signature is None:
             sign = self.keys.get(public_key.dnskey)
             if sign is None:
                 raise MissingPrivateKey(public_key.tag)
-            if charge_budget is not None:
-                charge_budget()
+            if charge_denial_budget is not None:
+                charge_denial_budget()
             signature = sign(rrsig_header + rrset_wire)
             self.cache.put(cache_key, signature, is_nonexistent_name=is_nonexistent)
         return rrsig_header + signature

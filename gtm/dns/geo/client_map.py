@@ -10,7 +10,7 @@ from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network
 
 from gtm.dns.geo.ranges import AddressIntervals, ClientLocalities, IPAddress, unmapped
-from gtm.dns.geo.record_layouts import Place
+from gtm.dns.geo.record_layouts import GeoIpCodes
 from gtm.model.document import ClientMapSpec
 from gtm.model.syntax.ip_prefix import parse_prefix
 
@@ -57,7 +57,7 @@ def places_of(spec: ClientMapSpec) -> PlaceLocalityIndex:
     )
 
 
-def geography_of_place(spec: ClientMapSpec, place: Place) -> Geography:
+def geography_of_place(spec: ClientMapSpec, place: GeoIpCodes) -> Geography:
     """Return a geography that puts every address in one place, to explain the answer for one client."""
     locality_index = places_of(spec).find(*place)
     return Geography(
@@ -65,7 +65,9 @@ def geography_of_place(spec: ClientMapSpec, place: Place) -> Geography:
     )
 
 
-def describe_client_rule(spec: ClientMapSpec | None, client: IPAddress, place: Place | None = None) -> str:
+def describe_client_rule(
+    spec: ClientMapSpec | None, client: IPAddress, place: GeoIpCodes | None = None
+) -> str:
     """Describe the rule of the client map that assigns a client to its locality. `place` is the client's
     entry in the GeoIP database, or None if that is unknown.
     """

@@ -15,7 +15,7 @@ import maxminddb
 
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, PlaceLocalityIndex, merge_intervals, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
-from gtm.dns.geo.record_layouts import Place, place_from_mmdb_record
+from gtm.dns.geo.record_layouts import GeoIpCodes, place_from_mmdb_record
 from gtm.files.changes import file_change_stamp
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
@@ -55,7 +55,7 @@ def _as_config_error(mmdb_path: Path) -> Iterator[None]:
         ) from error
 
 
-def look_up_geoip_place(mmdb_path: Path, client: IPAddress) -> Place:
+def look_up_geoip_place(mmdb_path: Path, client: IPAddress) -> GeoIpCodes:
     """Look up one client, without reading the whole file. Raises ConfigError."""
     client = unmapped(client)
     with _as_config_error(mmdb_path), maxminddb.open_database(str(mmdb_path)) as reader:
@@ -68,7 +68,7 @@ def read_geography(mmdb_path: Path, places: PlaceLocalityIndex) -> Geography:
     """Map every network in the file to the locality of its place."""
     v4: list[tuple[int, int]] = [(0, NO_LOCALITY)]
     v6: list[tuple[int, int]] = [(0, NO_LOCALITY)]
-    locality_by_place: dict[Place, int] = {}
+    locality_by_place: dict[GeoIpCodes, int] = {}
     with maxminddb.open_database(str(mmdb_path)) as reader:
         for network, record in reader:
             place = place_from_mmdb_record(record)
@@ -83,7 +83,7 @@ def read_geography(mmdb_path: Path, places: PlaceLocalityIndex) -> Geography:
 
 
 def _missing_fields(
-    mmdb_path: Path, seen_places: Collection[Place], places: PlaceLocalityIndex
+    mmdb_path: Path, seen_places: Collection[GeoIpCodes], places: PlaceLocalityIndex
 ) -> Iterator[str]:
     """Yield a warning for each kind of place that the client map needs and that no record has."""
     if not any(place.continent or place.country for place in seen_places):

@@ -24,7 +24,7 @@ _CONTINENTS = {country: continent for continent, codes in _COUNTRIES.items() for
 """The continent of each country, for databases that have only countries."""
 
 
-class Place(NamedTuple):
+class GeoIpCodes(NamedTuple):
     """Location codes, each empty if unknown. The most specific subdivision is first."""
 
     continent: str = ""
@@ -32,14 +32,14 @@ class Place(NamedTuple):
     subdivisions: tuple[str, ...] = ()
 
 
-def place_from_mmdb_record(record: object) -> Place:
+def place_from_mmdb_record(record: object) -> GeoIpCodes:
     if not isinstance(record, dict):
-        return Place()
+        return GeoIpCodes()
     nested = _nested_place(record)
     return nested if any(nested) else _flat_place(record)
 
 
-def _nested_place(record: Mapping[str, object]) -> Place:
+def _nested_place(record: Mapping[str, object]) -> GeoIpCodes:
     """Use the registered country if the client's country is unknown."""
     country = _text(record.get("country"), "iso_code") or _text(record.get("registered_country"), "iso_code")
     subdivisions = record.get("subdivisions")
@@ -48,15 +48,15 @@ def _nested_place(record: Mapping[str, object]) -> Place:
         if isinstance(subdivisions, list)
         else []
     )
-    return Place(_text(record.get("continent"), "code"), country, tuple(filter(None, codes)))
+    return GeoIpCodes(_text(record.get("continent"), "code"), country, tuple(filter(None, codes)))
 
 
-def _flat_place(record: Mapping[str, object]) -> Place:
+def _flat_place(record: Mapping[str, object]) -> GeoIpCodes:
     """`country` and `continent` hold codes in some databases, and names in others."""
     country = _two_letter_code(record, "country_code") or _two_letter_code(record, "country")
     continent = _two_letter_code(record, "continent_code") or _two_letter_code(record, "continent")
     region = _text(record, "region_code").upper().removeprefix(f"{country}-")
-    return Place(continent or _CONTINENTS.get(country, ""), country, (region,) if region else ())
+    return GeoIpCodes(continent or _CONTINENTS.get(country, ""), country, (region,) if region else ())
 
 
 def _two_letter_code(record: Mapping[str, object], key: str) -> str:

@@ -17,7 +17,7 @@ RateLimitKindActionAndCount = tuple[str, str, int]
 """The labels of a counter of rate-limited responses, followed by its value."""
 TcpCloseReasonAndCount = tuple[str, int]
 """A reason for closing TCP connections, and the number of connections closed for it."""
-CreatedAndReusedCounts = tuple[int, int]
+SignaturesCreatedAndReused = tuple[int, int]
 """The numbers of created and reused DNSSEC signatures."""
 NameAndQueryCount = tuple[bytes, int]
 """A DNS name and the number of queries for it."""
@@ -71,7 +71,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """COMPILED, or the reason for the fallback to Python."""
     ended: tuple[TcpCloseReasonAndCount, ...] = ()
     """TCP connections that the server closed, as rows of reason and count."""
-    signatures: CreatedAndReusedCounts = (0, 0)
+    signatures: SignaturesCreatedAndReused = (0, 0)
     """The numbers of created and reused DNSSEC signatures."""
     signing_s: float = 0.0
     """The total time that the worker has spent creating DNSSEC signatures."""

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.protocol.cookies import SECRET_SIZE, CookieSecrets, parse_secrets
-from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_keys
+from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_tsig_keys
 from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.errors import ConfigError
 
@@ -128,7 +128,7 @@ def load_tsig_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
         try:
             if path.stat().st_mode & 0o007:
                 raise ConfigError([f"{path}: is world-readable; run `chmod 0600 {path}`"])
-            keys += parse_keys(path.read_text(), str(path))
+            keys += parse_tsig_keys(path.read_text(), str(path))
         except UnicodeDecodeError as error:
             raise ConfigError(
                 [f"{path}: isn't text; it must contain the output of `tsig-keygen NAME`"]

@@ -20,7 +20,7 @@ from gtm.dns.cache.entry import NativeCacheVariant, QueryLabels
 from gtm.dns.cache.fast_negative import soa_section
 from gtm.dns.config import ServerOptions
 from gtm.dns.protocol.message import Rcode
-from gtm.dns.responder.response_rate_limit import RateLimitAction, RateLimits, ResponseKind
+from gtm.dns.responder.response_rate_limit import RateLimitAction, ResponseKind, ResponseRateLimits
 from gtm.dns.transport.udp import UdpPeerAddress
 from gtm.native.build import DNS_LOOP, NotBuilt
 
@@ -324,7 +324,7 @@ class CompiledRateLimiter:
     Raises NotBuilt if C cannot represent the limits.
     """
 
-    def __init__(self, loop: CompiledLoop, limits: RateLimits) -> None:
+    def __init__(self, loop: CompiledLoop, limits: ResponseRateLimits) -> None:
         self._loop = loop  # keeps the memory of the accounts and counters alive
         self._charge = loop.bind("gtm_charge")
         rates = limits.rates()

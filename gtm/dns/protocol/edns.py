@@ -30,7 +30,7 @@ NSID, ECS, COOKIE, KEEPALIVE, PADDING, EDE = 3, 8, 10, 11, 12, 15
 _OPTION = struct.Struct("!HH")
 
 
-class DnsAnswerCaveat(IntEnum):
+class DegradedAnswerReason(IntEnum):
     """A condition of a steered answer that is reported as an Extended DNS Error (RFC 8914)."""
 
     NONE = 0
@@ -70,14 +70,17 @@ EDE_TEXTS = {
 """The EXTRA-TEXT of each error. It is omitted if it does not fit (RFC 8914 section 3)."""
 
 CAVEATS = {
-    DnsAnswerCaveat.STALE: (EdeCode.STALE_ANSWER, EDE_TEXTS[EdeCode.STALE_ANSWER]),
-    DnsAnswerCaveat.FAIL_OPEN: (EdeCode.OTHER, "no cluster of this service is up; all are offered"),
-    DnsAnswerCaveat.ALL_DOWN: (EdeCode.OTHER, "no cluster of this service is up"),
-    DnsAnswerCaveat.FALLBACK: (
+    DegradedAnswerReason.STALE: (EdeCode.STALE_ANSWER, EDE_TEXTS[EdeCode.STALE_ANSWER]),
+    DegradedAnswerReason.FAIL_OPEN: (EdeCode.OTHER, "no cluster of this service is up; all are offered"),
+    DegradedAnswerReason.ALL_DOWN: (EdeCode.OTHER, "no cluster of this service is up"),
+    DegradedAnswerReason.FALLBACK: (
         EdeCode.OTHER,
         "no cluster of this service is up; these are its fallback addresses",
     ),
-    DnsAnswerCaveat.UNRESOLVED: (EdeCode.NO_REACHABLE_AUTHORITY, EDE_TEXTS[EdeCode.NO_REACHABLE_AUTHORITY]),
+    DegradedAnswerReason.UNRESOLVED: (
+        EdeCode.NO_REACHABLE_AUTHORITY,
+        EDE_TEXTS[EdeCode.NO_REACHABLE_AUTHORITY],
+    ),
 }
 """The extended error code and text for each caveat."""
 
@@ -267,9 +270,9 @@ def opt_to_wire(
     return b"\0" + struct.pack("!HHIH", RRType.OPT, UDP_SIZE, ttl, len(options)) + options
 
 
-def caveat_options(caveat: DnsAnswerCaveat) -> tuple[bytes, ...]:
+def caveat_options(caveat: DegradedAnswerReason) -> tuple[bytes, ...]:
     """Return a caveat's extended error option with and without text, or nothing for no caveat."""
-    if caveat == DnsAnswerCaveat.NONE:
+    if caveat == DegradedAnswerReason.NONE:
         return ()
     code, text = CAVEATS[caveat]
     return tuple(

@@ -34,7 +34,9 @@ def name_from_text(text: str, origin: bytes | None = None) -> bytes:
         return ROOT
     if not text:
         raise InvalidNameError("the name is empty")
-    labels, absolute = _split_plain_name(text) if _UNESCAPED_NAME.fullmatch(text) else _split(text)
+    labels, absolute = (
+        _split_plain_name(text) if _UNESCAPED_NAME.fullmatch(text) else _split_escaped_name(text)
+    )
     wire = b"".join(bytes((len(label),)) + label for label in labels)
     if absolute:
         wire += ROOT
@@ -48,14 +50,14 @@ def name_from_text(text: str, origin: bytes | None = None) -> bytes:
 
 
 def _split_plain_name(text: str) -> tuple[list[bytes], bool]:
-    """A fast version of `_split` for names with valid label lengths and no escapes."""
+    """A fast version of `_split_escaped_name` for names with valid label lengths and no escapes."""
     labels = text.encode().split(b".")
     if labels[-1]:
         return labels, False
     return labels[:-1], True
 
 
-def _split(text: str) -> tuple[list[bytes], bool]:
+def _split_escaped_name(text: str) -> tuple[list[bytes], bool]:
     labels: list[bytes] = []
     current = bytearray()
     position, ends_with_dot = 0, False

@@ -55,7 +55,7 @@ class TsigKey:
 TsigKeys = Mapping[bytes, TsigKey]
 
 
-def parse_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
+def parse_tsig_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
     """Parse keys in the format of `tsig-keygen` and named.conf: `key "name" { algorithm …; secret "…"; };`.
 
     Raises ConfigError, which names `source_name` and the key but never the secret.

@@ -164,7 +164,7 @@ class Cloudflare(Provider):
             body = msgspec.json.decode(attrgetter(sdk_method_path)(self._client)(**parameters).read())
         except cloudflare.APIStatusError as error:
             response = error.response
-            detail = redact(_error_text(response.content), (token,))
+            detail = redact(_cloudflare_error_text(response.content), (token,))
             raise self._api_error(response.status_code, detail, response.headers.get("Retry-After")) from None
         except cloudflare.CloudflareError as error:
             raise self._error(f"the API did not respond ({type(error).__name__})") from None
@@ -189,7 +189,7 @@ class Cloudflare(Provider):
             raise self._error(f"there is no valid API token; set tokenFile or {_ENV_VAR}") from None
 
 
-def _error_text(body: bytes) -> str:
+def _cloudflare_error_text(body: bytes) -> str:
     try:
         errors = msgspec.json.decode(body, type=_CloudflareFailure).errors
     except (msgspec.MsgspecError, ValueError):

@@ -15,7 +15,7 @@ import msgspec
 from gtm.dns.answer_table.service_inputs import ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, Records
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import labels_of, name_from_text, name_to_text
 from gtm.dns.publish.weights import percentages, set_identifier
@@ -171,7 +171,9 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
     """Return whether a service's name has no records only because its CNAME targets cannot be answered."""
     steered = table.steered(node, RRType.A)
     return (
-        steered is not None and bool(steered.service) and steered.caveat_of(0) is DnsAnswerCaveat.UNRESOLVED
+        steered is not None
+        and bool(steered.service)
+        and steered.caveat_of(0) is DegradedAnswerReason.UNRESOLVED
     )
 
 

@@ -86,7 +86,7 @@ class PublicationDiff:
     """The result of a comparison. `owned_count` is the number of currently owned names."""
 
     changes: tuple[NameChange, ...] = ()
-    pending_deletions: tuple[NameChange, ...] = ()
+    unconfirmed_deletions: tuple[NameChange, ...] = ()
     foreign_names: tuple[UnwritableName, ...] = ()
     owned_count: int = 0
 
@@ -128,7 +128,7 @@ def compare(
         pending_deletions = []
     return PublicationDiff(
         changes=tuple(change for change in changes if change not in pending_deletions),
-        pending_deletions=tuple(pending_deletions),
+        unconfirmed_deletions=tuple(pending_deletions),
         foreign_names=tuple(foreign),
         owned_count=len(owned_names),
     )

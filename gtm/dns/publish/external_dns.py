@@ -56,7 +56,7 @@ KubernetesObjectJson = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EndpointObject:
+class DesiredDnsEndpoint:
     """One host's DNSEndpoint object. `record_lines` has a one-line summary of each endpoint."""
 
     host: str
@@ -116,7 +116,7 @@ def endpoint_objects(
     settings: DnsEndpointPart,
     inputs: PublicationInputs,
     published_objects: Mapping[str, KubernetesObjectJson] | None = None,
-) -> tuple[dict[str, EndpointObject], tuple[str, ...]]:
+) -> tuple[dict[str, DesiredDnsEndpoint], tuple[str, ...]]:
     """Return the objects of publication `publication_name` by object name, and findings.
 
     `published_objects` holds the existing objects. Their clusters stay listed, at weight 0 if they have no
@@ -130,7 +130,7 @@ def endpoint_objects(
         if node.steered:
             host = name_to_text(key).rstrip(".")
             previous = (published_objects or {}).get(object_name(publication_name, host), {})
-            previous_endpoints = [*endpoints_of(previous), *_withdrawn_endpoints(previous)]
+            previous_endpoints = [*endpoints_of(previous), *_parse_withdrawn_annotation(previous)]
             previous_endpoints = [
                 endpoint
                 for endpoint in previous_endpoints
@@ -154,7 +154,8 @@ def endpoint_objects(
                 retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
                 endpoints += retained
                 findings += tuple(
-                    _kept_family_finding(host, rtype) for rtype in {endpoint.rtype for endpoint in retained}
+                    _withheld_family_warning(host, rtype)
+                    for rtype in {endpoint.rtype for endpoint in retained}
                 )
             endpoint_object = _endpoint_object(
                 publication_name, host, spec, settings, service, endpoints, previous_endpoints
@@ -180,7 +181,7 @@ def _with_partial_families(
     )
 
 
-def _kept_family_finding(host: str, rtype: str) -> str:
+def _withheld_family_warning(host: str, rtype: str) -> str:
     return (
         f"{host}: the {rtype} records distort the weights, but stay published because external-dns may not "
         "delete them; to withdraw them, remove their endpoints from the object"
@@ -209,7 +210,9 @@ def _endpoints(
             known_addresses = _known_addresses(spec, plan, service, rtype)
             endpoints += _weighted_endpoints(rtype, ttl, shares, limit, known_addresses, previous_endpoints)
         elif chosen := choose_addresses(shares, float(spec.least_share), limit):
-            endpoints.append(ExternalDnsEndpoint(rtype=rtype, ttl=ttl, targets=_texts(chosen, rtype)))
+            endpoints.append(
+                ExternalDnsEndpoint(rtype=rtype, ttl=ttl, targets=_endpoint_targets(chosen, rtype))
+            )
     return service, endpoints
 
 
@@ -224,7 +227,7 @@ def _weighted_endpoints(
     weights = percentages({set_identifier(share.cluster): share.weight for share in shares})
     current = {
         **known_targets_by_cluster,
-        **{set_identifier(share.cluster): _texts(share.addresses, rtype) for share in shares},
+        **{set_identifier(share.cluster): _endpoint_targets(share.addresses, rtype) for share in shares},
     }
     published = [
         (endpoint.cluster, endpoint.targets) for endpoint in previous_endpoints if endpoint.rtype == rtype
@@ -282,7 +285,7 @@ def _endpoint_object(
     service: str,
     endpoints: Sequence[ExternalDnsEndpoint],
     previous_endpoints: Sequence[ExternalDnsEndpoint],
-) -> EndpointObject:
+) -> DesiredDnsEndpoint:
     name = object_name(publication_name, host)
     annotations = {OWNER: spec.owner, "gtm.internal/service": service}
     served = {endpoint.rtype for endpoint in endpoints}
@@ -302,11 +305,11 @@ def _endpoint_object(
         },
         "spec": {"endpoints": [endpoint.to_dict(host) for endpoint in endpoints]},
     }
-    return EndpointObject(
+    return DesiredDnsEndpoint(
         host=host,
         object_name=name,
         service=service,
-        manifest_text=f"{ownership_header(spec.owner, publication_name)}\n"
+        manifest_text=f"{manifest_owner_comment(spec.owner, publication_name)}\n"
         f"{yaml.dump(body, Dumper=_DUMPER, sort_keys=False)}",
         record_lines=tuple(map(str, endpoints)),
         body=body,
@@ -326,7 +329,7 @@ def object_name(publication_name: str, host: str) -> str:
     return f"{'.'.join(labels)}-{digest}"
 
 
-def ownership_header(owner_id: str, publication_name: str) -> str:
+def manifest_owner_comment(owner_id: str, publication_name: str) -> str:
     """Return the first line of a file, which identifies its owner."""
     return f"# heritage=gtm,owner={owner_id},publication={publication_name}"
 
@@ -356,7 +359,7 @@ def endpoints_of(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
     return _parse_external_dns_endpoints(spec.get("endpoints") if isinstance(spec, dict) else None)
 
 
-def _withdrawn_endpoints(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
+def _parse_withdrawn_annotation(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
     try:
         return _parse_external_dns_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
     except (KeyError, TypeError, ValueError):
@@ -383,7 +386,7 @@ def _parse_external_dns_endpoints(items: object) -> list[ExternalDnsEndpoint]:
     return endpoints
 
 
-def _texts(rdatas: Sequence[bytes], rtype: str) -> tuple[str, ...]:
+def _endpoint_targets(rdatas: Sequence[bytes], rtype: str) -> tuple[str, ...]:
     if rtype == "CNAME":
         return tuple(name_to_text(name).removesuffix(".") for name in rdatas)
     return tuple(str(ip_address(address)) for address in rdatas)

@@ -11,7 +11,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from gtm.dns.publish.desired import PublicationInputs
-from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, ownership_header, parse_object
+from gtm.dns.publish.external_dns import (
+    DesiredDnsEndpoint,
+    endpoint_objects,
+    manifest_owner_comment,
+    parse_object,
+)
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.files.atomic import replacing, write_file
@@ -80,7 +85,7 @@ class DirectoryPublication:
 
     def _read(self) -> tuple[dict[str, str], set[str]]:
         """Return the text of each file of this publication, and the names of all other files."""
-        owner_header = ownership_header(self._spec.owner, self._name)
+        owner_header = manifest_owner_comment(self._spec.owner, self._name)
         owned_texts, foreign = {}, set()
         for path in sorted(self._directory.iterdir()):
             if path.suffix != ".yaml" or path.name.startswith("."):
@@ -93,7 +98,7 @@ class DirectoryPublication:
         return owned_texts, foreign
 
     def _write_file(
-        self, object_name: str, desired: EndpointObject | None, may_write: Callable[[], bool]
+        self, object_name: str, desired: DesiredDnsEndpoint | None, may_write: Callable[[], bool]
     ) -> None:
         if not may_write():
             raise PublishFault(LOST_LEADERSHIP)

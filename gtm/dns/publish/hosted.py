@@ -13,8 +13,8 @@ from dataclasses import replace
 from gtm.dns.publish.desired import DesiredRecords, PublicationInputs, desired_records
 from gtm.dns.publish.diff import NameChange, NameChangeKind, PublicationDiff, apply, compare
 from gtm.dns.publish.lease import (
-    LeaseObservation,
-    LeaseState,
+    ObservedPublisherLease,
+    PublisherLeaseObservations,
     active_peer,
     next_lease,
     observe_lease,
@@ -32,7 +32,9 @@ _BATCH_FILL = 0.95
 class HostedPublication:
     """A PublicationTarget. Call `publish` at least every `renewal_interval_s` to keep or watch the lease."""
 
-    def __init__(self, spec: DnsPublicationSpec, provider: Provider, leases: LeaseState) -> None:
+    def __init__(
+        self, spec: DnsPublicationSpec, provider: Provider, leases: PublisherLeaseObservations
+    ) -> None:
         assert spec.hosted_provider is not None
         self._spec = spec
         self._provider = provider
@@ -121,7 +123,7 @@ class HostedPublication:
         self._contents = apply(contents, diff.changes)
         return proposal_of(diff, desired.findings, was_written=True)
 
-    async def _read_lease(self) -> LeaseObservation:
+    async def _read_lease(self) -> ObservedPublisherLease:
         """Time in which the provider fails does not age the lease, because its holder cannot renew it."""
         has_failed = True
         try:
@@ -138,7 +140,7 @@ class HostedPublication:
             self._read_at, self._read_has_failed = _now(), has_failed
         return self._observe_lease(rdatas)
 
-    def _observe_lease(self, rdatas: Sequence[bytes]) -> LeaseObservation:
+    def _observe_lease(self, rdatas: Sequence[bytes]) -> ObservedPublisherLease:
         observation = observe_lease(self._observations.get(self._lease_key), rdatas, _now())
         self._observations[self._lease_key] = observation
         return observation

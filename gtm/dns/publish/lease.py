@@ -39,7 +39,7 @@ class PublisherLease:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseObservation:
+class ObservedPublisherLease:
     """The lease as one node last read it."""
 
     lease: PublisherLease | None
@@ -49,11 +49,11 @@ class LeaseObservation:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseState:
+class PublisherLeaseObservations:
     """One process's observations by provider, zone and owner. They outlive a reload of the publication."""
 
     local_node: PublisherIdentity = FLEET
-    observation_by_lease: dict[ProviderZoneAndOwner, LeaseObservation] = field(default_factory=dict)
+    observation_by_lease: dict[ProviderZoneAndOwner, ObservedPublisherLease] = field(default_factory=dict)
 
 
 def lease_name(zone: str, owner_id: str) -> bytes:
@@ -68,8 +68,8 @@ def render_lease(lease: PublisherLease) -> bytes:
 
 
 def observe_lease(
-    previous: LeaseObservation | None, rdatas: Collection[bytes], now: float
-) -> LeaseObservation:
+    previous: ObservedPublisherLease | None, rdatas: Collection[bytes], now: float
+) -> ObservedPublisherLease:
     """Record a read of the lease's TXT records.
 
     Nodes that start together can each create a record at Cloudflare. All nodes then choose the same one.
@@ -83,10 +83,10 @@ def observe_lease(
     lease = min(leases, default=None)
     if previous is not None and previous.lease == lease:
         return previous
-    return LeaseObservation(lease, now, is_initial=previous is None)
+    return ObservedPublisherLease(lease, now, is_initial=previous is None)
 
 
-def active_peer(observation: LeaseObservation, local_node: PublisherIdentity, now: float) -> str | None:
+def active_peer(observation: ObservedPublisherLease, local_node: PublisherIdentity, now: float) -> str | None:
     """Return the name of the other node that publishes, or None if `local_node` may publish.
 
     A restarted node resumes its lease at once. That applies only to the first lease that it reads, so two

@@ -4,14 +4,14 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from gtm.dns.publish.diff import is_mass_deletion
-from gtm.dns.publish.external_dns import EndpointObject, KubernetesObjectJson, endpoints_of
+from gtm.dns.publish.external_dns import DesiredDnsEndpoint, KubernetesObjectJson, endpoints_of
 from gtm.dns.publish.report import Line, Proposal
 
 LOST_LEADERSHIP = "another manager has taken over publishing"
 
 
 def propose_changes(
-    desired_objects: Mapping[str, EndpointObject],
+    desired_objects: Mapping[str, DesiredDnsEndpoint],
     owned_objects: Mapping[str, KubernetesObjectJson],
     *,
     unchanged_object_names: Collection[str],
@@ -62,7 +62,7 @@ def _action_for_object(*, is_owned: bool, is_desired: bool) -> str:
     return "change" if is_desired else "withdraw"
 
 
-def _withdrawn_finding(desired_objects: Sequence[EndpointObject]) -> list[str]:
+def _withdrawn_finding(desired_objects: Sequence[DesiredDnsEndpoint]) -> list[str]:
     names = sorted(
         f"{endpoint_object.host} {rtype}"
         for endpoint_object in desired_objects

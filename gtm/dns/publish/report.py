@@ -67,7 +67,7 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
 def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, was_written: bool) -> Proposal:
     return Proposal(
         changes=tuple(map(_line, diff.changes)),
-        held=tuple(map(_line, diff.pending_deletions)),
+        held=tuple(map(_line, diff.unconfirmed_deletions)),
         foreign=tuple(map(str, diff.foreign_names)),
         stale=tuple(
             name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.has_leftover_owned_records

@@ -23,7 +23,7 @@ from gtm.dns.publish.route53_records import (
     fields_of,
     parse_name,
     parse_records,
-    render_name,
+    to_route53_name,
 )
 from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.files.changes import file_change_stamp
@@ -100,7 +100,11 @@ class Route53(Provider):
         raise self._invalid_response()
 
     async def read_lease(self) -> tuple[bytes, ...]:
-        start = {"StartRecordName": render_name(self._lease_name), "StartRecordType": "TXT", "MaxItems": "1"}
+        start = {
+            "StartRecordName": to_route53_name(self._lease_name),
+            "StartRecordType": "TXT",
+            "MaxItems": "1",
+        }
         page = await self._list(start)
         self._lease = self._group(page.resource_record_sets).get((self._lease_name, RRType.TXT), [])
         return parse_records(RRType.TXT, self._lease).rdatas if self._lease else ()

@@ -50,7 +50,7 @@ def parse_name(route53_name: str) -> bytes:
     return name_from_text(decimal.removesuffix(".") + ".").lower()
 
 
-def render_name(name: bytes) -> str:
+def to_route53_name(name: bytes) -> str:
     return "".join(
         "".join(chr(byte) if byte in _PLAIN_BYTES else f"\\{byte:03o}" for byte in label) + "."
         for label in labels_of(name)
@@ -75,7 +75,7 @@ def parse_records(rtype: int, record_sets: Sequence[Route53RecordSet]) -> Record
 def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Route53RecordSet]:
     def record_set(rdatas: Sequence[bytes]) -> Route53RecordSet:
         values = [{"Value": rdata_to_text(rtype, rdata)} for rdata in rdatas]
-        common_fields = {"Name": render_name(name), "Type": type_name(rtype), "TTL": records.ttl}
+        common_fields = {"Name": to_route53_name(name), "Type": type_name(rtype), "TTL": records.ttl}
         return {**common_fields, "ResourceRecords": values}
 
     if not isinstance(records, WeightedRecords):

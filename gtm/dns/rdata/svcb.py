@@ -90,7 +90,7 @@ def _check_wire_value(key_number: int, key_name: str, param_value: bytes) -> byt
     return param_value
 
 
-def _split_list(text: str) -> list[bytes]:
+def _split_svcb_value_list(text: str) -> list[bytes]:
     """Split a list at commas. A comma or backslash in an item is escaped twice (RFC 9460 appendix A.1)."""
     items: list[bytes] = []
     current = bytearray()
@@ -109,7 +109,7 @@ def _split_list(text: str) -> list[bytes]:
 
 def _alpn(text: str) -> bytes:
     data = b""
-    for item in _split_list(text):
+    for item in _split_svcb_value_list(text):
         if not 0 < len(item) < 256:
             raise RdataError("alpn: a protocol must be 1 to 255 bytes long")
         data += bytes((len(item),)) + item

@@ -17,7 +17,7 @@ from gtm.dns.answer_table.steering import (
 )
 from gtm.dns.answer_table.table import AnswerTable, Node, Records, ZoneTable
 from gtm.dns.geo.ranges import IPAddress
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import TARGET_OFFSET, Rcode, Rrset, RRType, name_end
 from gtm.dns.protocol.name import MAX_NAME, ROOT, WILDCARD, ancestors, is_within, parent_of
 from gtm.dns.rdata.svcb import with_hints
@@ -243,7 +243,7 @@ def _answer_steered(
     shares = steered_set.shares_of(request.locality_index)
     if shares is None:
         result.caveat = _caveat(request, steered_set)
-        if result.caveat is DnsAnswerCaveat.UNRESOLVED and not result.answer:
+        if result.caveat is DegradedAnswerReason.UNRESOLVED and not result.answer:
             result.steps.append(LookupStep(LookupStepKind.UNRESOLVED, name))
             result.rcode, result.authoritative = Rcode.SERVFAIL, False
             return
@@ -253,11 +253,13 @@ def _answer_steered(
     result.answer.append(Rrset(name, request.qtype, steered_set.ttl, rdatas))
 
 
-def _caveat(request: _TableLookupContext, steered_set: SteeredSet) -> DnsAnswerCaveat:
+def _caveat(request: _TableLookupContext, steered_set: SteeredSet) -> DegradedAnswerReason:
     """Return the caveat for the client's locality. A stale table applies to every client."""
     caveat = steered_set.caveat_of(request.locality_index)
     return (
-        DnsAnswerCaveat.STALE if request.table.stale and caveat is not DnsAnswerCaveat.UNRESOLVED else caveat
+        DegradedAnswerReason.STALE
+        if request.table.stale and caveat is not DegradedAnswerReason.UNRESOLVED
+        else caveat
     )
 
 

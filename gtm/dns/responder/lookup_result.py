@@ -15,7 +15,7 @@ from gtm.dns.answer_table.steering import (
     steered_cycle,
 )
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
-from gtm.dns.protocol.edns import DnsAnswerCaveat
+from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import Rcode, Rrset
 
 NameTypeAndLocality = tuple[bytes, int, int]
@@ -90,7 +90,7 @@ class LookupResult:
     rotated_record_count: int = 1
     any_name_matched_exactly: bool = False
     used_wildcard_or_dname: bool = False
-    caveat: DnsAnswerCaveat = DnsAnswerCaveat.NONE
+    caveat: DegradedAnswerReason = DegradedAnswerReason.NONE
     is_signed: bool = False
     steps: list[LookupStep] = field(default_factory=list)
     prefix_by_dname_owner: dict[bytes, bytes] = field(default_factory=dict)

@@ -37,7 +37,7 @@ class RateLimitAction(StrEnum):
     DROP = "drop"
 
 
-class RateLimits(msgspec.Struct, frozen=True, kw_only=True):
+class ResponseRateLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Responses per second to one client prefix; 0 means no limit. `all_per_s` counts all kinds together.
 
     With `slip` N, every Nth rate-limited response is truncated instead of dropped; 0 drops all of them.
@@ -87,7 +87,7 @@ _RateLimitAccountKey = tuple[bytes, ResponseKind, bytes]
 class RateLimiter:
     """Keeps accounts in two generations of up to 20,000, so active accounts survive a flood of new ones."""
 
-    def __init__(self, limits: RateLimits) -> None:
+    def __init__(self, limits: ResponseRateLimits) -> None:
         self.limits = limits
         self.counts: dict[tuple[ResponseKind, RateLimitAction], int] = {}
         self._rates = limits.rates()
@@ -141,7 +141,7 @@ class RateLimiter:
         return account
 
 
-def client_prefix(address: IPAddress, limits: RateLimits) -> bytes:
+def client_prefix(address: IPAddress, limits: ResponseRateLimits) -> bytes:
     """Return the client network that identifies an account. IPv4 and IPv6 never share one."""
     address = unmapped(address)
     length = limits.v4_prefix if address.version == 4 else limits.v6_prefix

@@ -18,14 +18,18 @@ from gtm.dns.responder.lookup_result import LookupResult, LookupStepKind
 
 
 def sign_lookup_result(
-    table: AnswerTable, result: LookupResult, qtype: int, signer: Signer, charge_budget: Callable[[], None]
+    table: AnswerTable,
+    result: LookupResult,
+    qtype: int,
+    signer: Signer,
+    charge_denial_budget: Callable[[], None],
 ) -> None:
     """Add signatures and denials to the sections. RRsets of unsigned zones are unchanged.
 
-    `charge_budget` is called before signing for a nonexistent name, and its exceptions propagate.
+    `charge_denial_budget` is called before signing for a nonexistent name, and its exceptions propagate.
     Optional additional records are removed to keep signed responses small. Raises MissingPrivateKey.
     """
-    response_signer = _ResponseSigner(table, signer, charge_budget)
+    response_signer = _ResponseSigner(table, signer, charge_denial_budget)
     answer: list[Rrset] = []
     for previous, rrset in pairwise((None, *result.answer)):
         assert rrset is not None
@@ -44,10 +48,10 @@ def sign_lookup_result(
 
 
 class _ResponseSigner:
-    def __init__(self, table: AnswerTable, signer: Signer, charge_budget: Callable[[], None]) -> None:
+    def __init__(self, table: AnswerTable, signer: Signer, charge_denial_budget: Callable[[], None]) -> None:
         self.table = table
         self._signer = signer
-        self._charge_budget = charge_budget
+        self._charge_budget = charge_denial_budget
 
     def sign_answer(self, rrset: Rrset) -> list[Rrset]:
         """Sign an answer RRset with its own zone's keys, because a CNAME chain may cross zones."""
@@ -61,7 +65,11 @@ class _ResponseSigner:
         charge_budget = None if rrset.owner.lower() in zone.nodes else self._charge_budget
         return [
             self._signer.sign(
-                rrset, zone.origin, zone.signing, original_ttl=original_ttl, charge_budget=charge_budget
+                rrset,
+                zone.origin,
+                zone.signing,
+                original_ttl=original_ttl,
+                charge_denial_budget=charge_budget,
             )
         ]
 

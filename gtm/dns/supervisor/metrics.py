@@ -101,12 +101,12 @@ class SigningCounters:
         self._limited_denials.inc(status.unsigned - previous.unsigned)
 
 
-Key = TypeVar("Key", bound=Hashable)
+CounterLabels = TypeVar("CounterLabels", bound=Hashable)
 
 
 def _increases(
-    previous_counts: Mapping[Key, int], current_counts: Mapping[Key, int]
-) -> Iterator[tuple[Key, int]]:
+    previous_counts: Mapping[CounterLabels, int], current_counts: Mapping[CounterLabels, int]
+) -> Iterator[tuple[CounterLabels, int]]:
     """Yield each counter that increased, with its increase."""
     for key, count in current_counts.items():
         increase = count - previous_counts.get(key, 0)

@@ -34,7 +34,7 @@ def names_with_addresses(table: AnswerTable) -> dict[bytes, bool]:
 
 
 @dataclass(slots=True)
-class _RemovedName:
+class _RemovedDnsNameStats:
     removed_at: MonotonicTime
     query_count: int = 0
     last_queried_at: MonotonicTime = 0.0
@@ -54,7 +54,7 @@ class RemovedNames:
 
     def __init__(self) -> None:
         self._is_steered_by_name: dict[bytes, bool] = {}
-        self._removals: dict[bytes, _RemovedName] = {}
+        self._removals: dict[bytes, _RemovedDnsNameStats] = {}
 
     @property
     def watched(self) -> tuple[bytes, ...]:
@@ -85,7 +85,7 @@ class RemovedNames:
         """
         self._is_steered_by_name = dict.fromkeys(last_steered_names, True)
         self._removals = {
-            removal.name: _RemovedName(
+            removal.name: _RemovedDnsNameStats(
                 removal.removed_at - unix_minus_monotonic_s,
                 removal.query_count,
                 removal.queried_at - unix_minus_monotonic_s,
@@ -103,7 +103,9 @@ class RemovedNames:
             name: removal for name, removal in self._removals.items() if name not in is_steered_by_name
         }
         in_use = {name: removal for name, removal in still_removed.items() if removal.query_count}
-        removals = in_use | {name: _RemovedName(now) for name in newly_removed[:MAX_NAMES]} | still_removed
+        removals = (
+            in_use | {name: _RemovedDnsNameStats(now) for name in newly_removed[:MAX_NAMES]} | still_removed
+        )
         self._is_steered_by_name, self._removals = (
             is_steered_by_name,
             dict(list(removals.items())[:MAX_NAMES]),

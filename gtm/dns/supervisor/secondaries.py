@@ -20,7 +20,7 @@ from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.secondary_poll import poll_secondary
 from gtm.dns.tools.client import QueryFailed
 from gtm.dns.transfer.secondary_state import SecondaryPollResult, SecondaryState
-from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneVersion, later_serial, signature_hour_start
+from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneSerialState, later_serial, signature_hour_start
 from gtm.dns.zone import Zone
 from gtm.model.ids import MonotonicTime
 
@@ -62,7 +62,7 @@ class SecondaryMonitor:
         self._serials: ZoneSerialAssigner | None = None
         self._min_serials: dict[bytes, int] = {}
         self._table: AnswerTable | None = None
-        self._versions: Mapping[bytes, ZoneVersion] = {}
+        self._versions: Mapping[bytes, ZoneSerialState] = {}
         self._watches: dict[SecondaryHostAndPort, dict[bytes, _SecondaryZoneWatch]] = {}
         self._has_new_table = asyncio.Event()
         self.alerts: Mapping[str, str] = {}
@@ -81,7 +81,7 @@ class SecondaryMonitor:
             self._serials = ZoneSerialAssigner(self._pool.table)
         min_serials, self._min_serials = self._min_serials, {}
         assign = partial(
-            self._serials.assign, table, time.time(), min_serials, is_local_state_outdated=self._is_outdated()
+            self._serials.assign, table, time.time(), min_serials, is_routing_data_stale=self._is_outdated()
         )
         return await asyncio.to_thread(assign)
 
@@ -106,8 +106,8 @@ class SecondaryMonitor:
         self._table, self._versions, self._watches = table, versions, dict(watches)
         self._has_new_table.set()
 
-    async def run(self, publish_again: Callable[[], None]) -> None:
-        """Poll until cancelled. Calls `publish_again` when a serial must rise."""
+    async def run(self, republish_table: Callable[[], None]) -> None:
+        """Poll until cancelled. Calls `republish_table` when a serial must rise."""
         polls: dict[SecondaryHostAndPort, asyncio.Task[None]] = {}
         hour = signature_hour_start(time.time())
         async with asyncio.TaskGroup() as group:
@@ -118,7 +118,7 @@ class SecondaryMonitor:
                 await asyncio.sleep(_TICK_S)
                 previous_hour, hour = hour, signature_hour_start(time.time())
                 if self._versions and (self._min_serials or hour != previous_hour):
-                    publish_again()
+                    republish_table()
                 polls = {server: task for server, task in polls.items() if not task.done()}
                 for server in self._watches.keys() - polls.keys():
                     polls[server] = group.create_task(self._poll_due_zones(server))
@@ -156,10 +156,10 @@ class SecondaryMonitor:
         zone_origin: bytes,
         watch: _SecondaryZoneWatch,
         poll: SecondaryPollResult,
-        local_version: ZoneVersion,
+        local_version: ZoneSerialState,
     ) -> None:
         min_serial = watch.state.observe(
-            poll, local_version, time.monotonic(), is_local_state_outdated=self._is_outdated()
+            poll, local_version, time.monotonic(), is_routing_data_stale=self._is_outdated()
         )
         if not poll.differing_name:
             watch.name_sample_index += 1

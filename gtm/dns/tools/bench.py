@@ -110,7 +110,7 @@ class _BenchSocket:
 
     sock: socket.socket
     sent_at_by_id: dict[int, float] = field(default_factory=dict)
-    message_id: int = 0
+    last_message_id: int = 0
     receive_buffer: bytearray = field(default_factory=bytearray)
 
 
@@ -180,8 +180,8 @@ class _Run:
         sent = 0
         over_tcp = self._options.transport == "tcp"
         for _ in range(max(0, query_count)):
-            client.message_id = (client.message_id + 1) & 0xFFFF
-            wire = client.message_id.to_bytes(2, "big") + next(self._queries)
+            client.last_message_id = (client.last_message_id + 1) & 0xFFFF
+            wire = client.last_message_id.to_bytes(2, "big") + next(self._queries)
             try:
                 if over_tcp:  # a short write needs a full send buffer
                     client.sock.setblocking(True)
@@ -193,7 +193,7 @@ class _Run:
                 break
             except ConnectionRefusedError:
                 continue  # caused by an earlier datagram; a dead server shows as lost queries
-            client.sent_at_by_id[client.message_id] = time.perf_counter()
+            client.sent_at_by_id[client.last_message_id] = time.perf_counter()
             sent += 1
         self._sent += sent
         return sent

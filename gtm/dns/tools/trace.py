@@ -13,8 +13,8 @@ from gtm.dns.answer import ecs_scope
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.client_map import describe_client_rule
 from gtm.dns.geo.ranges import IPAddress, unmapped
-from gtm.dns.geo.record_layouts import Place
-from gtm.dns.protocol.edns import CAVEATS, DnsAnswerCaveat
+from gtm.dns.geo.record_layouts import GeoIpCodes
+from gtm.dns.protocol.edns import CAVEATS, DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.rdata.parser import type_name, type_number
@@ -65,7 +65,7 @@ class TraceInputs:
     plan: RoutingPlan | None = None
     client_map: ClientMapSpec | None = None
     ttl_by_service: Mapping[str, TtlPart] | None = None
-    geoip_location: Place | None = None
+    geoip_location: GeoIpCodes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +125,7 @@ def trace(
         ttl_reason=_ttl_reason(result, service_plan, trace_inputs),
         service=service,
         variants=len(result.cycle(table).variant_by_draw),
-        caveat="" if result.caveat is DnsAnswerCaveat.NONE else CAVEATS[result.caveat][1],
+        caveat="" if result.caveat is DegradedAnswerReason.NONE else CAVEATS[result.caveat][1],
         steps=(*intro, *_describe_steps(table, result, rtype)),
         shares=_shares(result, _route(service_plan, table.locate(client))),
     )

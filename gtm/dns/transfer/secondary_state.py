@@ -4,7 +4,7 @@
 from collections import deque
 from dataclasses import dataclass, field
 
-from gtm.dns.transfer.serials import ZoneVersion, is_after, next_serial
+from gtm.dns.transfer.serials import ZoneSerialState, is_after, next_serial
 from gtm.model.ids import MonotonicTime
 
 GRACE_S = 30.0
@@ -38,14 +38,14 @@ class SecondaryState:
     def observe(
         self,
         poll: SecondaryPollResult,
-        local_version: ZoneVersion,
+        local_version: ZoneSerialState,
         now: float,
         *,
-        is_local_state_outdated: bool = False,
+        is_routing_data_stale: bool = False,
     ) -> int | None:
         """Record a poll at monotonic time `now`, and return the serial that this node must reach, if any.
 
-        With `is_local_state_outdated`, the node never overrules another node.
+        With `is_routing_data_stale`, the node never overrules another node.
         """
         min_serial = None
         if poll.error:
@@ -54,7 +54,7 @@ class SecondaryState:
             problem = f"lags: it has serial {poll.serial}, and this node has {local_version.serial}"
             if poll.serial == self._awaited_serial or is_after(poll.serial, self._awaited_serial):
                 self._unsynced_at = None  # it follows a zone that keeps changing
-        elif is_local_state_outdated:
+        elif is_routing_data_stale:
             problem = _describe_ahead(poll) if poll.differing_name else ""
         else:
             min_serial = self._choose_min_serial(poll, local_version, now)
@@ -73,7 +73,7 @@ class SecondaryState:
         return min_serial
 
     def _choose_min_serial(
-        self, poll: SecondaryPollResult, local_version: ZoneVersion, now: float
+        self, poll: SecondaryPollResult, local_version: ZoneSerialState, now: float
     ) -> int | None:
         """Choose a serial for a secondary that is level with this node or ahead of it."""
         is_ahead = poll.serial != local_version.serial

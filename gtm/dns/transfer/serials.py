@@ -38,7 +38,7 @@ def later_serial(serial: int, other_serial: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class ZoneVersion:
+class ZoneSerialState:
     """A zone's serial, and the hour in which it was last checked.
 
     `change_count` counts this process's changes to the zone's content. Renewed signatures do not count.
@@ -58,8 +58,8 @@ class ZoneSerialAssigner:
     def __init__(self, saved_table: AnswerTable | None = None) -> None:
         self._last_input_table = saved_table
         self._served_table: AnswerTable | None = None
-        self.versions: Mapping[bytes, ZoneVersion] = {
-            key: ZoneVersion(serial_of(soa), None, 0)
+        self.versions: Mapping[bytes, ZoneSerialState] = {
+            key: ZoneSerialState(serial_of(soa), None, 0)
             for key, soa in (saved_table.soas if saved_table else {}).items()
         }
 
@@ -69,28 +69,28 @@ class ZoneSerialAssigner:
         now: float,
         min_serial_by_zone: Mapping[bytes, int],
         *,
-        is_local_state_outdated: bool = False,
+        is_routing_data_stale: bool = False,
     ) -> AnswerTable:
         """Return `table` with a serial for each zone that allows transfers.
 
-        `min_serial_by_zone` holds the serials that zones must reach. With `is_local_state_outdated`, the node
+        `min_serial_by_zone` holds the serials that zones must reach. With `is_routing_data_stale`, the node
         stays an hour behind the clock, so that secondaries prefer the other nodes.
         """
         versions, zones = {}, {}
         for key, zone in table.zones.items():
             if zone.transfer is None:
                 continue
-            version = self._advance(key, table, now, is_local_state_outdated=is_local_state_outdated)
+            version = self._advance(key, table, now, is_routing_data_stale=is_routing_data_stale)
             serial = later_serial(version.serial, min_serial_by_zone.get(key, version.serial))
-            versions[key] = ZoneVersion(serial, version.checked_hour_start_unix_s, version.change_count)
+            versions[key] = ZoneSerialState(serial, version.checked_hour_start_unix_s, version.change_count)
             zones[key] = self._reusable_served_zone(key, zone, serial) or _with_serial(zone, serial)
         served = table.with_zones(zones, self._served_table) if zones else table
         self._last_input_table, self._served_table, self.versions = table, served, versions
         return served
 
     def _advance(
-        self, zone_origin: bytes, table: AnswerTable, now: float, *, is_local_state_outdated: bool
-    ) -> ZoneVersion:
+        self, zone_origin: bytes, table: AnswerTable, now: float, *, is_routing_data_stale: bool
+    ) -> ZoneSerialState:
         zone, hour, previous = (
             table.zones[zone_origin],
             signature_hour_start(now),
@@ -99,7 +99,7 @@ class ZoneSerialAssigner:
         compiled_serial = serial_of(table.soas[zone_origin])
         if not zone.serial_derived:
             change_serial = hour_serial = compiled_serial  # the zone file's serial
-        elif is_local_state_outdated:
+        elif is_routing_data_stale:
             change_serial = hour_serial = hour - STEP_S
         else:
             change_serial, hour_serial = int(now), hour
@@ -107,14 +107,14 @@ class ZoneSerialAssigner:
             # Releases up to 0.2.0 served the store's position, which passes the clock after six restores.
             change_serial = later_serial(change_serial, next_serial(compiled_serial))
         if previous is None:
-            return ZoneVersion(change_serial % _MODULUS, hour, 0)
+            return ZoneSerialState(change_serial % _MODULUS, hour, 0)
         if self._has_changed(zone_origin, table):
-            return ZoneVersion(
+            return ZoneSerialState(
                 later_serial(next_serial(previous.serial), change_serial), hour, previous.change_count + 1
             )
         is_renewed = zone.signing is not None and hour != previous.checked_hour_start_unix_s
         serial = next_serial(previous.serial) if is_renewed else previous.serial
-        return ZoneVersion(later_serial(serial, hour_serial), hour, previous.change_count)
+        return ZoneSerialState(later_serial(serial, hour_serial), hour, previous.change_count)
 
     def _has_changed(self, zone_origin: bytes, table: AnswerTable) -> bool:
         """Return whether a transfer would differ from the last one in more than its serial and signatures."""

@@ -213,11 +213,11 @@ class TcpConnections:
         self._poller.register(fd, _READ_EVENTS)
         self._set_offloaded(fd, connection, connection.can_offload())
 
-    def _set_offloaded(self, fd: int, connection: _Connection, is_offloaded: bool) -> None:
-        if self._offload is None or is_offloaded == connection.is_offloaded:
+    def _set_offloaded(self, fd: int, connection: _Connection, use_compiled_loop: bool) -> None:
+        if self._offload is None or use_compiled_loop == connection.is_offloaded:
             return
-        connection.is_offloaded = is_offloaded
-        if is_offloaded:
+        connection.is_offloaded = use_compiled_loop
+        if use_compiled_loop:
             self._offload.add(fd, connection.host)
         else:
             self._offload.remove(fd)

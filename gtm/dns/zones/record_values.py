@@ -22,13 +22,13 @@ _TARGET_FIELDS: dict[int, int] = {
 
 def encode_value(rtype: int, value: str, origin: bytes) -> bytes:
     """Return a value's RDATA. An unquoted TXT value is one text, without escapes. Raises RdataError."""
-    fields = _text_fields(value) if _is_plain_text(rtype, value) else split_fields(value)
+    fields = _text_fields(value) if _is_unquoted_txt(rtype, value) else split_fields(value)
     return encode_rdata(rtype, fields, origin)
 
 
 def value_warnings(rtype: int, value: str, origin: bytes, owner_names: Container[bytes]) -> Iterator[str]:
     """Yield the warnings for a valid value. `owner_names` holds the zone's names in lower case."""
-    if _is_plain_text(rtype, value):
+    if _is_unquoted_txt(rtype, value):
         if "\\" in value:
             yield "the backslash is served as text; to use zone file escapes, put the value in double quotes"
         if "\n" in value.strip():
@@ -55,7 +55,7 @@ def value_warnings(rtype: int, value: str, origin: bytes, owner_names: Container
         )
 
 
-def _is_plain_text(rtype: int, value: str) -> bool:
+def _is_unquoted_txt(rtype: int, value: str) -> bool:
     return type_name(rtype) in _TEXT_TYPES and not _ZONE_FILE_TEXT.match(value)
 
 

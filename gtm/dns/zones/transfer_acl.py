@@ -11,11 +11,11 @@ NetworkAndKeyName = tuple[str, bytes]
 """A network, and a TSIG key name in wire format."""
 HostPortAndKeyName = tuple[str, int, bytes]
 """A secondary's host and port, and a TSIG key name in wire format."""
-ClientLocalityIndex = int
+ClientLocalityNumber = int
 """An index into the answer table's sorted client localities."""
 
 
-class TransferRules(msgspec.Struct, frozen=True, array_like=True):
+class ZoneTransferRules(msgspec.Struct, frozen=True, array_like=True):
     """A zone's transfer rules. `allow` holds pairs of a network and a TSIG key name in wire format; both must
     match, and an empty value matches anything. `notify` holds each secondary's host, port and key. `locality`
     is the index of the client locality whose steered answers secondaries receive. With `node_serials`, each
@@ -24,7 +24,7 @@ class TransferRules(msgspec.Struct, frozen=True, array_like=True):
 
     allow: tuple[NetworkAndKeyName, ...] = ()
     notify: tuple[HostPortAndKeyName, ...] = ()
-    locality: ClientLocalityIndex = 0
+    locality: ClientLocalityNumber = 0
     node_serials: bool = False
 
     def allows(self, client: IPAddress, tsig_key_name: bytes) -> bool:

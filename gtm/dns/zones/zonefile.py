@@ -115,7 +115,7 @@ def read_records(
 
     Raises ZoneTooLarge if the text expands beyond the limits.
     """
-    files = _ReadAhead(include) if include else None
+    files = _IncludeRecorder(include) if include else None
     size = measure_zone_file(text, files.read if files else None)
     if size.expanded_record_count > _MAX_RECORDS:
         raise ZoneTooLarge(
@@ -131,7 +131,7 @@ def read_records(
     return context.records, context.errors
 
 
-class _ReadAhead:
+class _IncludeRecorder:
     """Keeps the included files that `measure_zone_file` read, so that the parser gets the same text."""
 
     def __init__(self, include: Include) -> None:
@@ -150,7 +150,7 @@ class _ReadAhead:
 
 def measure_zone_file(text: str, include: Include | None = None) -> ZoneFileSize:
     """Count records without parsing or expanding them. Stops reading included files beyond a limit."""
-    scan = cache(_scan)
+    scan = cache(_measure_one_zone_file)
     first, files = scan(text)
     total = replace(first)
     pending_files = [(file, 1) for file in reversed(files)]
@@ -172,7 +172,7 @@ def measure_zone_file(text: str, include: Include | None = None) -> ZoneFileSize
     return total
 
 
-def _scan(text: str) -> tuple[ZoneFileSize, list[str]]:
+def _measure_one_zone_file(text: str) -> tuple[ZoneFileSize, list[str]]:
     """Return the size of one file and the names of the files that it includes."""
     size = ZoneFileSize(expanded_character_count=len(text))
     files: list[str] = []

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gtm.drill.manager_api import SharesBySource
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
-from gtm.drill.report.measurements import GatewayCounts, RequestSample
+from gtm.drill.report.measurements import GatewayCounts, SampledRequest
 from gtm.drill.report.result import Outcome, Report, Times, evaluate_expectations, phase_marks
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, LoadFault, WithdrawFault
@@ -35,7 +35,7 @@ class DrillRunObservations(msgspec.Struct, frozen=True, kw_only=True):
     """The detection and restore times, without those derived from requests."""
     restore_error: str
     """A description of the state that was not restored."""
-    samples: Sequence[RequestSample]
+    samples: Sequence[SampledRequest]
     events: Sequence[Event]
     counts_by_gateway: Mapping[str, GatewayCounts]
     """Each gateway's request counts over all phases."""
@@ -133,7 +133,7 @@ def _affected_services(observations: DrillRunObservations) -> tuple[str, ...]:
     return tuple(sorted(services)) if is_limited else ()
 
 
-def _affected_samples(observations: DrillRunObservations) -> list[RequestSample]:
+def _affected_samples(observations: DrillRunObservations) -> list[SampledRequest]:
     """Return the samples of the affected services until the end of the fault."""
     samples = (sample for sample in observations.samples if sample.at < observations.fault_ended_at)
     return measurements.samples_of_services(samples, _affected_services(observations))

@@ -25,7 +25,7 @@ _Z_SCORE_99 = 2.6
 """The z-score of a 99 % confidence interval."""
 
 
-class RequestSample(msgspec.Struct, frozen=True, kw_only=True):
+class SampledRequest(msgspec.Struct, frozen=True, kw_only=True):
     """One request or DNS query. `label` is `service from source`, or a probe's name.
 
     `clusters` served the request or appear in the DNS answer. `answered` is false if no response arrived.
@@ -83,7 +83,7 @@ class Second(msgspec.Struct, frozen=True, kw_only=True):
         return self.at_s if self.start_s is None else self.start_s
 
 
-def count_requests(samples: Iterable[RequestSample]) -> Counts:
+def count_requests(samples: Iterable[SampledRequest]) -> Counts:
     """Count the requests, excluding DNS queries."""
     requests = [sample for sample in samples if sample.kind != "dns"]
     return Counts(
@@ -95,7 +95,7 @@ def count_requests(samples: Iterable[RequestSample]) -> Counts:
 
 
 def moved_after(
-    samples: Sequence[RequestSample],
+    samples: Sequence[SampledRequest],
     fault_at: float,
     affected_clusters: Collection[str],
     moved_fraction: float,
@@ -126,7 +126,7 @@ def moved_after(
 
 
 def shifted_after(
-    samples: Sequence[RequestSample], fault_at: float, affected_clusters: Collection[str]
+    samples: Sequence[SampledRequest], fault_at: float, affected_clusters: Collection[str]
 ) -> float | None:
     """Return the seconds from the fault until 90 % of the requests and of the DNS answers had moved.
 
@@ -140,7 +140,7 @@ def shifted_after(
 
 
 def dns_changed_after(
-    samples: Iterable[RequestSample], fault_at: float, affected_clusters: Collection[str]
+    samples: Iterable[SampledRequest], fault_at: float, affected_clusters: Collection[str]
 ) -> float | None:
     """Return the seconds from the fault to the first DNS answer after the last that included the clusters.
 
@@ -158,7 +158,7 @@ def dns_changed_after(
     return round(new_answer_times[0] - fault_at, 3) if new_answer_times else None
 
 
-def measured_shares(samples: Iterable[RequestSample]) -> dict[str, dict[str, float]]:
+def measured_shares(samples: Iterable[SampledRequest]) -> dict[str, dict[str, float]]:
     """Percent of answered calls by label and cluster."""
     counts: dict[str, Counter[str]] = {}
     for sample in samples:
@@ -172,14 +172,14 @@ def measured_shares(samples: Iterable[RequestSample]) -> dict[str, dict[str, flo
     }
 
 
-def answered_call_counts(samples: Iterable[RequestSample]) -> dict[str, int]:
+def answered_call_counts(samples: Iterable[SampledRequest]) -> dict[str, int]:
     """Count the answered calls for each label."""
     counts = Counter(sample.label for sample in samples if sample.kind == "call" and sample.clusters)
     return dict(sorted(counts.items()))
 
 
 def forecast_error(
-    samples: Iterable[RequestSample], forecast_shares_by_source: Mapping[str, Mapping[str, int]]
+    samples: Iterable[SampledRequest], forecast_percents_by_source: Mapping[str, Mapping[str, int]]
 ) -> float | None:
     """Return the largest gap in points between a cluster's measured and forecast share of all calls.
 
@@ -188,7 +188,7 @@ def forecast_error(
     counted = [
         sample
         for sample in samples
-        if sample.kind == "call" and sample.clusters and sample.label in forecast_shares_by_source
+        if sample.kind == "call" and sample.clusters and sample.label in forecast_percents_by_source
     ]
     if len(counted) < 5 * MIN_SAMPLES:
         return None
@@ -196,7 +196,7 @@ def forecast_error(
     expected: dict[str, float] = dict.fromkeys(measured, 0.0)
     variance: dict[str, float] = dict.fromkeys(measured, 0.0)
     for label, call_count in Counter(sample.label for sample in counted).items():
-        for cluster, percent in forecast_shares_by_source[label].items():
+        for cluster, percent in forecast_percents_by_source[label].items():
             fraction = percent / 100
             expected[cluster] = expected.get(cluster, 0.0) + fraction * call_count
             variance[cluster] = variance.get(cluster, 0.0) + fraction * (1 - fraction) * call_count
@@ -207,7 +207,7 @@ def forecast_error(
 
 
 def by_second(
-    samples: Iterable[RequestSample],
+    samples: Iterable[SampledRequest],
     started_at: float,
     affected_clusters: Collection[str],
     phase_start_offsets_s: Iterable[float] = (),
@@ -256,8 +256,8 @@ def by_second(
 
 
 def samples_of_services(
-    samples: Iterable[RequestSample], service_filter: Collection[str]
-) -> list[RequestSample]:
+    samples: Iterable[SampledRequest], service_filter: Collection[str]
+) -> list[SampledRequest]:
     """Return the samples of these services, or all samples if no service is given."""
     return [
         sample
@@ -266,11 +266,11 @@ def samples_of_services(
     ]
 
 
-def _fraction_served_by(samples: Sequence[RequestSample], affected_clusters: Collection[str]) -> float:
+def _fraction_served_by(samples: Sequence[SampledRequest], affected_clusters: Collection[str]) -> float:
     return (
         sum(_is_served_by(sample, affected_clusters) for sample in samples) / len(samples) if samples else 0.0
     )
 
 
-def _is_served_by(sample: RequestSample, affected_clusters: Collection[str]) -> bool:
+def _is_served_by(sample: SampledRequest, affected_clusters: Collection[str]) -> bool:
     return any(name in affected_clusters for name in sample.clusters)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 SCHEMA = "gtm.drill-report/1"
 
-ServiceFromSource = str
+ServiceFromSourceLabel = str
 """The label of one source's calls to one service, as `service from source`."""
 SecondsAfterFault = float
 """The time since the drill's last phase began."""
@@ -118,11 +118,11 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     times: Times = Times()
     requests: Counts = Counts()
     envoy: dict[GatewayName, GatewayCounts] = {}
-    shares: dict[ServiceFromSource, dict[ClusterName, Percent]] = {}
+    shares: dict[ServiceFromSourceLabel, dict[ClusterName, Percent]] = {}
     """The measured percentage of calls, by `service from source` and cluster."""
-    calls: dict[ServiceFromSource, RequestCount] = {}
+    calls: dict[ServiceFromSourceLabel, RequestCount] = {}
     """The number of answered calls, by `service from source`."""
-    forecast_shares: dict[ServiceFromSource, dict[ClusterName, WholePercent]] = {}
+    forecast_shares: dict[ServiceFromSourceLabel, dict[ClusterName, WholePercent]] = {}
     forecast_error: PercentagePoints | None = None
     expectations: tuple[Expectation, ...] = ()
     events: tuple[Event, ...] = ()

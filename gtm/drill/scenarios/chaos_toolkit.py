@@ -17,7 +17,7 @@ from gtm.model.syntax.quantity import render_duration
 from gtm.settings.yaml_parser import Raw
 
 EXTENSION = "gtm"
-ActivityConverter = Callable[[dict[str, Raw]], dict[str, Raw] | str]
+ChaosActivityConverter = Callable[[dict[str, Raw]], dict[str, Raw] | str]
 """Converts an activity, or returns the reason why it is unsupported."""
 STATUS_PROBE: dict[str, object] = {
     "type": "probe",
@@ -42,7 +42,8 @@ def is_experiment(parsed_yaml: Mapping[str, Raw]) -> bool:
     if _CHAOS_TOOLKIT_KEYS & parsed_yaml.keys():
         return True
     return any(
-        _provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS for activity in _activities(parsed_yaml)
+        _chaos_activity_provider(activity).get("type") in _CHAOS_TOOLKIT_PROVIDERS
+        for activity in _activities(parsed_yaml)
     )
 
 
@@ -106,7 +107,7 @@ def _export_drill_probe(probe: ProbePart) -> dict[str, object]:
 
 
 def _convert_activities(
-    activities: list[dict[str, Raw]], skip_messages: list[str], convert: ActivityConverter
+    activities: list[dict[str, Raw]], skip_messages: list[str], convert: ChaosActivityConverter
 ) -> list[Raw]:
     converted: list[Raw] = []
     for activity in activities:
@@ -136,7 +137,7 @@ def _convert_rollback(activity: dict[str, Raw]) -> dict[str, Raw] | str:
 
 
 def _convert_http_provider(activity: dict[str, Raw]) -> dict[str, Raw] | str:
-    provider = _provider(activity)
+    provider = _chaos_activity_provider(activity)
     if provider.get("type") != "http":
         return f"providers of type {provider.get('type')} aren't run by gtm; use http"
     if str(provider.get("method", "GET")).upper() != "GET":
@@ -152,7 +153,7 @@ def _convert_http_provider(activity: dict[str, Raw]) -> dict[str, Raw] | str:
 
 
 def _convert_action(activity: dict[str, Raw]) -> dict[str, Raw] | str:
-    if _provider(activity).get("type") == "gtm":
+    if _chaos_activity_provider(activity).get("type") == "gtm":
         return dict(activity)
     if "ref" in activity:
         return f"refers to {activity['ref']}; inline that activity"
@@ -192,7 +193,7 @@ def _convert_drain(arguments: Sequence[str]) -> dict[str, Raw] | str:
 
 def _gtm_arguments(activity: Mapping[str, Raw]) -> list[str]:
     """Return the arguments of an activity that runs `gtm`. They may be a string or a list."""
-    provider = _provider(activity)
+    provider = _chaos_activity_provider(activity)
     arguments = provider.get("arguments")
     if provider.get("type") != "process" or PurePath(str(provider.get("path", ""))).name != "gtm":
         return []
@@ -229,7 +230,7 @@ def _activities(experiment: Mapping[str, Raw]) -> list[dict[str, Raw]]:
     ]
 
 
-def _provider(activity: Mapping[str, Raw]) -> dict[str, Raw]:
+def _chaos_activity_provider(activity: Mapping[str, Raw]) -> dict[str, Raw]:
     provider = activity.get("provider")
     return provider if isinstance(provider, dict) else {}
 

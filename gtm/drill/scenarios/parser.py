@@ -26,7 +26,7 @@ class ParsedScenario:
     ignored_parts: tuple[str, ...] = ()
 
 
-def read_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
+def read_drill_scenario(text: str, source_name: str = "scenario") -> ParsedScenario:
     """Parse the single scenario in `text`. Raise ConfigError with every error and its source."""
     documents, syntax_errors = parse_yaml_or_json(text)
     if syntax_errors:

@@ -59,8 +59,8 @@ class CaKeyStore:
         except OSError as error:
             raise ConfigError([f"{directory}: can't be created: {error}"]) from error
         require_private(directory, 0o700)
-        _write_key_pair(directory, "root", root)
-        _write_key_pair(directory, "intermediate", intermediate)
+        _write_ca_key_pair(directory, "root", root)
+        _write_ca_key_pair(directory, "intermediate", intermediate)
         store = cls(directory, state, root, intermediate)
         store.save(state)
         return store
@@ -119,12 +119,12 @@ class CaKeyStore:
         self._state_stamp = file_change_stamp(self.directory / _STATE)
 
     def put_intermediate(self, intermediate: CertificateKeyPair) -> None:
-        _write_key_pair(self.directory, "intermediate", intermediate)
+        _write_ca_key_pair(self.directory, "intermediate", intermediate)
         self.intermediate = intermediate
 
     def prepare_root(self, next_root: CertificateKeyPair) -> None:
         """Store the next root alongside the current one."""
-        _write_key_pair(self.directory, "next-root", next_root)
+        _write_ca_key_pair(self.directory, "next-root", next_root)
 
     def promote_next_root(self) -> None:
         """Promote the next root, keeping only the old root's certificate. Idempotent."""
@@ -132,7 +132,7 @@ class CaKeyStore:
         if self.root.certificate != next_root.certificate:
             former = self.root.certificate.public_bytes(Encoding.PEM)
             replace_file(self.directory / _FORMER_ROOT_FILE, former, 0o644)
-            _write_key_pair(self.directory, "root", next_root)
+            _write_ca_key_pair(self.directory, "root", next_root)
             self.root = next_root
 
     def delete_rotation_files(self, *, next_instead_of_former_root: bool) -> None:
@@ -157,7 +157,7 @@ class CaKeyStore:
         return bundle_from_pem(pem, state.trust_domain, state.sequence, state.refresh_hint_s)
 
 
-def _write_key_pair(directory: Path, file_stem: str, key_pair: CertificateKeyPair) -> None:
+def _write_ca_key_pair(directory: Path, file_stem: str, key_pair: CertificateKeyPair) -> None:
     certificate = key_pair.certificate.public_bytes(Encoding.PEM)
     replace_files(
         [

@@ -38,7 +38,7 @@ HEADER = (("workload.spiffe.io", "true"),)
 RETRY_S = 1.0
 MAX_RETRY_S = 30.0
 
-SvidMatcher = Callable[[SpiffeId], bool]
+OwnSvidSelector = Callable[[SpiffeId], bool]
 
 
 class _Svid(Protocol):
@@ -84,7 +84,7 @@ class WorkloadSource:
     """Keeps each directory updated with the first matching SVID from one Workload API socket."""
 
     def __init__(
-        self, socket: Path, matchers_by_directory: Mapping[Path, SvidMatcher], timeout_s: float = 30.0
+        self, socket: Path, matchers_by_directory: Mapping[Path, OwnSvidSelector], timeout_s: float = 30.0
     ) -> None:
         self._socket = socket
         self._matchers = matchers_by_directory
@@ -148,7 +148,7 @@ class WorkloadSource:
             self._complete.set()
 
 
-def svid_matcher_for_kinds(*kinds: str, required_identity_name: str = "") -> SvidMatcher:
+def own_svid_selector(*kinds: str, required_identity_name: str = "") -> OwnSvidSelector:
     """Return a matcher for gtm SPIFFE IDs of these kinds, optionally limited to one name."""
 
     def matches(spiffe_id: SpiffeId) -> bool:

@@ -11,7 +11,7 @@ from functools import partial
 from gtm.api.client import ApiClient
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.svid import chains_to_anchor, load_certificate, load_pem_chain
-from gtm.installer.certificates.inventory import SecretRef, clusters_with_sidecars
+from gtm.installer.certificates.inventory import ClusterSecretRef, clusters_with_sidecars
 from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest, Progress, in_parallel
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.releases import MANAGER
@@ -37,7 +37,7 @@ class KubernetesConsumers:
     progress: Progress
     timeout_s: float
 
-    async def find_outdated(self, expected_ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
+    async def find_outdated(self, expected_ca_by_secret: Mapping[ClusterSecretRef, CaSecret]) -> str:
         problem_by_cluster = await in_parallel(
             self.clusters, partial(_find_outdated_pod, expected_ca_by_secret)
         )
@@ -101,14 +101,14 @@ def is_mount_current(chain_and_bundle: bytes, ca: CaSecret) -> bool:
 
 
 async def _find_outdated_pod(
-    expected_ca_by_secret: Mapping[SecretRef, CaSecret], cluster: ClusterClient
+    expected_ca_by_secret: Mapping[ClusterSecretRef, CaSecret], cluster: ClusterClient
 ) -> str:
     """A kubelet updates a mounted Secret some time after the write, so this reads the pods' files."""
     flags = (f"--selector={_POD_SELECTOR}", "--field-selector=status.phase=Running")
     for pod in await cluster.list_objects("pods", *flags):
         name = pod["metadata"]["name"]
         for container, secret, path in _secret_mounts(pod):
-            ca = expected_ca_by_secret.get(SecretRef(cluster.name, secret))
+            ca = expected_ca_by_secret.get(ClusterSecretRef(cluster.name, secret))
             if ca is None:
                 continue
             files = (f"{path}/{CHAIN}", f"{path}/{BUNDLE}")

@@ -13,14 +13,14 @@ from typing import NamedTuple, Self
 from cryptography import x509
 
 from gtm.federation.svid import chains_to_anchor
-from gtm.installer.certificates.inventory import IdentitySpec, ManagedTrustDomain, SecretRef
+from gtm.installer.certificates.inventory import ClusterSecretRef, IdentitySpec, ManagedTrustDomain
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 
 SecretData = Mapping[str, bytes]
-FleetSecrets = Mapping[SecretRef, SecretData]
+FleetSecrets = Mapping[ClusterSecretRef, SecretData]
 _ROTATION = "rotation"
 
 
@@ -45,7 +45,7 @@ _NEVER_ROTATED = CaVersion(0, RootRotationStage.COMPLETE)
 
 
 @dataclass(frozen=True, slots=True)
-class VersionedCa:
+class CaWithRotationState:
     """The content of a CA Secret, with the progress of its latest rotation."""
 
     ca: CaSecret
@@ -65,13 +65,13 @@ class VersionedCa:
         return self.ca.to_data() | {_ROTATION: b"%d.%d" % self.version}
 
 
-def stored_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> VersionedCa | None:
+def stored_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> CaWithRotationState | None:
     """Return the newest copy of the CA. Raises ConfigError if a copy is invalid or from another fleet."""
     copies = {}
     for secret in domain.ca_secrets:
         if secret in stored_secrets:
             with _invalid_secret(secret):
-                copies[secret] = VersionedCa.from_data(stored_secrets[secret])
+                copies[secret] = CaWithRotationState.from_data(stored_secrets[secret])
                 check_ca(domain, copies[secret].ca)
     if not copies:
         return None
@@ -98,8 +98,8 @@ def check_ca(domain: ManagedTrustDomain, ca: CaSecret) -> None:
 
 
 def desired_secrets(
-    domain: ManagedTrustDomain, versioned_ca: VersionedCa, stored_secrets: FleetSecrets, now: datetime
-) -> dict[SecretRef, SecretData]:
+    domain: ManagedTrustDomain, versioned_ca: CaWithRotationState, stored_secrets: FleetSecrets, now: datetime
+) -> dict[ClusterSecretRef, SecretData]:
     """Return all Secrets of the trust domain. An identity that needs no change keeps its key.
 
     Raises ConfigError for an identity that is unreadable or from another CA, because it may be in use.
@@ -145,7 +145,7 @@ def _has_hosts(identity: IdentitySecret, spec: IdentitySpec) -> bool:
 
 
 @contextmanager
-def _invalid_secret(secret: SecretRef) -> Iterator[None]:
+def _invalid_secret(secret: ClusterSecretRef) -> Iterator[None]:
     try:
         yield
     except WireError as error:

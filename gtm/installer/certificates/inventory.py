@@ -17,7 +17,7 @@ OPERATOR_IDENTITY = f"{MANAGER.name}-operator-identity"
 
 
 @dataclass(frozen=True, slots=True)
-class SecretRef:
+class ClusterSecretRef:
     """A Secret in the fleet's namespace."""
 
     cluster: str
@@ -45,16 +45,16 @@ class ManagedTrustDomain:
     cluster_or_control: str
     """`control`, or the name of a cluster."""
     identity_lifetime: timedelta
-    ca_secrets: list[SecretRef]
+    ca_secrets: list[ClusterSecretRef]
     """The copies of the CA that have its key."""
-    bundle_secrets: list[SecretRef] = field(default_factory=list)
+    bundle_secrets: list[ClusterSecretRef] = field(default_factory=list)
     """The copies of the CA without its key."""
-    identities: dict[SecretRef, IdentitySpec] = field(default_factory=dict)
-    renew_only_identities: list[SecretRef] = field(default_factory=list)
+    identities: dict[ClusterSecretRef, IdentitySpec] = field(default_factory=dict)
+    renew_only_identities: list[ClusterSecretRef] = field(default_factory=list)
     """Identities that an operator issued. The installer renews them, but never creates them."""
 
     @property
-    def secrets(self) -> list[SecretRef]:
+    def secrets(self) -> list[ClusterSecretRef]:
         return [*self.ca_secrets, *self.bundle_secrets, *self.identities, *self.renew_only_identities]
 
 
@@ -71,18 +71,18 @@ def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[M
     return domains
 
 
-def operator_supplied_secrets(fleet: FleetFile) -> Iterator[SecretRef]:
+def operator_supplied_secrets(fleet: FleetFile) -> Iterator[ClusterSecretRef]:
     """Yield the identities that neither the installer nor a chart creates. Raises ConfigError."""
     managers, agents = _chart_values(fleet, {})
     if _is_control_ca_managed(managers, agents):
         return
     for cluster, values in managers.items():
         etcd = values["etcd"]
-        yield SecretRef(cluster, etcd["bootstrap"]["identitySecret"])
+        yield ClusterSecretRef(cluster, etcd["bootstrap"]["identitySecret"])
         if not values["documents"]["enabled"] or values["identity"]["secrets"]["operator"]:
-            yield SecretRef(cluster, OPERATOR_IDENTITY)
+            yield ClusterSecretRef(cluster, OPERATOR_IDENTITY)
         if etcd["member"]["enabled"] and etcd["member"]["identitySecret"]:
-            yield SecretRef(cluster, etcd["member"]["identitySecret"])
+            yield ClusterSecretRef(cluster, etcd["member"]["identitySecret"])
     for cluster, values in agents.items():
         if _needs_control_secret(values):
             yield _agent_secret(cluster, values, "control")
@@ -155,14 +155,14 @@ def _control_domain(
     for cluster, values in manager_values_by_cluster.items():
         renewal = values["identity"]["renewal"]
         identities = _site_identities(fleet, values)
-        domain.ca_secrets.append(SecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
-        domain.identities |= {SecretRef(cluster, name): spec for name, spec in identities.items()}
+        domain.ca_secrets.append(ClusterSecretRef(cluster, renewal["caSecret"] or f"{MANAGER.name}-ca"))
+        domain.identities |= {ClusterSecretRef(cluster, name): spec for name, spec in identities.items()}
         domain.renew_only_identities += [
-            SecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
+            ClusterSecretRef(cluster, name) for name in renewal["extraSecrets"] if name not in identities
         ]
     for cluster, values in agent_values_by_cluster.items():
         bundle_name = values["identity"]["renewal"]["controlCaSecret"] or f"{AGENT.name}-control-ca"
-        domain.bundle_secrets.append(SecretRef(cluster, bundle_name))
+        domain.bundle_secrets.append(ClusterSecretRef(cluster, bundle_name))
         domain.identities[_agent_secret(cluster, values, "control")] = IdentitySpec("agent")
     return domain
 
@@ -193,7 +193,9 @@ def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> ManagedTrust
         cluster_or_control=cluster,
         identity_lifetime=_lifetime(agent_helm_values),
         ca_secrets=[
-            SecretRef(cluster, agent_helm_values["identity"]["renewal"]["caSecret"] or f"{AGENT.name}-ca")
+            ClusterSecretRef(
+                cluster, agent_helm_values["identity"]["renewal"]["caSecret"] or f"{AGENT.name}-ca"
+            )
         ],
         identities={
             _agent_secret(cluster, agent_helm_values, "cluster"): IdentitySpec("cluster-agent"),
@@ -202,8 +204,8 @@ def _cluster_domain(cluster: str, agent_helm_values: HelmValues) -> ManagedTrust
     )
 
 
-def _agent_secret(cluster: str, agent_helm_values: HelmValues, identity_role: str) -> SecretRef:
-    return SecretRef(
+def _agent_secret(cluster: str, agent_helm_values: HelmValues, identity_role: str) -> ClusterSecretRef:
+    return ClusterSecretRef(
         cluster, agent_helm_values["identity"]["secrets"][identity_role] or f"{AGENT.name}-{identity_role}"
     )
 

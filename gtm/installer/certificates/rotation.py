@@ -8,14 +8,14 @@ from typing import Protocol
 
 from gtm.installer.certificates.desired import (
     CaVersion,
+    CaWithRotationState,
     FleetSecrets,
     RootRotationStage,
     SecretData,
-    VersionedCa,
     desired_secrets,
     stored_ca,
 )
-from gtm.installer.certificates.inventory import CONTROL, ManagedTrustDomain, SecretRef
+from gtm.installer.certificates.inventory import CONTROL, ClusterSecretRef, ManagedTrustDomain
 from gtm.installer.cluster import Progress
 from gtm.installer.polling import wait_until_clear
 from gtm.model.errors import ConfigError
@@ -42,7 +42,7 @@ class FleetSecretStore(Protocol):
 class CertificateConsumers(Protocol):
     """The processes that use the certificates."""
 
-    async def find_outdated(self, expected_ca_by_secret: Mapping[SecretRef, CaSecret]) -> str:
+    async def find_outdated(self, expected_ca_by_secret: Mapping[ClusterSecretRef, CaSecret]) -> str:
         """Describe a process without its CA's bundle or a certificate from its first root, or return ''."""
 
     async def restart_etcd(self, ca: CaSecret) -> None:
@@ -131,7 +131,7 @@ def _secrets_at_version(
 ) -> FleetSecrets:
     """Return all Secrets, after advancing the CAs that are one stage before `target_version`."""
     now = datetime.now(UTC)
-    desired: dict[SecretRef, SecretData] = {}
+    desired: dict[ClusterSecretRef, SecretData] = {}
     for domain in domains:
         versioned_ca = _require_ca(domain, stored_secrets)
         if versioned_ca.version < target_version:
@@ -140,12 +140,12 @@ def _secrets_at_version(
                 if target_version.stage is RootRotationStage.COMPLETE
                 else versioned_ca.ca.next_stage(now)
             )
-            versioned_ca = VersionedCa(ca, target_version)
+            versioned_ca = CaWithRotationState(ca, target_version)
         desired |= desired_secrets(domain, versioned_ca, stored_secrets, now)
     return desired
 
 
-def _require_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> VersionedCa:
+def _require_ca(domain: ManagedTrustDomain, stored_secrets: FleetSecrets) -> CaWithRotationState:
     versioned_ca = stored_ca(domain, stored_secrets)
     if versioned_ca is None:
         raise ConfigError([f"{domain.ca_secrets[0]} is missing; run `gtm fleet apply` first"])

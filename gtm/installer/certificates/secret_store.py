@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Collection, Sequence
 
 from gtm.installer.certificates.desired import FleetSecrets, SecretData
-from gtm.installer.certificates.inventory import SecretRef
+from gtm.installer.certificates.inventory import ClusterSecretRef
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, CommandFailed, Manifest, in_parallel
 from gtm.renewal.ca_secret import KEY as CA_KEY
 
@@ -17,7 +17,7 @@ _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 class SecretStore:
     """A fixed set of Secrets. Every method raises CommandFailed."""
 
-    def __init__(self, clusters: Sequence[ClusterClient], secrets: Collection[SecretRef]) -> None:
+    def __init__(self, clusters: Sequence[ClusterClient], secrets: Collection[ClusterSecretRef]) -> None:
         self._clusters = clusters
         self._secrets = secrets
 
@@ -49,7 +49,7 @@ class SecretStore:
             await self._write({secret: changed.pop(secret)})
         await self._write(changed)
 
-    async def _read_manifests(self) -> dict[SecretRef, Manifest]:
+    async def _read_manifests(self) -> dict[ClusterSecretRef, Manifest]:
         async def read_cluster(cluster: ClusterClient) -> list[Manifest]:
             names = [secret.name for secret in self._secrets if secret.cluster == cluster.name]
             if not names:
@@ -61,12 +61,12 @@ class SecretStore:
             return list(result.get("items", [result]))
 
         return {
-            SecretRef(cluster, manifest["metadata"]["name"]): manifest
+            ClusterSecretRef(cluster, manifest["metadata"]["name"]): manifest
             for cluster, manifests in (await in_parallel(self._clusters, read_cluster)).items()
             for manifest in manifests
         }
 
-    async def _write(self, manifests: dict[SecretRef, Manifest]) -> None:
+    async def _write(self, manifests: dict[ClusterSecretRef, Manifest]) -> None:
         async def write_cluster(cluster: ClusterClient) -> None:
             by_verb: dict[str, list[Manifest]] = {}
             for secret, manifest in manifests.items():
@@ -80,7 +80,7 @@ class SecretStore:
         await in_parallel(self._clusters, write_cluster)
 
 
-def _decode(manifests: dict[SecretRef, Manifest]) -> FleetSecrets:
+def _decode(manifests: dict[ClusterSecretRef, Manifest]) -> FleetSecrets:
     return {
         secret: {key: base64.b64decode(value) for key, value in manifest.get("data", {}).items()}
         for secret, manifest in manifests.items()

@@ -47,7 +47,7 @@ class CallerTrafficSummary:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GrayFailureMeasurement:
+class GrayFailureDemoResult:
     """Seconds until the plan shows each stage, and the traffic at the end of the fault.
 
     `shifted_after_s` is None if the service only alerts. `failback_after_s` counts from the end of the fault,
@@ -98,7 +98,7 @@ async def measure_gray_failure(
     action: Literal["shift", "alert"] = "shift",
     *,
     await_failback: bool = True,
-) -> GrayFailureMeasurement:
+) -> GrayFailureDemoResult:
     """Impair the web service in one cluster, measure its traffic, end the fault and wait for the return."""
     gateways = [gateway.address for gateway in runner.lab.topology.cluster(cluster).gateways]
 
@@ -138,7 +138,7 @@ async def measure_gray_failure(
             returned_s = await runner.until(
                 f"{cluster} has its whole share again", is_back, timeout_s=_WAIT_S
             )
-    return GrayFailureMeasurement(
+    return GrayFailureDemoResult(
         detected_after_s=detected_s,
         shifted_after_s=shifted_s,
         failback_after_s=returned_s,
@@ -146,7 +146,7 @@ async def measure_gray_failure(
     )
 
 
-def evaluate_shift(step_result: StepResult, measurement: GrayFailureMeasurement) -> None:
+def evaluate_shift(step_result: StepResult, measurement: GrayFailureDemoResult) -> None:
     """Check that both DNS and the gateways shifted in time, and that few requests failed afterwards."""
     during = measurement.traffic_at_fault_end
     shifted_s = measurement.shifted_after_s or 0.0

@@ -53,7 +53,7 @@ class DemoObservations:
     etcd_changes: list[ObservedEvent] = field(default_factory=list)
     manager_events: list[ObservedEvent] = field(default_factory=list)
     worst_event_loop_lag_s: float = 0.0
-    worst_etcd_commit_s: float = 0.0
+    worst_etcd_write_s: float = 0.0
 
     def between(self, start_monotonic_s: float, end_monotonic_s: float) -> list[LoggedRequest]:
         """Requests that began in [start, end)."""
@@ -61,7 +61,7 @@ class DemoObservations:
 
     def reset_meters(self) -> None:
         """Reset the worst lag and commit latency for a new step."""
-        self.worst_event_loop_lag_s = self.worst_etcd_commit_s = 0.0
+        self.worst_event_loop_lag_s = self.worst_etcd_write_s = 0.0
 
 
 def first_after(
@@ -137,8 +137,8 @@ class Observer:
             started = time.monotonic()
             with suppress(GtmError):
                 await store.commit([], [Put(METER_KEY, b"1")])
-            self.observations.worst_etcd_commit_s = max(
-                self.observations.worst_etcd_commit_s, time.monotonic() - started
+            self.observations.worst_etcd_write_s = max(
+                self.observations.worst_etcd_write_s, time.monotonic() - started
             )
             await asyncio.sleep(_METER_EVERY_S)
 

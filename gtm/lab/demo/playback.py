@@ -17,7 +17,7 @@ async def run_step(runner: DemoRunner, step: DemoStep) -> StepResult:
     """
     result = await step.run(runner)
     result.name = step.name
-    stall = _describe_stall(runner, step)
+    stall = _describe_machine_stall(runner, step)
     if result.ok or not stall or not step.is_repeatable:
         return result
     runner.on_progress(f"The step failed while {stall}, so it is repeated.")
@@ -59,15 +59,15 @@ async def run_step_to_result(
         # After Ctrl-C, the step must clean up while the lab still runs.
         await cancel_and_wait(step_task)
     result.name = step.name
-    if not result.ok and (stall := _describe_stall(runner, step)):
+    if not result.ok and (stall := _describe_machine_stall(runner, step)):
         result.notes.append(stall)
     return result
 
 
-def _describe_stall(runner: DemoRunner, step: DemoStep) -> str:
+def _describe_machine_stall(runner: DemoRunner, step: DemoStep) -> str:
     """Describe the machine's stall during the step, or return an empty string."""
     lag_s = runner.observations.worst_event_loop_lag_s
-    commit_s = runner.observations.worst_etcd_commit_s
+    commit_s = runner.observations.worst_etcd_write_s
     if lag_s > STALL_S or (step.is_etcd_healthy and commit_s > STALL_S):
         return f"this machine stalled (event loop {lag_s:.1f} s, etcd commit {commit_s:.1f} s)"
     return ""

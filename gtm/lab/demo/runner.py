@@ -25,7 +25,7 @@ from gtm.lab.demo.results import (
 from gtm.lab.lab import Lab
 from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.manifests import CHECKOUT, CHECKOUT_HOST, WEB, WEB_HOST
-from gtm.lab.stub_resolver import StubResolver
+from gtm.lab.stub_resolver import LabClientResolver
 from gtm.lab.topology import ClusterLayout
 from gtm.model.errors import GtmError
 from gtm.model.ids import MonotonicTime
@@ -55,7 +55,7 @@ class ExpectedFaultEffects:
     `removed_addresses` are the addresses that must leave DNS answers for `source_cluster`. `vacated_clusters`
     are the clusters that its requests must leave, or None if only gateways change. With `had_partly_moved`,
     some traffic had already left, so the time is that of the first new answer or request after the last old
-    one. With `may_lose_quorum`, DNS nodes may act on their own checks before the report. With
+    one. With `dns_may_act_first`, DNS nodes may act on their own checks before the report. With
     `moves_gradually`, only some of the traffic moves at first, so several samples can miss the change.
     """
 
@@ -65,7 +65,7 @@ class ExpectedFaultEffects:
     vacated_clusters: Collection[str] | None = ("eu",)
     is_fault_report: Callable[[ObservedEvent], bool] = lambda _change: True
     had_partly_moved: bool = False
-    may_lose_quorum: bool = False
+    dns_may_act_first: bool = False
     moves_gradually: bool = False
 
 
@@ -241,7 +241,7 @@ class DemoRunner:
         if (
             result.dns_ms is not None
             and result.detect_ms is not None
-            and not expected_effects.may_lose_quorum
+            and not expected_effects.dns_may_act_first
         ):
             # Gateways may fail over on their own, but DNS changes only after a report.
             early_ms = result.detect_ms - result.dns_ms
@@ -412,7 +412,7 @@ class DemoRunner:
 
     async def _consecutive_answers(self, nameserver: str, client_cluster: ClusterLayout) -> list[list[str]]:
         """Return consecutive answers of a DNS node. The load's queries take turns in the same rotation."""
-        resolver = StubResolver(client_cluster.client_address, [nameserver])
+        resolver = LabClientResolver(client_cluster.client_address, [nameserver])
         start = time.monotonic()
         answers = [(await resolver.query(CHECKOUT_HOST)).addresses for _ in range(DNS_CYCLE_QUERIES)]
         end = time.monotonic()

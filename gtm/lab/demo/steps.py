@@ -341,7 +341,7 @@ async def cluster_killed(runner: DemoRunner) -> StepResult:
             removed_addresses=gateway_addresses(runner, "eu"),
             vacated_clusters=None,
             is_fault_report=withdraws_public_listener,
-            may_lose_quorum=True,
+            dns_may_act_first=True,
         ),
         may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
     )

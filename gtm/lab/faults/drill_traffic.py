@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from gtm.drill.report.measurements import RequestSample
+from gtm.drill.report.measurements import SampledRequest
 from gtm.lab.faults.overload import ExtraLoadGenerator
 from gtm.lab.load import LoadConfig, LoadGenerator, LoggedRequest
 from gtm.model.document.drill_plan import LoadFault
@@ -30,7 +30,7 @@ class LabTraffic:
         service_by_host: Mapping[str, str],
         cluster_by_address: Mapping[str, str],
     ) -> None:
-        self.samples: list[RequestSample] = []
+        self.samples: list[SampledRequest] = []
         self._service_by_host = service_by_host
         self._cluster_by_address = cluster_by_address
         self._extra_loads: list[ExtraLoadGenerator] = []
@@ -72,7 +72,7 @@ class LabTraffic:
         if request.kind == "dns":
             served = tuple(sorted({self._cluster_by_address.get(address, "") for address in request.answers}))
         self.samples.append(
-            RequestSample(
+            SampledRequest(
                 at=request.at,
                 kind=KINDS.get(request.kind, "call"),
                 label=f"{service} from {source_kind}:{request.source}",

@@ -39,8 +39,8 @@ from gtm.model.document.drill_plan import (
     ClockFault,
     CutFault,
     DrainFault,
+    DrillFault,
     DrillPlanSpec,
-    FaultPart,
     LoadFault,
     ProcessFault,
     TrustFault,
@@ -324,7 +324,7 @@ async def _undo(undo_steps: Sequence[Undo]) -> list[str]:
 
 
 class LabFaults:
-    """The client of `FaultServer`. Implements gtm.drill.probes.FaultInjector.
+    """The client of `FaultServer`. Implements gtm.drill.probes.RunnerFaultInjector.
 
     `traffic` sends the requests of load faults.
     """
@@ -337,7 +337,7 @@ class LabFaults:
         self._connection: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._pending_response_count = 0
 
-    async def check(self, faults: Sequence[FaultPart]) -> None:
+    async def check(self, faults: Sequence[DrillFault]) -> None:
         """Raise GuardRefused, listing each fault that cannot be injected."""
         lab_faults = [
             fault
@@ -355,7 +355,7 @@ class LabFaults:
         if rejections:
             raise GuardRefused("\n".join(rejections))
 
-    async def inject(self, fault: FaultPart) -> str:
+    async def inject(self, fault: DrillFault) -> str:
         """Inject and describe the fault. Raise LabError on failure."""
         response = await self._send_request(
             LabFaultRequest(fault=fault.model_dump(mode="json", by_alias=True))

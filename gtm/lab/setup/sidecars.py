@@ -8,7 +8,7 @@ from pathlib import Path
 from gtm.federation.ca.authority import Authority
 from gtm.lab.topology import ClusterLayout, SidecarLayout, Topology
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 
 WORKLOAD_DOMAIN = "workloads.lab.gtm.internal"
 PAYMENTS_HOST = "payments.shop.global"
@@ -77,7 +77,9 @@ def write_sidecar(
         agent_address=cluster.sidecar_xds_address,
         admin_address=f"{sidecar.address}:{sidecar.admin_port}",
         sds_files_directory=directory,
-        options=SidecarOptions(service=sidecar.workload, inbound=sidecar.address, outbound=sidecar.proxy),
+        options=SidecarNodeMetadata(
+            service=sidecar.workload, inbound=sidecar.address, outbound=sidecar.proxy
+        ),
     )
     for name, text in files.items():
         (directory / name).write_text(text)

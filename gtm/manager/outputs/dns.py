@@ -63,7 +63,7 @@ class AnswerOutput:
         *,
         state_age_s: Callable[[], float],
         alias_resolvers: Sequence[tuple[str, int]] = (),
-        geography_file: GeographyCache | None = None,
+        geography_cache: GeographyCache | None = None,
         dnssec_key_dir: Path | None = None,
         local_answers: LocalCheckTracker | None = None,
         secondaries: SecondaryMonitor | None = None,
@@ -88,7 +88,7 @@ class AnswerOutput:
         self._is_idle = True
         self._aliases = AliasResolver(alias_resolvers)
         self._keys = ZoneKeyStore(dnssec_key_dir, registry)
-        self._geography_file = geography_file or GeographyCache()
+        self._geography_file = geography_cache or GeographyCache()
         self._geography: Geography | None = None
         self.geography_error = ""
         """The error from reading the client map's GeoIP file, or empty."""

@@ -19,7 +19,7 @@ from gtm.api.handlers.publications import PublicationView, RunDnsPublication
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns_dir import DirectoryPublication
-from gtm.dns.publish.lease import FLEET, LeaseState, PublisherIdentity
+from gtm.dns.publish.lease import FLEET, PublisherIdentity, PublisherLeaseObservations
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.health.target_quorum import awaits_first_check
@@ -62,7 +62,9 @@ class PublicationTarget(Protocol):
         ...
 
 
-def open_target(publication: DnsPublication, zone_leases: LeaseState | None = None) -> PublicationTarget:
+def open_target(
+    publication: DnsPublication, zone_leases: PublisherLeaseObservations | None = None
+) -> PublicationTarget:
     spec = publication.spec
     if spec.dns_endpoint is not None:
         from gtm.dns.publish.kubernetes import KubernetesPublication
@@ -71,12 +73,12 @@ def open_target(publication: DnsPublication, zone_leases: LeaseState | None = No
         return target_class(publication.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.
     if spec.hosted_provider is not None:
-        return _open_hosted(spec, zone_leases or LeaseState())
+        return _open_hosted(spec, zone_leases or PublisherLeaseObservations())
     target: PublicationTarget = import_module("gtm.dns.publish.rfc2136").ServerPublication(spec, spec.rfc2136)
     return target
 
 
-def _open_hosted(spec: DnsPublicationSpec, zone_leases: LeaseState) -> PublicationTarget:
+def _open_hosted(spec: DnsPublicationSpec, zone_leases: PublisherLeaseObservations) -> PublicationTarget:
     from gtm.dns.publish.cloudflare import Cloudflare
     from gtm.dns.publish.hosted import HostedPublication
     from gtm.dns.publish.route53 import Route53
@@ -132,7 +134,7 @@ class PublicationOutput:
         publisher_identity: PublisherIdentity = FLEET,
     ) -> None:
         self.election = election
-        self._zone_leases = LeaseState(publisher_identity)
+        self._zone_leases = PublisherLeaseObservations(publisher_identity)
         self._is_synced = is_synced_with_store
         self._metrics = _PublicationMetrics(registry)
         self._cycle: Cycle | None = None
@@ -279,7 +281,7 @@ class _OneShotPublication:
         cycle: Cycle,
         conflicting_publication_name: str | None,
         is_synced_with_store: bool,
-        zone_leases: LeaseState | None = None,
+        zone_leases: PublisherLeaseObservations | None = None,
     ) -> None:
         self._zone_leases = zone_leases
         self._publication = publication
@@ -317,7 +319,7 @@ class _PublicationRunner:
         metrics: "_PublicationMetrics",
         report_alerts: Callable[[], None],
         is_synced_with_store: Callable[[], bool] = lambda: True,
-        zone_leases: LeaseState | None = None,
+        zone_leases: PublisherLeaseObservations | None = None,
     ) -> None:
         self.publication = publication
         self._zone_leases = zone_leases

@@ -17,7 +17,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.world import World
 
 
-def observed_services(world: World, *, observe_by_default: bool) -> frozenset[ServiceKey]:
+def observe_only_services(world: World, *, observe_by_default: bool) -> frozenset[ServiceKey]:
     """Return the services with `mode: observe` and, if `observe_by_default` is set, those without a mode."""
     return frozenset(
         document.service
@@ -50,7 +50,7 @@ class ObserveFilter:
     def _without_observed(self, cycle: Cycle) -> Cycle:
         world = cycle.world
         if self._documents[0] is not world.documents:
-            hidden = observed_services(world, observe_by_default=self._observe_by_default)
+            hidden = observe_only_services(world, observe_by_default=self._observe_by_default)
             if hidden != self._observed_services:
                 self._observed_services = hidden
                 self._services = (None, Map())

@@ -13,7 +13,7 @@ from gtm.model.world import World
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shard:
+class ManagerShard:
     """One manager's part of the fleet: the clusters that rank it first, and some others as a standby."""
 
     manager_name: str
@@ -48,7 +48,7 @@ def withheld_assignment_messages(world: World, clusters_built_here: Collection[s
 
 @lru_cache(maxsize=2)
 def _shard_clusters(
-    shard: Shard, managers: frozenset[str], declared_clusters: tuple[str, ...]
+    shard: ManagerShard, managers: frozenset[str], declared_clusters: tuple[str, ...]
 ) -> frozenset[str]:
     ranked = sorted(
         (rank_by_affinity(managers, name).index(shard.manager_name), name) for name in declared_clusters

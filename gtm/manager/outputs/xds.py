@@ -17,7 +17,7 @@ from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.geo.ranges import AddressIntervals
 from gtm.manager.outputs.build_queue import BuildPriority, BuildQueue
-from gtm.manager.outputs.sharding import Shard
+from gtm.manager.outputs.sharding import ManagerShard
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec
@@ -54,8 +54,8 @@ class ClientMapCache:
     other.
     """
 
-    def __init__(self, file: GeographyCache) -> None:
-        self._file = file
+    def __init__(self, geography_cache: GeographyCache) -> None:
+        self._file = geography_cache
         self._compiled_from: tuple[ClientMapSpec | None, Geography | None] = (None, None)
         self._client_ranges: ClientAddressRanges | None = None
 
@@ -120,12 +120,12 @@ class AssignmentOutput:
         registry: CollectorRegistry,
         *,
         build: AssignmentBuildFunction | None = None,
-        geography_file: GeographyCache | None = None,
+        geography_cache: GeographyCache | None = None,
         clock: Callable[[], float] = time.monotonic,
-        shard: Shard | None = None,
+        shard: ManagerShard | None = None,
     ) -> None:
         self._clock = clock
-        self._client_map_cache = ClientMapCache(geography_file or GeographyCache())
+        self._client_map_cache = ClientMapCache(geography_cache or GeographyCache())
         self._build_assignment = build or build_assignment
         self._snapshots = snapshots
         self._cycle: Cycle | None = None

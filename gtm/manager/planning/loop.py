@@ -30,7 +30,7 @@ from gtm.manager.planning.schedule import (
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.world import World
 from gtm.store import keys
-from gtm.store.codec import KeyKind, parse_store_key
+from gtm.store.codec import StoreKeyKind, parse_store_key
 from gtm.store.follower import Follower
 from gtm.store.protocol import Store
 from gtm.supervision import log_and_suppress
@@ -46,10 +46,14 @@ WRITE_DELAY_AFTER_MOVE_S = 0.02
 """Delay of ledger writes after a plan that moves traffic, so that the data planes get the CPU first."""
 HOLD_S = 0.05
 """How long a plan that moves no traffic waits for the plan that its ledger writes lead to."""
-_MINOR_KINDS = frozenset({KeyKind.HEARTBEAT, KeyKind.GATEWAY, KeyKind.SIGNALS})
+_MINOR_KINDS = frozenset({StoreKeyKind.HEARTBEAT, StoreKeyKind.GATEWAY, StoreKeyKind.SIGNALS})
 """Records that move no traffic by themselves. They are planned with the next other change or tick."""
 
-_SINGLE_SERVICE_KINDS = _MINOR_KINDS | {KeyKind.SERVICE, KeyKind.SERVICE_LEDGER, KeyKind.TARGET_VOTES}
+_SINGLE_SERVICE_KINDS = _MINOR_KINDS | {
+    StoreKeyKind.SERVICE,
+    StoreKeyKind.SERVICE_LEDGER,
+    StoreKeyKind.TARGET_VOTES,
+}
 """Records that affect at most one service each."""
 
 
@@ -314,7 +318,7 @@ def _is_small_change(before: Cycle, world: World, changed_keys: frozenset[str]) 
     )
 
 
-def _key_kind(store_key: str) -> KeyKind | None:
+def _key_kind(store_key: str) -> StoreKeyKind | None:
     parsed_key = parse_store_key(store_key)
     return parsed_key.kind if parsed_key is not None else None
 

@@ -51,7 +51,7 @@ _log = structlog.get_logger()
 
 
 @dataclass(slots=True)
-class _PollState:
+class _BundlePollState:
     federation: Federation
     next_poll_at: MonotonicTime
     """The event loop time of the next poll."""
@@ -77,7 +77,7 @@ class BundleRefresh:
         self._follower = follower
         self._control_domain = control_plane_trust_domain
         self._election = election
-        self._poll_states: dict[str, _PollState] = {}
+        self._poll_states: dict[str, _BundlePollState] = {}
         self._metrics = _BundleMetrics(registry, self.bundle_statuses)
         self._fetch_slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
 
@@ -131,7 +131,7 @@ class BundleRefresh:
         )
         if federation is None:
             return None
-        poll_state = self._poll_states.get(federation_name) or _PollState(federation, 0.0)
+        poll_state = self._poll_states.get(federation_name) or _BundlePollState(federation, 0.0)
         async with poll_state.lock:
             await self._fetch(federation)
         poll_state.error = ""
@@ -165,9 +165,9 @@ class BundleRefresh:
         for name, federation in federations.items():
             if name not in self._poll_states:
                 # Poll a new or changed Federation immediately.
-                self._poll_states[name] = _PollState(federation, _now())
+                self._poll_states[name] = _BundlePollState(federation, _now())
 
-    async def _poll(self, poll_state: _PollState) -> None:
+    async def _poll(self, poll_state: _BundlePollState) -> None:
         name = poll_state.federation.metadata.name
         federation = poll_state.federation
         async with poll_state.lock, self._fetch_slots:

@@ -10,7 +10,7 @@ import msgspec
 import structlog
 
 from gtm.api.settings import RetentionSettings
-from gtm.control.drills.history import DrillIndex, DrillStateOrReportSummary
+from gtm.control.drills.history import DrillStateOrReportSummary, DrillSummaryCache
 from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.writes import transactions
 from gtm.drill.records import LOCK, DrillLock, ReportChainHead, ReportChainLink, report_key, state_key
@@ -42,7 +42,7 @@ class DrillRetention:
         self._store = store
         self._retention = retention
         self._clock = clock
-        self._index = DrillIndex(store)
+        self._index = DrillSummaryCache(store)
         self._newest_key = ""
         """The last drill key when the limits were last met; empty while there is a backlog."""
 

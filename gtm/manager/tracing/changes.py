@@ -30,7 +30,7 @@ _GatewayDigests = Mapping[str, tuple[str, str]]
 """The applied and the desired config digest of each connected gateway."""
 
 
-class TraceablePlanner(Protocol):
+class PlanCycleSource(Protocol):
     """The part of gtm.manager.planning.loop.Planner that tracing uses."""
 
     received_ns: int
@@ -46,14 +46,14 @@ class TracedPlanChange:
     plan_digest: str
     received_ns: int
     planned_ns: int
-    previous_digest_by_gateway: Mapping[str, str]
+    old_config_digest_by_gateway: Mapping[str, str]
     published_ns: int = 0
     acknowledged_ns_by_gateway: dict[str, int] = field(default_factory=dict)
 
     def record_acknowledgements(self, applied_and_wanted_by_gateway: _GatewayDigests, now_ns: int) -> None:
         """Record the gateways that have applied a new config and are up to date."""
         for name, (applied, wanted) in applied_and_wanted_by_gateway.items():
-            if applied == wanted != self.previous_digest_by_gateway.get(name, ""):
+            if applied == wanted != self.old_config_digest_by_gateway.get(name, ""):
                 self.acknowledged_ns_by_gateway.setdefault(name, now_ns)
 
     def is_over(self, applied_and_wanted_by_gateway: _GatewayDigests, now_ns: int) -> bool:
@@ -68,14 +68,14 @@ class TracedPlanChange:
 class ChangeTraces:
     """Traces a planner's changes.
 
-    `is_plan_served` returns whether all local consumers have the latest plan.
+    `is_latest_plan_served` returns whether all local consumers have the latest plan.
     """
 
     def __init__(
-        self, planner: TraceablePlanner, is_plan_served: Callable[[], bool], exporter: OtlpSpanExporter
+        self, planner: PlanCycleSource, is_latest_plan_served: Callable[[], bool], exporter: OtlpSpanExporter
     ) -> None:
         self._planner = planner
-        self._is_served = is_plan_served
+        self._is_served = is_latest_plan_served
         self._exporter = exporter
         self._digests_by_gateway: _GatewayDigests = {}
         self._queued_cycles: deque[tuple[int, int, Cycle]] = deque(maxlen=MAX_OPEN_TRACES)
@@ -110,7 +110,7 @@ class ChangeTraces:
                         plan_digest=cycle.plan_digest,
                         received_ns=min(received_ns or planned_ns, planned_ns),
                         planned_ns=planned_ns,
-                        previous_digest_by_gateway={
+                        old_config_digest_by_gateway={
                             name: applied for name, (applied, _) in self._digests_by_gateway.items()
                         },
                     )
@@ -169,11 +169,11 @@ def spans_of(change: TracedPlanChange) -> list[TraceSpan]:
 
 
 def make_traces(
-    instance_name: str, planner: TraceablePlanner, is_plan_served: Callable[[], bool]
+    instance_name: str, planner: PlanCycleSource, is_latest_plan_served: Callable[[], bool]
 ) -> ChangeTraces | None:
     """Return a tracer for the receiver in the OTEL_* environment variables, or None if there is none."""
     url = endpoint()
-    return ChangeTraces(planner, is_plan_served, OtlpSpanExporter(url, instance_name)) if url else None
+    return ChangeTraces(planner, is_latest_plan_served, OtlpSpanExporter(url, instance_name)) if url else None
 
 
 def _gateway_digests(world: World) -> _GatewayDigests:

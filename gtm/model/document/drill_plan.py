@@ -229,14 +229,14 @@ class LoadFault(Part):
 
 
 LabFault = TrustFault | ClockFault | BackendFault | LoadFault
-FaultPart = (
+DrillFault = (
     DrainFault | WithdrawFault | ProcessFault | FreezeFault | DelayFault | ErrorFault | CutFault | LabFault
 )
 AgentFault = Literal["pause-agent", "freeze", "kill-gateway", "kill-backend", "delay", "error", "cut"]
 """The faults that agents can inject, by their names in the agent settings."""
 
 
-def agent_fault_name(fault: FaultPart, *, in_lab: bool = False) -> AgentFault | None:
+def agent_fault_name(fault: DrillFault, *, in_lab: bool = False) -> AgentFault | None:
     """Return the agent's name for a fault, or None if agents do not inject it.
 
     A lab kills, pauses and restarts its own processes, and cuts whole links itself.
@@ -270,7 +270,7 @@ class ActionPart(Part):
     type: Literal["action"] = "action"
     name: str = Field(min_length=1, max_length=200)
     """Description of the action."""
-    provider: Annotated[FaultPart, Field(discriminator="fault")]
+    provider: Annotated[DrillFault, Field(discriminator="fault")]
     pauses: PausesPart = PausesPart()
 
 

@@ -28,7 +28,7 @@ SERVICE = rf"{LABEL[:-1]}/{LABEL[1:]}"
 WORKLOAD_ID = r"^spiffe://[a-z0-9._-]{1,255}(/[A-Za-z0-9._-]+)+$"
 PARTNER_GATEWAY_PATTERN = r"^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[0-9]{1,5}$"
 
-WorkloadId = Annotated[str, StringConstraints(pattern=WORKLOAD_ID, max_length=2048)]
+WorkloadSpiffeId = Annotated[str, StringConstraints(pattern=WORKLOAD_ID, max_length=2048)]
 """A SPIFFE ID with a path."""
 ServiceName = Annotated[str, StringConstraints(pattern=SERVICE)]
 """`namespace/name`."""
@@ -55,7 +55,7 @@ class BundleEndpointPart(Part):
     profile: Literal["https_web", "https_spiffe"]
     """`https_web`: the server has a publicly trusted certificate. `https_spiffe`: the server presents the
     X509-SVID of `spiffeId`."""
-    spiffe_id: WorkloadId | None = None
+    spiffe_id: WorkloadSpiffeId | None = None
     """SPIFFE ID of the endpoint. Required with `https_spiffe`, and not allowed otherwise."""
     follow_redirects: bool = True
     """Follow up to three redirects, each under the same profile. Redirects are not cached."""
@@ -74,7 +74,7 @@ class BundleEndpointPart(Part):
 class InboundPart(Part):
     """Grants partner callers access to local services. Callers that are not listed are denied."""
 
-    callers: tuple[WorkloadId, ...] = Field(min_length=1)
+    callers: tuple[WorkloadSpiffeId, ...] = Field(min_length=1)
     """Exact SPIFFE IDs of the callers, usually the partner's gateways."""
     services: tuple[ServiceName, ...] = ()
     """Services, as `namespace/name`."""
@@ -120,7 +120,7 @@ class OutboundPart(Part):
     gateways: tuple[PartnerGatewayAddress, ...] = Field(min_length=1, max_length=100)
     """`host:port` of the partner's ingress listeners. Requests are balanced across them and retried on
     another if one fails."""
-    spiffe_id: WorkloadId
+    spiffe_id: WorkloadSpiffeId
     """SPIFFE ID that all these gateways must present."""
     services: tuple[RemoteServicePart, ...] = Field(min_length=1, max_length=1000)
     """Services that the partner offers."""

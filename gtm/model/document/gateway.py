@@ -10,7 +10,7 @@ from typing import Annotated, Literal, NamedTuple, Self, get_args
 
 from pydantic import BeforeValidator, Field, model_validator
 
-from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, Hostname
+from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, HostnamePattern
 from gtm.model.document.istio.destination_rule import API_VERSIONS, lowercase_host, uppercase_protocol
 from gtm.model.document_base import NamespacedBase, Part, ValidPortNumber
 
@@ -41,7 +41,7 @@ ServerProtocol = Annotated[
     Literal["HTTP", "HTTPS", "HTTP2", "GRPC", "GRPC-WEB", "TCP", "TLS", "MONGO", "MYSQL", "REDIS", "HBONE"],
     BeforeValidator(uppercase_protocol),
 ]
-TlsMode = Literal["PASSTHROUGH", "SIMPLE", "AUTO_PASSTHROUGH", "ISTIO_MUTUAL"]
+ServerTlsMode = Literal["PASSTHROUGH", "SIMPLE", "AUTO_PASSTHROUGH", "ISTIO_MUTUAL"]
 
 
 class AcceptedHost(NamedTuple):
@@ -72,7 +72,7 @@ class ServerPortPart(Part):
 class ServerTlsPart(Part):
     """TLS settings for client connections."""
 
-    mode: Annotated[TlsMode, BeforeValidator(_reject_client_certificate_modes)] = "PASSTHROUGH"
+    mode: Annotated[ServerTlsMode, BeforeValidator(_reject_client_certificate_modes)] = "PASSTHROUGH"
     """`PASSTHROUGH` is for services with protocol TLS. `AUTO_PASSTHROUGH` corresponds to a service's
     `passthrough`. Traffic between gateways always uses mutual TLS."""
 
@@ -133,7 +133,7 @@ class ListenerPart(Part):
     """Port number. Gateways have a single public port, which is set in the agent's settings."""
     protocol: str = Field(min_length=1, max_length=255)
     """Protocol of the listener."""
-    hostname: Hostname | None = None
+    hostname: HostnamePattern | None = None
     """Host or wildcard. The default is any host."""
     tls: ListenerTlsPart | None = None
     """TLS settings."""

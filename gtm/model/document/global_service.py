@@ -13,7 +13,7 @@ from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document.rate_limits import RateLimitsPart
 from gtm.model.document.resilience import AdaptiveConcurrency, IdempotentMethod, ServiceRetryBudget
-from gtm.model.document.target import MAX_TARGETS, CanonicalName, ServiceTargetPart, target_errors
+from gtm.model.document.target import MAX_TARGETS, CnameHostName, ServiceTargetPart, target_errors
 from gtm.model.document_base import (
     HOST_OR_WILDCARD,
     Label,
@@ -26,8 +26,10 @@ from gtm.model.document_base import (
 from gtm.model.ids import FractionOfOne, ServiceKey, WholePercent
 from gtm.model.syntax.quantity import Duration, Fraction
 
-Region = Annotated[str, Field(min_length=1, max_length=253)]
-LabelKey = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._/-]*(=[A-Za-z0-9._-]*)?$", max_length=400)]
+ValidRegionName = Annotated[str, Field(min_length=1, max_length=253)]
+LabelKeyOrPair = Annotated[
+    str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._/-]*(=[A-Za-z0-9._-]*)?$", max_length=400)
+]
 HostOrWildcard = Annotated[str, Field(pattern=HOST_OR_WILDCARD, max_length=253)]
 LocalityPattern = Annotated[str, Field(pattern=r"^(\*|[^*/]+(/[^*/]+)?(/\*|/[^*/]+)?)$", max_length=400)]
 
@@ -90,7 +92,7 @@ class AllDownFallback(Part):
 
     addresses: tuple[str, ...] = ()
     """IPv4 and IPv6 addresses."""
-    cname: CanonicalName | None = None
+    cname: CnameHostName | None = None
     """A host name, such as that of a status page."""
 
     @model_validator(mode="after")
@@ -103,15 +105,15 @@ class AllDownFallback(Part):
 class PolicyPart(Part):
     """Restricts where requests may be served, and sets the penalty for crossing regions."""
 
-    allowed_regions: tuple[Region, ...] = ()
+    allowed_regions: tuple[ValidRegionName, ...] = ()
     """Only clusters in these regions serve the service. The default is all regions."""
-    forbidden_regions: tuple[Region, ...] = ()
+    forbidden_regions: tuple[ValidRegionName, ...] = ()
     """Clusters in these regions never serve the service."""
     allowed_clusters: tuple[Label, ...] = ()
     """Only these clusters serve the service. The default is all clusters."""
     forbidden_clusters: tuple[Label, ...] = ()
     """These clusters never serve the service."""
-    residency: dict[Region, tuple[Region, ...]] = Field(default={})
+    residency: dict[ValidRegionName, tuple[ValidRegionName, ...]] = Field(default={})
     """Data residency: maps a caller's region to the regions that may serve it. Other callers are
     unrestricted."""
     region_crossing: Duration = Field(default=0.0, ge=0, le=60)
@@ -209,7 +211,7 @@ class Routing(Part):
     locality settings unless they are set here."""
     locality_failover: dict[RegionName, RegionName] = Field(default={})
     """For `istioLocality`: maps each region to its preferred failover region (DestinationRule `failover`)."""
-    failover_priority: tuple[LabelKey, ...] = ()
+    failover_priority: tuple[LabelKeyOrPair, ...] = ()
     """For `istioLocality`: labels that caller and cluster should share, most important first, as `key` or
     `key=value` (DestinationRule `failoverPriority`). A cluster has the labels of its Cluster resource plus
     `topology.istio.io/cluster`, `topology.istio.io/network` (by default the cluster name),

@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 
 from gtm.model.ids import DocumentKey
 
-Subject = TypeVar("Subject")
+IndexSubject = TypeVar("IndexSubject")
 Item = TypeVar("Item")
 IndexKeys = Sequence[Hashable]
 """The lookup keys of a service, such as hosts and labels."""
@@ -34,7 +34,7 @@ class TrackedTables:
     """A class with no state but its attributes, so gtm.policy.incremental.memo can track dict reads."""
 
 
-class Index(TrackedTables, Generic[Subject, Item]):
+class Index(TrackedTables, Generic[IndexSubject, Item]):
     """Indexes items by the keys that they require of a subject.
 
     `alternative_key_sets` gives each item's alternative, non-empty key sets, as a function or by rank.
@@ -46,8 +46,8 @@ class Index(TrackedTables, Generic[Subject, Item]):
         items: Ranked[Item],
         *,
         alternative_key_sets: Callable[[Item], Iterable[IndexKeys]] | Mapping[Rank, Iterable[IndexKeys]],
-        subject_keys: Callable[[Subject], Iterable[Hashable]],
-        is_match: Callable[[Subject, Item], bool],
+        subject_keys: Callable[[IndexSubject], Iterable[Hashable]],
+        is_match: Callable[[IndexSubject, Item], bool],
     ) -> None:
         self._items = key_by_rank(items)
         self._subject_keys = subject_keys
@@ -64,19 +64,19 @@ class Index(TrackedTables, Generic[Subject, Item]):
             rarest_key = min(keys, key=counts.__getitem__) if len(keys) > 1 else keys[0]
             self._ranks_by_key.setdefault(rarest_key, []).append(rank)
 
-    def of(self, subject: Subject) -> tuple[Item, ...]:
+    def of(self, subject: IndexSubject) -> tuple[Item, ...]:
         """Return the items that match a subject, in rank order."""
         return tuple(map(self._items.__getitem__, self._ranks(subject))) if self._ranks_by_key else ()
 
-    def subjects_by_item(self, subjects: Iterable[Subject]) -> list[tuple[Item, list[Subject]]]:
+    def subjects_by_item(self, subjects: Iterable[IndexSubject]) -> list[tuple[Item, list[IndexSubject]]]:
         """Return each item with its matching subjects, both in input order."""
-        subjects_by_rank: dict[Rank, list[Subject]] = {rank: [] for rank in self._items}
+        subjects_by_rank: dict[Rank, list[IndexSubject]] = {rank: [] for rank in self._items}
         if self._ranks_by_key:
             for subject in subjects:
                 for rank in self._ranks(subject):
                     subjects_by_rank[rank].append(subject)
         return [(self._items[rank], matching) for rank, matching in subjects_by_rank.items()]
 
-    def _ranks(self, subject: Subject) -> list[Rank]:
+    def _ranks(self, subject: IndexSubject) -> list[Rank]:
         candidates = {rank for key in self._subject_keys(subject) for rank in self._ranks_by_key.get(key, ())}
         return [rank for rank in sorted(candidates) if self._is_match(subject, self._items[rank])]

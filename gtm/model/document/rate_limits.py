@@ -6,16 +6,16 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.istio.http_route_fields import (
-    AnyText,
-    ChangedName,
     HeaderName,
-    SentValue,
+    ModifiableHeaderName,
+    SentHeaderValue,
+    StringMatchOrAny,
     StringMatchPart,
 )
 from gtm.model.document_base import Label, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration
 
-Count = Annotated[int, Field(ge=1, le=1_000_000_000)]
+PositiveCount = Annotated[int, Field(ge=1, le=1_000_000_000)]
 
 
 _STATUSES = frozenset({*range(400, 418), *range(421, 425), 426, 428, 429, 431, *range(500, 509), 510, 511})
@@ -35,7 +35,7 @@ class LimitedRequestsPart(Part):
     """The path, without the query."""
     methods: tuple[Annotated[str, Field(pattern=r"^[A-Z]{1,32}$")], ...] = ()
     """HTTP methods. The default is all methods."""
-    headers: dict[HeaderName, AnyText] = Field(default={})
+    headers: dict[HeaderName, StringMatchOrAny] = Field(default={})
     """Header matches. `{}` only requires the header to be present."""
 
 
@@ -59,11 +59,11 @@ class RateLimitPart(Part):
 
     name: Label
     """Name, unique in the service."""
-    requests: Count
+    requests: PositiveCount
     """Number of requests allowed per window."""
     per: Duration = Field(default=1.0, ge=0.05, le=86400)
     """Length of the window."""
-    burst: Count | None = None
+    burst: PositiveCount | None = None
     """Number of requests allowed at once after an idle period. The default is `requests`."""
     match: LimitedRequestsPart = LimitedRequestsPart()
     """Requests that count against the limit. The default is all requests."""
@@ -86,7 +86,7 @@ class RateLimitsPart(Part):
     each request once, where it enters. `ingress` counts requests from other clusters."""
     status: Annotated[int, AfterValidator(_check_status_code)] = 429
     """HTTP status of the response to a rate-limited request."""
-    headers: dict[ChangedName, SentValue] = Field(default={}, max_length=10)
+    headers: dict[ModifiableHeaderName, SentHeaderValue] = Field(default={}, max_length=10)
     """Headers of that response, such as `retry-after`."""
 
     @model_validator(mode="after")

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field, model_validator
 from gtm.model.document.health_check import Authority
 from gtm.model.document_base import Label, Part, ValidPortNumber
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.model.syntax.target_address import canonical_address, canonical_host_name
+from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
 
 MAX_TARGETS = 1000
 """The most targets of one service. It keeps a witness's vote well below the store's request size limit."""
@@ -21,7 +21,7 @@ def _canonical_name(text: str) -> str:
     return canonical_host_name(text, "a host name")
 
 
-CanonicalName = Annotated[str, AfterValidator(_canonical_name)]
+CnameHostName = Annotated[str, AfterValidator(_canonical_name)]
 """The target of a CNAME record, in lower case and without a final dot."""
 
 
@@ -30,9 +30,9 @@ class ServiceTargetPart(Part):
 
     cluster: Label
     """The site that the target belongs to. It needs no Cluster resource."""
-    address: Annotated[str, AfterValidator(canonical_address)] | None = None
+    address: Annotated[str, AfterValidator(canonical_ip_or_host_name)] | None = None
     """An IP address, or a host name that witnesses resolve. DNS returns the healthy addresses."""
-    cname: CanonicalName | None = None
+    cname: CnameHostName | None = None
     """A host name that DNS returns as a CNAME record. It is healthy while any of its addresses is."""
     check: bool = True
     """Whether `healthCheck` applies. An unchecked target always counts as healthy."""

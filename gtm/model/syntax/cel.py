@@ -76,7 +76,7 @@ def strip_string_conversion(expression: str) -> str:
     return inner if is_wrapped else expression
 
 
-def _tokenize(expression: str) -> list[tuple[str, str]]:
+def _tokenize_cel(expression: str) -> list[tuple[str, str]]:
     tokens = []
     position = 0
     while position < len(expression.rstrip(_SPACE)):
@@ -95,7 +95,7 @@ class _CelParser:
     """A recursive descent parser. Each method parses one grammar rule and returns the height of its tree."""
 
     def __init__(self, expression: str, *, check_complexity: bool) -> None:
-        self._tokens = _tokenize(expression)
+        self._tokens = _tokenize_cel(expression)
         self._position = 0
         self._depth = 0
         self._check_size = check_complexity

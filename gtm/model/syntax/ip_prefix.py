@@ -22,7 +22,7 @@ def is_address(text: str) -> bool:
 
 def parse_prefix(text: str) -> ParsedIpPrefix:
     """Parse a prefix. Accepts the same texts as `ipaddress.ip_network` and raises the same ValueError."""
-    prefix = _parse_short_v6(text) if ":" in text else _parse_dotted_v4(text)
+    prefix = _parse_short_v6(text) if ":" in text else _parse_dotted_v4_prefix(text)
     if prefix is not None:
         bits, start, length = prefix
         if length <= bits and not start & ((1 << (bits - length)) - 1):
@@ -31,7 +31,7 @@ def parse_prefix(text: str) -> ParsedIpPrefix:
     return network.max_prefixlen, int(network.network_address), network.prefixlen
 
 
-def _parse_dotted_v4(text: str) -> ParsedIpPrefix | None:
+def _parse_dotted_v4_prefix(text: str) -> ParsedIpPrefix | None:
     address, _, length = text.partition("/")
     try:
         a, b, c, d = address.split(".")

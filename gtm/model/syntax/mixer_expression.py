@@ -103,11 +103,15 @@ def read_glob(text: str) -> TextMatch:
     return TextMatch("exact", text)
 
 
-def _strip_parentheses(text: str) -> str:
-    text = text.strip()
-    while text.startswith("(") and text.endswith(")") and len(_split_top_level(text[1:-1], None)) == 1:
-        text = text[1:-1].strip()
-    return text
+def _strip_parentheses(mixer_expression: str) -> str:
+    mixer_expression = mixer_expression.strip()
+    while (
+        mixer_expression.startswith("(")
+        and mixer_expression.endswith(")")
+        and len(_split_top_level(mixer_expression[1:-1], None)) == 1
+    ):
+        mixer_expression = mixer_expression[1:-1].strip()
+    return mixer_expression
 
 
 def _split_top_level(expression: str, separator: str | None) -> list[str]:

@@ -23,7 +23,7 @@ _MILLISECONDS = {
 }
 
 
-def round_tiny_duration(seconds: float) -> float:
+def zero_if_below_nanosecond(seconds: float) -> float:
     """Round to 0 a duration that would be stored as 0 at nanosecond precision."""
     return seconds if seconds > 0.6e-9 else 0.0
 
@@ -33,7 +33,7 @@ def parse_duration(value: Any) -> Any:
     if isinstance(value, str) and re.fullmatch(DURATION_PATTERN, value):
         seconds = sum(float(number) * _MILLISECONDS[unit] for number, unit in re.findall(_PART, value)) / 1000
         if math.isfinite(seconds):
-            return round_tiny_duration(seconds)
+            return zero_if_below_nanosecond(seconds)
     raise ValueError(f"{value!r} is not a duration such as 250ms, 20s, 10m or 24h")
 
 

@@ -18,7 +18,7 @@ def canonical_host_name(text: str, expected_description: str) -> str:
     return name
 
 
-def canonical_address(text: str) -> str:
+def canonical_ip_or_host_name(text: str) -> str:
     """Return the one spelling of an IP address or a host name. Raises ValueError."""
     if not is_address(text):
         return canonical_host_name(text, "an IP address or a host name")

@@ -21,11 +21,11 @@ from gtm.model.workload_identity import WorkloadTrust, for_egress
 from gtm.policy.finding import Severity
 from gtm.policy.index.hosts import HostIndex
 from gtm.policy.translate.authorization import by_target, security_of
-from gtm.policy.translate.http_route import RouteDocument, route_attachments
+from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_attachments
 from gtm.policy.translate.peer_authentication import is_strict
 from gtm.policy.translate.virtual_service import matched_services
 
-PolicyBypassFinding = tuple[Severity, VirtualService | RouteDocument, str, str, str]
+PolicyBypassFinding = tuple[Severity, VirtualService | HttpOrGrpcRoute, str, str, str]
 """Severity, document, path, message, hint."""
 _RouteDestination = tuple[str, frozenset[str], ServiceKey | None]
 """The field path, the request headers that are removed or replaced, and the destination service."""
@@ -34,7 +34,7 @@ _RouteMirror = tuple[str, ServiceKey | None, tuple[ServiceKey, ...]]
 
 
 def check_policy_bypasses(
-    documents: Iterable[VirtualService | RouteDocument],
+    documents: Iterable[VirtualService | HttpOrGrpcRoute],
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     policies: Sequence[AuthorizationPolicy],
@@ -93,7 +93,7 @@ def check_policy_bypasses(
 
 
 def _unmirrored_requests(
-    document: VirtualService | RouteDocument,
+    document: VirtualService | HttpOrGrpcRoute,
     mirror_security: ServiceSecurity,
     destination_securities: Sequence[ServiceSecurity],
     trust: WorkloadTrust | None = None,
@@ -117,7 +117,7 @@ def _unmirrored_requests(
 
 
 def _check_plugin_mirrors(
-    documents: Iterable[VirtualService | RouteDocument],
+    documents: Iterable[VirtualService | HttpOrGrpcRoute],
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     plugins: Sequence[WasmPlugin],
@@ -141,7 +141,7 @@ def _check_plugin_mirrors(
 
 
 def _check_rate_limit_bypasses(
-    documents: Iterable[VirtualService | RouteDocument],
+    documents: Iterable[VirtualService | HttpOrGrpcRoute],
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
 ) -> Iterator[PolicyBypassFinding]:
@@ -169,7 +169,7 @@ def _limits_at_first_gateway(service: GlobalService) -> bool:
 
 
 def _destinations(
-    document: VirtualService | RouteDocument, host_index: HostIndex
+    document: VirtualService | HttpOrGrpcRoute, host_index: HostIndex
 ) -> Iterator[_RouteDestination]:
     if isinstance(document, VirtualService):
         for index, route in enumerate(document.spec.http):
@@ -190,7 +190,7 @@ def _destinations(
             )
 
 
-def _mirrors(document: VirtualService | RouteDocument, host_index: HostIndex) -> Iterator[_RouteMirror]:
+def _mirrors(document: VirtualService | HttpOrGrpcRoute, host_index: HostIndex) -> Iterator[_RouteMirror]:
     if isinstance(document, VirtualService):
         namespace = document.metadata.namespace or ""
         for index, route in enumerate(document.spec.http):

@@ -12,7 +12,7 @@ from gtm.policy.analysis.shadowed_matches import MatchIndex
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import NO_BACKEND_MESSAGE, HostIndex
 from gtm.policy.translate.http_route import (
-    RouteDocument,
+    HttpOrGrpcRoute,
     RouteListenerScope,
     precedence,
     route_attachments,
@@ -21,14 +21,14 @@ from gtm.policy.translate.http_route import (
 from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners
 from gtm.settings.validation_errors import suggest_name
 
-_MatchPosition = tuple[int, int, int]
+_RouteRuleMatchIndexes = tuple[int, int, int]
 """The indexes of a route, a rule in that route, and a match in that rule."""
-HttpRouteFinding = tuple[Severity, RouteDocument, str, str, str]
+HttpRouteFinding = tuple[Severity, HttpOrGrpcRoute, str, str, str]
 """Severity, document, path, message, hint."""
 
 
 def check_http_routes(
-    documents: Sequence[RouteDocument], host_index: HostIndex, owners: VirtualServiceHostOwners
+    documents: Sequence[HttpOrGrpcRoute], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[HttpRouteFinding | Finding]:
     """Report likely mistakes in routes. `owners` says which hosts belong to VirtualServices."""
     yield from _check_shadowed_rules(documents, host_index, owners)
@@ -91,7 +91,7 @@ def check_http_routes(
 
 
 def _check_shadowed_rules(
-    documents: Sequence[RouteDocument], host_index: HostIndex, owners: VirtualServiceHostOwners
+    documents: Sequence[HttpOrGrpcRoute], host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> Iterator[HttpRouteFinding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
     scopes_by_host: dict[str, dict[int, RouteListenerScope]] = {}
@@ -106,8 +106,8 @@ def _check_shadowed_rules(
                 is None
             ):
                 scopes_by_host.setdefault(host, {})[number] = scope
-    reachable: set[_MatchPosition] = set()
-    shadowed: dict[_MatchPosition, str] = {}
+    reachable: set[_RouteRuleMatchIndexes] = set()
+    shadowed: dict[_RouteRuleMatchIndexes, str] = {}
     for group in dict.fromkeys(tuple(scopes.items()) for scopes in scopes_by_host.values()):
         rules = []
         for number, scope in group:
@@ -129,13 +129,13 @@ def _check_shadowed_rules(
             yield Severity.WARNING, documents[position[0]], path, message, "remove one of them"
 
 
-def _single_rule_routes(document: RouteDocument) -> Iterator[RouteDocument]:
+def _single_rule_routes(document: HttpOrGrpcRoute) -> Iterator[HttpOrGrpcRoute]:
     """Yield one copy of the route for each of its rules."""
     for rule in document.spec.rules:
         yield document.model_copy(update={"spec": document.spec.model_copy(update={"rules": (rule,)})})
 
 
-def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> Iterator[HttpRouteFinding]:
+def _check_parents_and_hosts(document: HttpOrGrpcRoute, host_index: HostIndex) -> Iterator[HttpRouteFinding]:
     spec = document.spec
     namespace = document.metadata.namespace or ""
     if not spec.parent_refs:
@@ -176,13 +176,13 @@ def _check_parents_and_hosts(document: RouteDocument, host_index: HostIndex) -> 
             )
 
 
-def _with_only_parent(document: RouteDocument, parent: ParentRefPart) -> RouteDocument:
+def _with_only_parent(document: HttpOrGrpcRoute, parent: ParentRefPart) -> HttpOrGrpcRoute:
     """Return a copy of the route that has only this parent."""
     return document.model_copy(update={"spec": document.spec.model_copy(update={"parent_refs": (parent,)})})
 
 
 def _check_backend(
-    document: RouteDocument,
+    document: HttpOrGrpcRoute,
     backend: BackendRefPart,
     field_path: str,
     host_index: HostIndex,

@@ -19,7 +19,7 @@ _MAX_CONDITIONS = 6
 _MAX_COMPARED_SETS = 50
 """The most earlier condition sets on the same headers that are compared one by one."""
 _REGEX_METACHARACTERS = frozenset("\\.^$|?*+()[]{}")
-MatchConditions = frozenset[tuple[str, HeaderOrQueryMatch]]
+NonPathRouteConditions = frozenset[tuple[str, HeaderOrQueryMatch]]
 
 
 @dataclass(slots=True)
@@ -65,8 +65,8 @@ class MatchIndex:
     """An index of the matches added so far."""
 
     def __init__(self) -> None:
-        self._paths: dict[tuple[MatchConditions, bool], _SeenPathMatches] = {}
-        self._inexact_sets: dict[frozenset[tuple[str, str]], dict[MatchConditions, None]] = {}
+        self._paths: dict[tuple[NonPathRouteConditions, bool], _SeenPathMatches] = {}
+        self._inexact_sets: dict[frozenset[tuple[str, str]], dict[NonPathRouteConditions, None]] = {}
 
     def add(self, match: Match, manifest_location: str) -> None:
         """Add a match. `manifest_location` is its location in the manifest."""
@@ -92,9 +92,9 @@ class MatchIndex:
                     return location
         return ""
 
-    def _implied_sets(self, conditions: MatchConditions) -> Iterator[MatchConditions]:
+    def _implied_sets(self, conditions: NonPathRouteConditions) -> Iterator[NonPathRouteConditions]:
         """Yield the condition sets that are true whenever `conditions` is true."""
-        for subset in _subsets(conditions):
+        for subset in _condition_subsets(conditions):
             yield subset
             for earlier in self._inexact_sets.get(_condition_kinds_and_names(subset), ()):
                 if earlier != subset and all(
@@ -103,7 +103,7 @@ class MatchIndex:
                     yield earlier
 
 
-def _conditions(match: Match) -> MatchConditions:
+def _conditions(match: Match) -> NonPathRouteConditions:
     """Return a match's conditions other than the path. An excluded listener is also a condition."""
     applies_by_listener = {"egress": match.on_egress_listener, "public": match.on_public_listener}
     excluded_listeners = [
@@ -130,11 +130,11 @@ def _conditions(match: Match) -> MatchConditions:
     )
 
 
-def _condition_kinds_and_names(conditions: MatchConditions) -> frozenset[tuple[str, str]]:
+def _condition_kinds_and_names(conditions: NonPathRouteConditions) -> frozenset[tuple[str, str]]:
     return frozenset((kind, condition.name) for kind, condition in conditions)
 
 
-def _subsets(conditions: MatchConditions) -> Iterator[MatchConditions]:
+def _condition_subsets(conditions: NonPathRouteConditions) -> Iterator[NonPathRouteConditions]:
     """Yield subsets of the conditions, starting with the empty set."""
     sizes = range(len(conditions) + 1) if len(conditions) <= _MAX_CONDITIONS else (0, 1, 2, len(conditions))
     for size in sizes:

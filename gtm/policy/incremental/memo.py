@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar, TypeVarTuple, cast
 
 from gtm.model.document_base import Part
 from gtm.policy.incremental.tracking import (
-    MemoTable,
+    TrackedLookupTable,
     flatten_memo_arguments,
     invalidated_lookups,
     track_lookups,
@@ -23,25 +23,27 @@ Key = TypeVar("Key", bound=Hashable)
 GroupKeyT = TypeVar("GroupKeyT", bound=Hashable)
 Item = TypeVar("Item")
 FunctionArguments = TypeVarTuple("FunctionArguments")
-_MemoizedCalls = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
+_LastCallByFunctionAndName = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
 _ABSENT = object()
 
 
-class _MapState(NamedTuple):
+class _MapItemsCache(NamedTuple):
     """The state of one `map_items` call: the result for each item, and the table lookups behind it."""
 
-    input_items: MemoTable
-    result_by_item: MemoTable
+    input_items: TrackedLookupTable
+    result_by_item: TrackedLookupTable
     lookups_by_item: Mapping[Hashable, frozenset[Hashable]]
 
 
 class Memo:
     """The cached calls of one translation. `previous_calls` is never modified; unused entries are dropped."""
 
-    def __init__(self, previous_calls: _MemoizedCalls | None = None) -> None:
-        self._calls: _MemoizedCalls = {}
+    def __init__(self, previous_calls: _LastCallByFunctionAndName | None = None) -> None:
+        self._calls: _LastCallByFunctionAndName = {}
         self._previous_calls = previous_calls or {}
-        self._changes: dict[tuple[int, int], tuple[MemoTable, MemoTable, set[Hashable]]] = {}
+        self._changes: dict[
+            tuple[int, int], tuple[TrackedLookupTable, TrackedLookupTable, set[Hashable]]
+        ] = {}
         """Changed keys by the ids of two tables. Each entry holds both tables so that the ids stay unique."""
 
     def next_generation(self) -> "Memo":
@@ -88,11 +90,11 @@ class Memo:
         function must not rely on the order of those dicts or keep a reference to them.
         """
         flat_arguments = tuple(flatten_memo_arguments(arguments))
-        table = cast("MemoTable", items)
+        table = cast("TrackedLookupTable", items)
         previous_arguments, previous_state = self._previous_calls.get(
-            (function, cache_name), (flat_arguments, _MapState({}, {}, {}))
+            (function, cache_name), (flat_arguments, _MapItemsCache({}, {}, {}))
         )
-        before = cast("_MapState", previous_state)
+        before = cast("_MapItemsCache", previous_state)
         stale = self._changed_keys(before.input_items, table) | self._invalidated_items(
             before, previous_arguments, flat_arguments
         )
@@ -110,9 +112,11 @@ class Memo:
         *arguments: *FunctionArguments,
     ) -> Mapping[GroupKeyT, Mapping[Key, Result]]:
         """Like `map_items`, for a function that returns values by group. The result is by group and item."""
-        new = cast("Mapping[Hashable, MemoTable]", self.map_items(function, items, *arguments))
+        new = cast("Mapping[Hashable, TrackedLookupTable]", self.map_items(function, items, *arguments))
         _, cached = self._previous_calls.get((function, Memo.map_grouped), ((), ({}, {})))
-        old, before = cast("tuple[Mapping[Hashable, MemoTable], Mapping[Hashable, MemoTable]]", cached)
+        old, before = cast(
+            "tuple[Mapping[Hashable, TrackedLookupTable], Mapping[Hashable, TrackedLookupTable]]", cached
+        )
         touched: dict[Hashable, dict[Hashable, object]] = {}
         for key in self._changed_keys(old, new):
             for group, value in {**dict.fromkeys(old.get(key, ()), _ABSENT), **new.get(key, {})}.items():
@@ -131,7 +135,7 @@ class Memo:
 
     def _invalidated_items(
         self,
-        previous_state: _MapState,
+        previous_state: _MapItemsCache,
         previous_arguments: Sequence[object],
         current_arguments: Sequence[object],
     ) -> set[Hashable]:
@@ -151,7 +155,7 @@ class Memo:
             }
         return invalidated
 
-    def _changed_keys(self, old: MemoTable, new: MemoTable) -> set[Hashable]:
+    def _changed_keys(self, old: TrackedLookupTable, new: TrackedLookupTable) -> set[Hashable]:
         """Return the keys that were added, removed or changed. Each pair of tables is compared once."""
         if old is new:
             return set()
@@ -165,16 +169,18 @@ class Memo:
             self._cache_changed_keys(old, new, changed)
         return self._changes[id(old), id(new)][2]
 
-    def _cache_changed_keys(self, old: MemoTable, new: MemoTable, changed_keys: set[Hashable]) -> None:
+    def _cache_changed_keys(
+        self, old: TrackedLookupTable, new: TrackedLookupTable, changed_keys: set[Hashable]
+    ) -> None:
         self._changes[id(old), id(new)] = old, new, changed_keys
 
 
 def _recompute(
-    cached_state: _MapState,
+    cached_state: _MapItemsCache,
     stale_keys: set[Hashable],
     function: Callable[..., object],
     arguments: Sequence[object],
-) -> tuple[_MapState, set[Hashable]]:
+) -> tuple[_MapItemsCache, set[Hashable]]:
     """Recompute the stale items. Return the new state and the items whose results changed."""
     item_lookups: list[Hashable] = []
     table_numbers = count()
@@ -191,10 +197,12 @@ def _recompute(
             lookups[key] = frozenset(item_lookups)
             item_lookups.clear()
     results, changed = _copy_with_updates(cached_state.result_by_item, new_results)
-    return _MapState(cached_state.input_items, results, lookups), changed
+    return _MapItemsCache(cached_state.input_items, results, lookups), changed
 
 
-def _copy_with_updates(cached_results: MemoTable, updates: MemoTable) -> tuple[MemoTable, set[Hashable]]:
+def _copy_with_updates(
+    cached_results: TrackedLookupTable, updates: TrackedLookupTable
+) -> tuple[TrackedLookupTable, set[Hashable]]:
     """Return the table with `updates` applied (None deletes) and the changed keys. Reuse equal objects."""
     if not cached_results:
         initial = {key: value for key, value in updates.items() if value is not None}

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from gtm.model.document.index import TrackedTables
 
-MemoTable = Mapping[Hashable, object]
+TrackedLookupTable = Mapping[Hashable, object]
 
 
 class _MemoTableDependency(NamedTuple):
@@ -45,7 +45,7 @@ def track_lookups(argument: object, recorded_lookups: list[Hashable], table_numb
 
 
 def invalidated_lookups(
-    table_number: int, old: MemoTable, new: MemoTable, changed_keys: set[Hashable]
+    table_number: int, old: TrackedLookupTable, new: TrackedLookupTable, changed_keys: set[Hashable]
 ) -> Iterator[Hashable]:
     """Yield the lookups in table `table_number` whose result may differ because of `changed_keys`."""
     yield from changed_keys
@@ -55,10 +55,12 @@ def invalidated_lookups(
         yield _MemoTableDependency(table_number, "any")
 
 
-class _TrackingMapping(MemoTable):
+class _TrackingMapping(TrackedLookupTable):
     """Records keys without their table. That is cheap, and at worst causes extra recomputation."""
 
-    def __init__(self, table: MemoTable, recorded_lookups: list[Hashable], table_number: int) -> None:
+    def __init__(
+        self, table: TrackedLookupTable, recorded_lookups: list[Hashable], table_number: int
+    ) -> None:
         self._table = table
         self._record_lookup = recorded_lookups.append
         self._contents_dependency = _MemoTableDependency(table_number, "all")

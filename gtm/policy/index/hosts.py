@@ -20,7 +20,7 @@ from gtm.model.document import (
 )
 from gtm.model.document.gateway import AcceptedHost
 from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, BackendRefPart
-from gtm.model.document.gateway_api.reference_grant import Grant
+from gtm.model.document.gateway_api.reference_grant import CrossNamespaceGrant
 from gtm.model.document.index import Rank, TrackedTables, key_by_rank, sort_by_rank
 from gtm.model.ids import PortNumber, ServiceKey
 from gtm.model.traffic import DestinationPort
@@ -80,7 +80,7 @@ class HostIndex(TrackedTables):
     """The selector of each Gateway, by `namespace/name`. As in Istio, equal selectors mean the same proxy."""
     backend_by_unowned_host: Mapping[str, ServiceKey] = field(default_factory=dict)
     hosts_without_backend: frozenset[str] = frozenset()
-    grants: frozenset[Grant] = frozenset()
+    grants: frozenset[CrossNamespaceGrant] = frozenset()
     non_http_ports: Mapping[ServiceKey, frozenset[int]] = field(default_factory=dict)
     """The ports of each service that aren't HTTP."""
     ranked_services_by_gateway_port: Mapping[int, Sequence[tuple[int, ServiceKey]]] = field(
@@ -165,7 +165,9 @@ class HostIndex(TrackedTables):
     def may_refer(self, document: IstioOrGatewayApiRoute, key: ServiceKey) -> bool:
         """Return whether a route may refer to a service, existing or not. External hosts need no grant."""
         namespace = document.metadata.namespace or ""
-        grants = (Grant(document.kind, namespace, key.namespace, name) for name in ("", key.name))
+        grants = (
+            CrossNamespaceGrant(document.kind, namespace, key.namespace, name) for name in ("", key.name)
+        )
         return key.namespace == namespace or "." in key.name or any(grant in self.grants for grant in grants)
 
     def is_catch_all_without_backend(self, document: IstioOrGatewayApiRoute) -> bool:

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from gtm.model.ids import ClusterName
 from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 
-ClusterServiceExports = Sequence[tuple[ClusterName, Export]]
+ServiceExportsByAge = Sequence[tuple[ClusterName, Export]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +34,7 @@ class MergedExport:
     conflicts: tuple[ExportConflict, ...]
 
 
-def sort_exports_by_age(exports: Mapping[ClusterName, Export]) -> ClusterServiceExports:
+def sort_exports_by_age(exports: Mapping[ClusterName, Export]) -> ServiceExportsByAge:
     """Sort exports oldest first."""
     return sorted(exports.items(), key=lambda item: (item[1].since, item[0]))
 
@@ -52,7 +52,7 @@ def merge_exports(exports: Mapping[ClusterName, Export]) -> MergedExport:
 
 
 def _merge_ports(
-    exports_by_age: ClusterServiceExports,
+    exports_by_age: ServiceExportsByAge,
 ) -> tuple[tuple[ExportedPort, ...], tuple[ExportConflict, ...]]:
     merged: list[tuple[ClusterName, ExportedPort]] = []
     clashes: list[str] = []
@@ -101,7 +101,7 @@ def _format_port(port: ExportedPort) -> str:
     return f"{port.name or 'unnamed'} {port.port}/{port.transport}{app_protocol}"
 
 
-def _property_conflicts(exports_by_age: ClusterServiceExports) -> Iterator[ExportConflict]:
+def _property_conflicts(exports_by_age: ServiceExportsByAge) -> Iterator[ExportConflict]:
     oldest_cluster, oldest_export = exports_by_age[0]
 
     def timeout(export: Export) -> int:

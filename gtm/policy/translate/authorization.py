@@ -34,9 +34,9 @@ from gtm.model.document.istio.security import (
 from gtm.model.security import (
     ALWAYS,
     NEVER,
+    AccessCondition,
     AccessPolicy,
     AttributeMatch,
-    Condition,
     JwtIssuer,
     RequestAttribute,
     ServiceSecurity,
@@ -61,9 +61,9 @@ from gtm.settings.validation_errors import suggest_name
 
 _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
 """Claims with space-delimited values (RFC 8693, section 4.2, and an Istio convention)."""
-Policy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
+IstioSecurityPolicy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
 SelectingDocumentT = TypeVar("SelectingDocumentT", bound=SelectingDocument)
-SecurityFinding = tuple[Policy, str, str, str]
+SecurityFinding = tuple[IstioSecurityPolicy, str, str, str]
 """Resource, path, message, hint."""
 
 
@@ -207,7 +207,7 @@ def _access_policy(policy: AuthorizationPolicy, service: GlobalService) -> Acces
     return AccessPolicy(f"{namespace}/{policy.metadata.name}", when)
 
 
-def _rule_condition(rule: AccessRulePart, policy_namespace: str, service_port: int) -> Condition:
+def _rule_condition(rule: AccessRulePart, policy_namespace: str, service_port: int) -> AccessCondition:
     sources = [_source_condition(entry.source, policy_namespace) for entry in rule.source]
     operations = [_operation_condition(entry.operation, service_port) for entry in rule.to]
     return all_of_conditions(
@@ -219,14 +219,14 @@ def _rule_condition(rule: AccessRulePart, policy_namespace: str, service_port: i
     )
 
 
-ConditionBuilder = Callable[[str], Condition]
-_peer_address: ConditionBuilder = partial(AttributeMatch, RequestAttribute.PEER_ADDRESS, "exact")
-_client_address: ConditionBuilder = partial(AttributeMatch, RequestAttribute.CLIENT_ADDRESS, "exact")
+RbacConditionBuilder = Callable[[str], AccessCondition]
+_peer_address: RbacConditionBuilder = partial(AttributeMatch, RequestAttribute.PEER_ADDRESS, "exact")
+_client_address: RbacConditionBuilder = partial(AttributeMatch, RequestAttribute.CLIENT_ADDRESS, "exact")
 
 
 def _include_exclude(
-    values: Sequence[str], not_values: Sequence[str], to_condition: ConditionBuilder
-) -> Iterator[Condition]:
+    values: Sequence[str], not_values: Sequence[str], to_condition: RbacConditionBuilder
+) -> Iterator[AccessCondition]:
     """Yield conditions that match one of `values` and none of `not_values`.
 
     An empty list adds no condition.
@@ -237,7 +237,7 @@ def _include_exclude(
         yield negate_condition(any_of_conditions(to_condition(value) for value in not_values))
 
 
-def _source_condition(source: SourcePart, policy_namespace: str) -> Condition:
+def _source_condition(source: SourcePart, policy_namespace: str) -> AccessCondition:
     account = partial(match_service_account, policy_namespace)
     return all_of_conditions(
         [
@@ -254,7 +254,7 @@ def _source_condition(source: SourcePart, policy_namespace: str) -> Condition:
     )
 
 
-def _operation_condition(operation: OperationPart, service_port: int) -> Condition:
+def _operation_condition(operation: OperationPart, service_port: int) -> AccessCondition:
     return all_of_conditions(
         [
             *_include_exclude(operation.hosts, operation.not_hosts, match_host),
@@ -269,7 +269,7 @@ def _operation_condition(operation: OperationPart, service_port: int) -> Conditi
     )
 
 
-def _when_condition(when: WhenPart, policy_namespace: str, service_port: int) -> Condition:
+def _when_condition(when: WhenPart, policy_namespace: str, service_port: int) -> AccessCondition:
     return all_of_conditions(
         _include_exclude(
             when.values, when.not_values, _condition_builder(when.key, policy_namespace, service_port)
@@ -277,9 +277,9 @@ def _when_condition(when: WhenPart, policy_namespace: str, service_port: int) ->
     )
 
 
-def _condition_builder(condition_key: str, policy_namespace: str, service_port: int) -> ConditionBuilder:
+def _condition_builder(condition_key: str, policy_namespace: str, service_port: int) -> RbacConditionBuilder:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
-    builder_by_key: dict[str, ConditionBuilder] = {
+    builder_by_key: dict[str, RbacConditionBuilder] = {
         "source.ip": _peer_address,
         "remote.ip": _client_address,
         "source.namespace": match_namespace,
@@ -310,7 +310,7 @@ def check_security_policies(
     """
     own_domains = {cluster.spec.trust_domain for cluster in clusters}
     federated_domains = {federation.spec.trust_domain for federation in federations} - own_domains
-    documents: list[Policy] = [*policies, *request_authentications]
+    documents: list[IstioSecurityPolicy] = [*policies, *request_authentications]
     policy_index = by_target(policies)
     jwt_index = by_target(request_authentications)
     service_namespaces = {service.service.namespace for service in services}
@@ -341,7 +341,9 @@ def _deny_all_tcp_caveat(services: Iterable[GlobalService]) -> str:
     return ""
 
 
-def _check_gateway_policy_reach(document: Policy, service_namespaces: set[str]) -> Iterator[SecurityFinding]:
+def _check_gateway_policy_reach(
+    document: IstioSecurityPolicy, service_namespaces: set[str]
+) -> Iterator[SecurityFinding]:
     """Report a namespace's gateway policy that also affects others, since all share the public listener."""
     namespace = document.metadata.namespace or ""
     if namespace in service_namespaces and (affected := sorted(service_namespaces - {namespace})):

@@ -3,10 +3,10 @@
 
 import re
 
-from gtm.model.security import NEVER, AttributeMatch, Condition, RequestAttribute, all_of_conditions
+from gtm.model.security import NEVER, AccessCondition, AttributeMatch, RequestAttribute, all_of_conditions
 
 
-def match_header(name: str, value_pattern: str) -> Condition:
+def match_header(name: str, value_pattern: str) -> AccessCondition:
     # Envoy exposes the Host header only as :authority.
     if name in {"host", ":authority"}:
         return match_host(value_pattern)
@@ -17,7 +17,7 @@ def match_header(name: str, value_pattern: str) -> Condition:
     )
 
 
-def match_method(value_pattern: str) -> Condition:
+def match_method(value_pattern: str) -> AccessCondition:
     # Ignore case, as Istio does: a rule that denies `delete` must also deny DELETE.
     return AttributeMatch(
         RequestAttribute.HEADER, "regex", f"(?i:{_glob_to_regex(value_pattern, '.*')})", (":method",)
@@ -50,7 +50,7 @@ def _glob_to_regex(value_pattern: str, wildcard_regex: str) -> str:
     )
 
 
-def match_principal(value_pattern: str) -> Condition:
+def match_principal(value_pattern: str) -> AccessCondition:
     if "*" not in value_pattern:
         return AttributeMatch(RequestAttribute.IDENTITY, "exact", f"spiffe://{value_pattern}")
     # Identities are joined with commas, so a wildcard must not match across a comma.
@@ -59,7 +59,7 @@ def match_principal(value_pattern: str) -> Condition:
     )
 
 
-def match_namespace(value_pattern: str) -> Condition:
+def match_namespace(value_pattern: str) -> AccessCondition:
     return AttributeMatch(
         RequestAttribute.IDENTITY,
         "regex",
@@ -67,13 +67,13 @@ def match_namespace(value_pattern: str) -> Condition:
     )
 
 
-def match_trust_domain(value_pattern: str) -> Condition:
+def match_trust_domain(value_pattern: str) -> AccessCondition:
     return AttributeMatch(
         RequestAttribute.IDENTITY, "regex", f"spiffe://{_glob_to_regex(value_pattern, '[^/,]*')}/[^,]*"
     )
 
 
-def match_service_account(default_namespace: str, value_pattern: str) -> Condition:
+def match_service_account(default_namespace: str, value_pattern: str) -> AccessCondition:
     namespace, slash, account = value_pattern.rpartition("/")
     pattern = re.escape(namespace if slash else default_namespace)
     return AttributeMatch(
@@ -81,7 +81,7 @@ def match_service_account(default_namespace: str, value_pattern: str) -> Conditi
     )
 
 
-def match_request_principal(value_pattern: str) -> Condition:
+def match_request_principal(value_pattern: str) -> AccessCondition:
     """Split at the last slash, like Istio. A URL issuer needs `https://issuer/*`, not `https://issuer*`."""
     issuer, slash, subject = value_pattern.rpartition("/")
     if not slash:
@@ -101,7 +101,7 @@ def match_request_principal(value_pattern: str) -> Condition:
     )
 
 
-def match_host(value_pattern: str) -> Condition:
+def match_host(value_pattern: str) -> AccessCondition:
     return AttributeMatch(
         RequestAttribute.HEADER,
         "regex",
@@ -110,7 +110,7 @@ def match_host(value_pattern: str) -> Condition:
     )
 
 
-def match_path(value_pattern: str) -> Condition:
+def match_path(value_pattern: str) -> AccessCondition:
     if "{" not in value_pattern:
         return match_string(RequestAttribute.PATH, value_pattern, ())
     parts = re.split(r"(\{\*\*\}|\{\*\})", value_pattern)

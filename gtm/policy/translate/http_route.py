@@ -51,7 +51,7 @@ from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import SCHEME_PORTS, HostIndex, host_breadth, hosts_of
 from gtm.policy.translate.virtual_service_owners import NO_OWNERS, VirtualServiceHostOwners
 
-RouteDocument = HTTPRoute | GRPCRoute
+HttpOrGrpcRoute = HTTPRoute | GRPCRoute
 HttpOrGrpcRulePart = HttpRouteRulePart | GrpcRouteRulePart
 _ANY_NAME = "[^/]+"
 """A regex for any gRPC service or method name."""
@@ -84,12 +84,12 @@ class RouteListenerScope(NamedTuple):
         )
 
 
-_RouteWithHostScopes = tuple[RouteDocument, dict[str, RouteListenerScope]]
+_RouteWithHostScopes = tuple[HttpOrGrpcRoute, dict[str, RouteListenerScope]]
 """A route, and the traffic that it applies to for each authority of one service."""
 
 
 def route_rules(
-    routes_by_age: Ranked[RouteDocument],
+    routes_by_age: Ranked[HttpOrGrpcRoute],
     host_index: HostIndex,
     owners: VirtualServiceHostOwners = NO_OWNERS,
     memo: Memo | None = None,
@@ -104,7 +104,7 @@ def route_rules(
 
 
 def _attachments(
-    document: RouteDocument, host_index: HostIndex, owners: VirtualServiceHostOwners
+    document: HttpOrGrpcRoute, host_index: HostIndex, owners: VirtualServiceHostOwners
 ) -> dict[ServiceKey, _RouteWithHostScopes]:
     attachments: dict[ServiceKey, _RouteWithHostScopes] = {}
     if not document.spec.rules:
@@ -141,7 +141,7 @@ def _service_rules(
 
 
 def route_attachments(
-    document: RouteDocument, host_index: HostIndex
+    document: HttpOrGrpcRoute, host_index: HostIndex
 ) -> Iterator[tuple[ServiceKey, str, RouteListenerScope]]:
     """Yield each service and authority that a route attaches to, with the traffic that it applies to."""
     namespace = document.metadata.namespace or ""
@@ -172,7 +172,7 @@ def route_attachments(
 
 
 def translate_route(
-    document: RouteDocument, scope: RouteListenerScope, host_index: HostIndex
+    document: HttpOrGrpcRoute, scope: RouteListenerScope, host_index: HostIndex
 ) -> Iterator[HttpRoutingRule]:
     """Translate a route into one rule per match."""
     rules: Sequence[HttpOrGrpcRulePart] = document.spec.rules
@@ -267,7 +267,7 @@ def _grpc_path(match: MethodMatchPart) -> TextMatch:
 
 
 def _rule(
-    document: RouteDocument, rule_index: int, matched_prefix: str, match: Match, host_index: HostIndex
+    document: HttpOrGrpcRoute, rule_index: int, matched_prefix: str, match: Match, host_index: HostIndex
 ) -> HttpRoutingRule:
     rule = document.spec.rules[rule_index]
     filters = {route_filter.type: route_filter for route_filter in rule.filters}
@@ -315,7 +315,7 @@ def _rule(
     )
 
 
-def _session(document: RouteDocument, rule_index: int) -> Session | None:
+def _session(document: HttpOrGrpcRoute, rule_index: int) -> Session | None:
     rule = document.spec.rules[rule_index]
     if (session := rule.session_persistence) is None:
         return None
@@ -428,7 +428,7 @@ def _retry(rule: HttpRouteRulePart) -> Retry | None:
 
 
 def _mirrors(
-    filters: Sequence[FilterPart], document: RouteDocument, host_index: HostIndex
+    filters: Sequence[FilterPart], document: HttpOrGrpcRoute, host_index: HostIndex
 ) -> Iterator[Mirror]:
     for route_filter in filters:
         mirror = route_filter.request_mirror

@@ -199,11 +199,11 @@ def specs_of(binding: QuotaSpecBinding, mixer: MixerResources) -> Iterator[Quota
     )
 
 
-def refers_to(reference: str, default_namespace: str, name_and_namespace: tuple[str, str]) -> bool:
+def refers_to(dotted_mixer_name: str, default_namespace: str, name_and_namespace: tuple[str, str]) -> bool:
     """Return whether `name`, `name.kind` or `name.kind.namespace`, read in `default_namespace`, refers to
     `name_and_namespace`.
     """
-    name, _, rest = reference.partition(".")
+    name, _, rest = dotted_mixer_name.partition(".")
     return (name, rest.partition(".")[2] or default_namespace) == name_and_namespace
 
 

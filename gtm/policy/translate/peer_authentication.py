@@ -11,7 +11,7 @@ from itertools import islice
 
 from gtm.model.document import AuthorizationPolicy, DestinationRule, GlobalService, PeerAuthentication
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE, index_rules_by_host
-from gtm.model.document.istio.security import Mode
+from gtm.model.document.istio.security import PeerMtlsMode
 from gtm.policy.translate.authorization import by_target, selects_service
 
 _PLAINTEXT_MODES = frozenset({"PERMISSIVE", "DISABLE"})
@@ -23,7 +23,7 @@ PeerAuthenticationFinding = tuple[PeerAuthentication, str, str, str]
 class EffectiveMtls:
     """The effective mTLS mode of a port, and the resource and field that set it."""
 
-    mode: Mode
+    mode: PeerMtlsMode
     document: PeerAuthentication
     field_path: str
 
@@ -88,7 +88,7 @@ def _oldest_per_scope(
 
 def _port_modes(
     service: GlobalService, port: int, document: PeerAuthentication
-) -> Iterator[tuple[str, Mode]]:
+) -> Iterator[tuple[str, PeerMtlsMode]]:
     """Yield a resource's modes for a port, most specific first. Port-level modes require a selector."""
     ports = document.spec.port_level_mtls if _has_selector(document) else {}
     if port in ports:

@@ -10,22 +10,22 @@ import re
 
 from gtm.model.document import GlobalService
 from gtm.model.document.rate_limits import EachClientPart, LimitedRequestsPart, RateLimitPart
-from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceLimits
+from gtm.model.rate_limit import ADDRESS, RateLimitRule, ServiceRateLimits
 from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
 from gtm.policy.translate.virtual_service import translate_string_match
 
 
 def translate_rate_limits(
     document: GlobalService, gateway_count: int, extra_limits: tuple[RateLimitRule, ...] = ()
-) -> ServiceLimits:
+) -> ServiceRateLimits:
     """Return a service's limits at each of its `gateway_count` gateways, followed by the limits in
     `extra_limits`.
     """
     settings = document.spec.rate_limits
     if settings is None:
-        return ServiceLimits(limits=extra_limits)
+        return ServiceRateLimits(limits=extra_limits)
     limits = tuple(_limit(rule, frozenset(settings.sides), max(gateway_count, 1)) for rule in settings.rules)
-    return ServiceLimits(
+    return ServiceRateLimits(
         limits=(*limits, *extra_limits),
         response_status=settings.status,
         response_headers=tuple(sorted(settings.headers.items())),

@@ -210,22 +210,24 @@ def _intern(telemetry: ServiceTelemetry) -> ServiceTelemetry:
 
 
 def _settings_for(
-    documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
+    documents_widest_first: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> ServiceListenerTelemetry:
     configured = set[LogOrMetrics]()
     active = set[LogOrMetrics]()
-    for log, is_enabled in _logs(documents, providers, listener_mode):
+    for log, is_enabled in _logs(documents_widest_first, providers, listener_mode):
         configured.add(log)
         if is_enabled:
             active.add(log)
-    metrics = _metrics(documents, providers, listener_mode, providers.prometheus_provider_names)
+    metrics = _metrics(documents_widest_first, providers, listener_mode, providers.prometheus_provider_names)
     if metrics is not None:
         configured.add(Metrics(metrics=metrics))
         if metrics:
             active.add(Metrics(metrics=metrics))
     configured.discard(Metrics(metrics=()))
     for reporter, mode in _REPORTERS[listener_mode].items():
-        enabled = _metrics(documents, providers, mode, providers.istio_metrics_provider_names) or ()
+        enabled = (
+            _metrics(documents_widest_first, providers, mode, providers.istio_metrics_provider_names) or ()
+        )
         if standard := tuple(metric for metric in enabled if metric.name in _ISTIO_METRICS):
             record = IstioMetrics(reporter=reporter, metrics=standard)
             configured.add(record)
@@ -233,7 +235,7 @@ def _settings_for(
     return ServiceListenerTelemetry(
         declared_logs_and_metrics=frozenset(configured),
         enabled_logs_and_metrics=frozenset(active),
-        sampling=_sampling(documents, providers, listener_mode),
+        sampling=_sampling(documents_widest_first, providers, listener_mode),
     )
 
 
@@ -246,12 +248,12 @@ def _provider_names(refs: Iterable[ProviderRefPart]) -> tuple[str, ...]:
 
 
 def _logs(
-    documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
+    documents_widest_first: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
 ) -> Iterator[tuple[Log, bool]]:
     """Yield (log, enabled). The most specific provider list, filter and `disabled` setting win."""
     names = providers.default_log_providers
     entry_by_provider: dict[str, AccessLoggingPart] = {}
-    for document in documents:
+    for document in documents_widest_first:
         listed = [entry for entry in document.spec.access_logging if entry.providers]
         names = (
             tuple(dict.fromkeys(name for entry in listed for name in _provider_names(entry.providers)))
@@ -267,10 +269,12 @@ def _logs(
             yield log, not entry_by_provider[name].disabled
 
 
-def _sampling(documents: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode) -> Sampling:
+def _sampling(
+    documents_widest_first: Sequence[Telemetry], providers: Providers, listener_mode: WorkloadMode
+) -> Sampling:
     entries = [
         entry
-        for document in documents
+        for document in documents_widest_first
         for entry in document.spec.tracing
         if _applies_to(entry.match.mode, listener_mode)
     ]
@@ -311,7 +315,7 @@ def _span_tag(name: str, tag: CustomTagPart) -> SpanTag:
 
 
 def _metrics(
-    documents: Sequence[Telemetry],
+    documents_widest_first: Sequence[Telemetry],
     providers: Providers,
     listener_mode: WorkloadMode,
     provider_name_filter: frozenset[str],
@@ -320,7 +324,7 @@ def _metrics(
     selected_providers = providers.default_metrics_providers
     overrides: list[MetricOverridePart] = []
     is_configured = False
-    for entry in (entry for document in documents for entry in document.spec.metrics):
+    for entry in (entry for document in documents_widest_first for entry in document.spec.metrics):
         selected_providers = _provider_names(entry.providers) or selected_providers
         is_configured = True
         overrides += [

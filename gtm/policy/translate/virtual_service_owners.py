@@ -30,7 +30,7 @@ class HostOwner(NamedTuple):
     merged_documents: tuple[VirtualService, ...] = ()
 
 
-class _HostClaim(NamedTuple):
+class _VirtualServiceHostClaim(NamedTuple):
     """A VirtualService's claim on an authority, through its most specific matching host.
 
     It can be for internal callers, for public clients of `gateway_pod_selectors`, or name no gateway.
@@ -48,7 +48,7 @@ class _HostClaim(NamedTuple):
 class VirtualServiceHostOwners(TrackedTables):
     """The claims on each authority, which determine its owners for internal callers and public clients."""
 
-    claims_by_authority: Mapping[str, Mapping[Rank, _HostClaim]] = field(default_factory=dict)
+    claims_by_authority: Mapping[str, Mapping[Rank, _VirtualServiceHostClaim]] = field(default_factory=dict)
 
     def _owners_by_listener(self, authority: str) -> tuple[VirtualService | None, VirtualService | None]:
         """Return the owner for internal callers and the owner for public clients."""
@@ -79,7 +79,7 @@ class VirtualServiceHostOwners(TrackedTables):
     def _merged_with_owner(self, authority: str) -> tuple[VirtualService, ...]:
         return owner.merged_documents if (owner := self._gateway_owner(authority)) else ()
 
-    def _sorted_claims(self, authority: str) -> list[_HostClaim]:
+    def _sorted_claims(self, authority: str) -> list[_VirtualServiceHostClaim]:
         claims = self.claims_by_authority.get(authority, {})
         if len(claims) > 1:
             return sorted(sort_by_rank(claims), key=lambda claim: claim.host_breadth)
@@ -178,15 +178,15 @@ def _traffic_scope(document: VirtualService) -> tuple[bool, bool, bool]:
     )
 
 
-def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _HostClaim]:
+def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _VirtualServiceHostClaim]:
     internal, public, has_no_gateway = _traffic_scope(document)
     listeners = host_index.attached_listeners(document) if public else []
     gateway_selectors = host_index.gateway_selectors_of(document) if public else frozenset()
-    claims: dict[str, _HostClaim] = {}
+    claims: dict[str, _VirtualServiceHostClaim] = {}
     if not document.spec.http:
         return claims
     for host in sorted(document.spec.hosts, key=host_breadth):
-        claim = _HostClaim(
+        claim = _VirtualServiceHostClaim(
             document,
             host_breadth(host),
             internal,

@@ -37,7 +37,7 @@ class FleetInputs:
     cluster_views: Mapping[ClusterName, ClusterView]
     traffic_sources: tuple[TrafficSource, ...]
     costs: CostMatrix
-    overrides: StoredOverridesByCluster
+    stored_overrides: StoredOverridesByCluster
     unreachable_by_caller_cluster: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     demand: DemandByCluster = field(default_factory=dict)
     ceilings: ClusterCeilings = field(default_factory=dict)
@@ -45,7 +45,12 @@ class FleetInputs:
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
         return service_inputs_of(
-            self.world, self.cluster_views, self.overrides, key, self.services[key], self.health_check_voters
+            self.world,
+            self.cluster_views,
+            self.stored_overrides,
+            key,
+            self.services[key],
+            self.health_check_voters,
         )
 
 
@@ -61,7 +66,7 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         cluster_views=cluster_views,
         traffic_sources=sources,
         costs=_cost_matrix(world, cluster_views, sources, previous),
-        overrides=previous.overrides
+        stored_overrides=previous.stored_overrides
         if previous is not None and world.overrides is previous.world.overrides
         else overrides_by_cluster(world),
         unreachable_by_caller_cluster=previous.unreachable_by_caller_cluster

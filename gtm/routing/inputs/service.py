@@ -145,7 +145,7 @@ def service_inputs_of(
     overrides: StoredOverridesByCluster,
     key: ServiceKey,
     resource: GlobalService,
-    health_check_voters: FleetTargetVoters | None = None,
+    precomputed_voters: FleetTargetVoters | None = None,
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
@@ -166,7 +166,7 @@ def service_inputs_of(
         drains = address_drains(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock
         )
-        service_votes = ServiceVotes(spec, health_check_voters or target_voters(world), votes, failed, drains)
+        service_votes = ServiceVotes(spec, precomputed_voters or target_voters(world), votes, failed, drains)
         destinations = (
             _external_gateways(service_votes, cluster_views, reports) | service_votes.target_destinations()
         )

@@ -21,7 +21,7 @@ from gtm.routing.inputs.cost_matrix import IntMatrix, columns_by_cost
 from gtm.routing.inputs.distance import TrafficSource
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.routing.shares.ranking import NumpyObjectArray, fallbacks_of
+from gtm.routing.shares.ranking import NumpyObjectArray, fallback_table_for
 from gtm.routing.shares.rounding import TOTAL, shares_of
 from gtm.routing.shares.strategies import allows_fast_path
 from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain_fallback, single_target
@@ -193,7 +193,7 @@ def group_uniform_sources(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
         ),
         usable_count_per_source=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
-        fallback_table=fallbacks_of(list(in_rotation), fleet),
+        fallback_table=fallback_table_for(list(in_rotation), fleet),
         excluded_by_access={
             access: {
                 name: candidates[name, access]

@@ -27,7 +27,7 @@ EVEN_STEPS = 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadLimits:
+class ClusterRpsLimits:
     """A cluster's limit, extra capacity from degraded endpoints, minimum and hard maximum, in requests/s."""
 
     soft_limit_rps: float
@@ -42,7 +42,7 @@ def load_limits_of(
     rps_per_endpoint: float,
     cluster_name: str,
     ramp_or_drain_percent: int,
-) -> LoadLimits:
+) -> ClusterRpsLimits:
     """Return a cluster's limits at this ramp or drain percentage."""
     counts = service.counts_by_cluster[cluster_name]
     target_rate = rps_per_endpoint * capacity.target_utilisation
@@ -52,7 +52,7 @@ def load_limits_of(
     max_rps = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     min_rps = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, max_rps)
-    return LoadLimits(
+    return ClusterRpsLimits(
         soft_limit_rps=limit,
         degraded_endpoints_rps=0.0
         if is_forced_up
@@ -63,7 +63,7 @@ def load_limits_of(
 
 
 def limit_scale_factor(
-    total_demand_rps: float, cluster_limits: Sequence[LoadLimits], *, equalize_utilization: bool
+    total_demand_rps: float, cluster_limits: Sequence[ClusterRpsLimits], *, equalize_utilization: bool
 ) -> float:
     """Return the factor by which all limits must grow to hold the demand, or 1 if they already do.
 
@@ -93,7 +93,7 @@ def limit_scale_factor(
 
 
 def cost_steps(
-    cluster_limits: Sequence[LoadLimits],
+    cluster_limits: Sequence[ClusterRpsLimits],
     solver_units_per_rps: float,
     limit_factor: float,
     *,

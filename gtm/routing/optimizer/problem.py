@@ -26,7 +26,7 @@ from gtm.routing.optimizer.load_cost import (
     OVER_CAP_COST,
     OVERLOAD_COST,
     PRIORITY_COST,
-    LoadLimits,
+    ClusterRpsLimits,
     cost_steps,
     limit_scale_factor,
     load_limits_of,
@@ -71,7 +71,7 @@ class FlowProblem:
     capacity: CapacityPart
     sources: Sequence[OptimizerSource] | SourcesWithSameClusters
     clusters: tuple[str, ...]
-    cluster_limits: Mapping[ClusterName, LoadLimits]
+    cluster_limits: Mapping[ClusterName, ClusterRpsLimits]
     solver_units_per_rps: float
     """Solver units for one request per second."""
     limit_factor: float
@@ -284,7 +284,7 @@ def _route(
 
 
 def _limit_reason(
-    this_cluster_limits: LoadLimits, cluster_name: str, load_rps: float, is_overloaded: bool
+    this_cluster_limits: ClusterRpsLimits, cluster_name: str, load_rps: float, is_overloaded: bool
 ) -> Because:
     if is_overloaded:
         percent = 10 * round(load_rps / max(this_cluster_limits.soft_limit_rps, 1e-9) * 10)
@@ -359,7 +359,7 @@ def _limits_by_cluster(
     capacity: CapacityPart,
     endpoint_rps_by_cluster: Mapping[str, float],
     sources: Sequence[OptimizerSource],
-) -> dict[str, LoadLimits]:
+) -> dict[str, ClusterRpsLimits]:
     percents: dict[str, int] = {}
     seen_kinds: set[SourceKind] = set()
     for source in sources:
@@ -380,7 +380,7 @@ def _solver_input(
     service: ServiceInputs,
     sources: Sequence[OptimizerSource],
     arc_costs: IntMatrix,
-    cluster_limits: Mapping[str, LoadLimits],
+    cluster_limits: Mapping[str, ClusterRpsLimits],
     solver_units_per_rps: float,
     limit_factor: float,
 ) -> FlowSolverInput:

@@ -151,12 +151,12 @@ class _CeilingPriceSearch:
     sufficient_price: int | None = None
     was_ever_exceeded: bool = False
 
-    def update(self, load: float, load_limit: float) -> bool:
+    def update(self, ceiling_usage: float, ceiling_limit: float) -> bool:
         """Choose the next price after a round, and return whether it differs from the current one."""
-        if load > load_limit * (1 + 1e-6):
+        if ceiling_usage > ceiling_limit * (1 + 1e-6):
             self.was_ever_exceeded = True
             self.too_low_price = max(self.too_low_price, self.current_price)
-            rise = int(STEP_MS * COST_PER_MS * min(4.0, load / load_limit)) + self.current_price
+            rise = int(STEP_MS * COST_PER_MS * min(4.0, ceiling_usage / ceiling_limit)) + self.current_price
             self.next_price = (
                 self.current_price + rise
                 if self.sufficient_price is None

@@ -15,7 +15,7 @@ from gtm.health.rotation_status import AccessPath
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import CandidateClusters, FallbackTier, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import CandidateClusters, ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.panic import is_below_half_healthy, is_in_panic
 from gtm.routing.shares.waterfall import panic_candidates
@@ -86,12 +86,12 @@ def _apply_group(
             ):
                 out_of_rotation.setdefault(place, {})[service.key] = candidate
             elif (
-                candidate.phase is RotationPhase.IN
+                candidate.phase is ClusterRotationPhase.IN
                 and candidate.allowed_share_percent
                 < least_ramped_by_place.get(place, candidate).allowed_share_percent
             ):
                 least_ramped_by_place[place] = candidate
-            elif candidate.phase is RotationPhase.IN:
+            elif candidate.phase is ClusterRotationPhase.IN:
                 least_ramped_by_place.setdefault(place, candidate)
     return [
         _exclude_unless_last(service, candidates, out_of_rotation, least_ramped_by_place)
@@ -163,11 +163,11 @@ def _is_out_for_own_reason(service: ServiceInputs, candidate: RoutingCandidate) 
     """Return whether a service is out of a cluster that exports it, for a reason other than its group."""
     if not service.counts_by_cluster[candidate.cluster].is_service_exported or candidate.because is None:
         return False
-    if candidate.phase is RotationPhase.HELD:
+    if candidate.phase is ClusterRotationPhase.HELD:
         absence = service.ledger.out.get(candidate.cluster_access)
         return absence is not None and absence.reason != Reason.GROUPED.value
-    return candidate.phase is RotationPhase.DRAINED or (
-        candidate.phase is RotationPhase.OUT and candidate.because.reason in OWN_REASONS
+    return candidate.phase is ClusterRotationPhase.DRAINED or (
+        candidate.phase is ClusterRotationPhase.OUT and candidate.because.reason in OWN_REASONS
     )
 
 
@@ -178,28 +178,28 @@ def _follow_group(
     least_ramped_candidate: RoutingCandidate | None,
 ) -> RoutingCandidate:
     others = [key for key in out_of_rotation if key != service.key]
-    if candidate.phase is not RotationPhase.IN and candidate.phase is not RotationPhase.HELD:
+    if candidate.phase is not ClusterRotationPhase.IN and candidate.phase is not ClusterRotationPhase.HELD:
         return candidate
     if others and service.key not in out_of_rotation:
         first = min(others)
         because = Because(Reason.GROUPED, {"cluster": candidate.cluster, "service": str(first)})
-        if out_of_rotation[first].phase is RotationPhase.DRAINED:
+        if out_of_rotation[first].phase is ClusterRotationPhase.DRAINED:
             return replace(
                 candidate,
-                phase=RotationPhase.DRAINED,
+                phase=ClusterRotationPhase.DRAINED,
                 allowed_share_percent=0,
                 because=because,
                 rank=FallbackTier.DRAINED,
             )
         return replace(
             candidate,
-            phase=RotationPhase.OUT,
+            phase=ClusterRotationPhase.OUT,
             allowed_share_percent=0,
             because=because,
             rank=FallbackTier.NONE,
         )
     if (
-        candidate.phase is RotationPhase.IN
+        candidate.phase is ClusterRotationPhase.IN
         and least_ramped_candidate is not None
         and least_ramped_candidate.allowed_share_percent < candidate.allowed_share_percent
     ):

@@ -17,7 +17,7 @@ from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import exclusion_of
 
-RemovedClusters = Mapping[str, RoutingCandidate]
+OutOfRotationByCluster = Mapping[str, RoutingCandidate]
 """Clusters that are out of rotation, by name."""
 
 
@@ -49,7 +49,9 @@ def remove_failed_clusters(
     rows_without_targets: list[int] = []
     for row, (origin, route) in enumerate(zip(traffic_sources, routes, strict=True)):
         caller = origin.caller_cluster
-        removed: RemovedClusters = out_by_access[AccessPath.PUBLIC if caller is None else AccessPath.INGRESS]
+        removed: OutOfRotationByCluster = out_by_access[
+            AccessPath.PUBLIC if caller is None else AccessPath.INGRESS
+        ]
         if caller is not None and (caller in removed or caller in out_by_access[AccessPath.LOCAL]):
             removed = {name: candidate for name, candidate in removed.items() if name != caller}
             if caller in out_by_access[AccessPath.LOCAL]:
@@ -73,7 +75,7 @@ def remove_failed_clusters(
 
 
 def _without_clusters(
-    route: Route, removed_clusters: RemovedClusters, remaining_targets: Sequence[Target]
+    route: Route, removed_clusters: OutOfRotationByCluster, remaining_targets: Sequence[Target]
 ) -> Route:
     """Remove clusters from a route. Those that are drained or awaiting failback become its last fallbacks."""
     targets = route.targets
@@ -118,7 +120,7 @@ _by_name = attrgetter("cluster")
 
 
 def _remaining_fallbacks(
-    fallbacks: tuple[Fallback, ...], removed_clusters: RemovedClusters
+    fallbacks: tuple[Fallback, ...], removed_clusters: OutOfRotationByCluster
 ) -> tuple[Fallback, ...]:
     """Remove clusters from the fallbacks. The others keep their rank numbers until the full plan."""
     remaining = [fallback for fallback in fallbacks if fallback.cluster not in removed_clusters]

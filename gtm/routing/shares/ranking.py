@@ -17,8 +17,8 @@ from gtm.model.reason import Because, Reason
 from gtm.routing.arrays import ObjectArray, np
 from gtm.routing.eligibility import (
     CandidateClusters,
+    ClusterRotationPhase,
     FallbackTier,
-    RotationPhase,
     RoutingCandidate,
     build_candidate,
 )
@@ -36,7 +36,7 @@ _MAX_PLAIN_COSTS = 100
 _Ranking = tuple[list[list[RoutingCandidate]], list[list[Fallback]]]
 """Each source's candidates as it would reach them remotely, nearest first, and each source's fallbacks."""
 
-SourceRowIndex = int
+SourceRowNumber = int
 """A source's row in the cost matrix."""
 
 
@@ -46,7 +46,7 @@ class CandidateRankingBySource:
 
     candidates_by_source_row: Mapping[int, tuple[RoutingCandidate, ...]]
     """Each source's candidates, nearest first, by row."""
-    fallback_chains: Mapping[SourceRowIndex, tuple[Fallback, ...]]
+    fallback_chains: Mapping[SourceRowNumber, tuple[Fallback, ...]]
     """Each source's fallbacks for when the nearest takes all traffic and all are in rotation."""
 
 
@@ -142,7 +142,9 @@ def _rank_with_arrays(
         if fleet.traffic_sources[row].caller_cluster is None:
             candidates_per_source[index] = public_members[order[index]].tolist()
     positions = np.arange(max(0, len(service.cluster_names) - 1))
-    return candidates_per_source, fallbacks_of(service.cluster_names, fleet)[positions, order[:, 1:]].tolist()
+    return candidates_per_source, fallback_table_for(service.cluster_names, fleet)[
+        positions, order[:, 1:]
+    ].tolist()
 
 
 def _as_seen_by(
@@ -177,7 +179,7 @@ def exclude_by_policy(candidate: RoutingCandidate, policy_description: str) -> R
     status = InRotationStatus(is_in_rotation=False, is_usable_when_all_down=False, because=because)
     return replace(
         candidate,
-        phase=RotationPhase.OUT,
+        phase=ClusterRotationPhase.OUT,
         rank=FallbackTier.NONE,
         allowed_share_percent=0,
         rotation_status=status,
@@ -191,7 +193,7 @@ def _object_array(values: Sequence[object]) -> NumpyObjectArray:
     return array
 
 
-def fallbacks_of(cluster_names: Sequence[str], fleet: FleetInputs) -> NumpyObjectArray:
+def fallback_table_for(cluster_names: Sequence[str], fleet: FleetInputs) -> NumpyObjectArray:
     """Return the fallback table of these clusters. In all but huge fleets, services share a few."""
     if len(fleet.cluster_views) > MAX_SHARED_TABLE:
         return fallback_table(tuple(cluster_names))

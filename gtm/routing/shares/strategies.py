@@ -16,7 +16,7 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document.global_service import Routing, Strategy
 from gtm.model.plan import Route
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import FallbackTier, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource, locality_tier
 from gtm.routing.shares import istio_locality
 from gtm.routing.shares.istio_locality import TieredCandidates
@@ -144,7 +144,7 @@ def route_source(route_inputs: RouteInputs) -> Route:
     drained = [
         candidate
         for candidate in ordered
-        if candidate.phase is RotationPhase.DRAINED
+        if candidate.phase is ClusterRotationPhase.DRAINED
         and candidate.healthy_capacity_percent + candidate.degraded_capacity_percent > 0
     ]
     if drained:

@@ -16,7 +16,7 @@ from gtm.model.document import Routing
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
 from gtm.model.reason import Because, Reason
-from gtm.routing.eligibility import FallbackTier, RotationPhase, RoutingCandidate
+from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.envoy_lb import availability, distribute_load
 from gtm.routing.inputs.service import DEFAULT_FACTOR
 from gtm.routing.shares.rounding import apportion
@@ -118,7 +118,7 @@ def panic_candidates(candidates: Sequence[RoutingCandidate]) -> list[RoutingCand
         candidate
         for candidate in candidates
         if candidate.rotation_status.is_usable_when_all_down
-        and candidate.phase is not RotationPhase.DRAINED
+        and candidate.phase is not ClusterRotationPhase.DRAINED
         and candidate.endpoint_count > 0
     ]
 
@@ -279,8 +279,10 @@ def route_all_down(
         for candidate in route_inputs.candidates
         if candidate.rotation_status.is_usable_when_all_down and candidate.endpoint_count > 0
     ]
-    undrained = [candidate for candidate in usable_candidates if candidate.phase is not RotationPhase.DRAINED]
-    healthy = [candidate for candidate in undrained if candidate.phase is RotationPhase.HELD]
+    undrained = [
+        candidate for candidate in usable_candidates if candidate.phase is not ClusterRotationPhase.DRAINED
+    ]
+    healthy = [candidate for candidate in undrained if candidate.phase is ClusterRotationPhase.HELD]
     chosen = healthy or undrained or usable_candidates or _dns_last_resort(route_inputs.candidates)
     shares: Mapping[str, int]
     if split_traffic is not None and chosen:

@@ -25,7 +25,7 @@ from gtm.routing.inputs.distance import RegionPairLookup, TrafficSource, round_t
 from gtm.routing.simulation.plan_diff import (
     ClusterTotal,
     Comparison,
-    ComparisonBaseline,
+    PlanComparisonBaseline,
     compare_with_baseline,
     comparison_baseline,
 )
@@ -72,7 +72,7 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
 
 
-class _TrafficTotals(NamedTuple):
+class _LatencyAndEgressTotals(NamedTuple):
     """One service's totals: round-trip time, timed requests, cross-cluster calls, all calls, hourly cost."""
 
     rps_weighted_round_trip_ms: float = 0.0
@@ -96,9 +96,9 @@ class _ForecastDemand:
 class ForecastBaseline:
     """The current state, computed once as the baseline for all forecasts."""
 
-    comparison: ComparisonBaseline
+    comparison: PlanComparisonBaseline
     demand: _ForecastDemand
-    totals_by_service: Mapping[str, _TrafficTotals]
+    totals_by_service: Mapping[str, _LatencyAndEgressTotals]
     dns_route_count: int
     """The number of client localities, summed over all services."""
 
@@ -230,8 +230,8 @@ def _totals_by_service(
     world: World,
     plan: RoutingPlan,
     demand: _ForecastDemand,
-    previous: tuple[RoutingPlan, Mapping[str, _TrafficTotals]] | None = None,
-) -> dict[str, _TrafficTotals]:
+    previous: tuple[RoutingPlan, Mapping[str, _LatencyAndEgressTotals]] | None = None,
+) -> dict[str, _LatencyAndEgressTotals]:
     """Return totals by service. `previous` holds an earlier plan with the same distances, and its totals."""
     rtt_and_price_cache = _RttAndPriceCache(world)
     previous_plans, traffic_totals = (previous[0].services, previous[1]) if previous is not None else ({}, {})
@@ -276,7 +276,7 @@ def _service_totals(
     rps_by_service_and_source: RpsByServiceSourcePair,
     rtt_and_price_cache: _RttAndPriceCache,
     gigabytes_per_request: float,
-) -> _TrafficTotals:
+) -> _LatencyAndEgressTotals:
     total_round_trip_ms = rps_with_known_round_trip = cross_cluster_requests = east_west_rps = hourly_cost = (
         0.0
     )
@@ -301,16 +301,16 @@ def _service_totals(
                 rps_with_known_round_trip += target_rate
             if price is not None and traffic_source.caller_cluster != name:
                 hourly_cost += target_rate * gigabytes_per_request * price * HOUR_S
-    return _TrafficTotals(
+    return _LatencyAndEgressTotals(
         total_round_trip_ms, rps_with_known_round_trip, cross_cluster_requests, east_west_rps, hourly_cost
     )
 
 
-def _sum_totals(totals_by_service: Mapping[str, _TrafficTotals]) -> _TrafficTotals:
-    return _TrafficTotals(*map(sum, zip(*totals_by_service.values(), strict=True)))
+def _sum_totals(totals_by_service: Mapping[str, _LatencyAndEgressTotals]) -> _LatencyAndEgressTotals:
+    return _LatencyAndEgressTotals(*map(sum, zip(*totals_by_service.values(), strict=True)))
 
 
-def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float | None:
+def _added_ms(old_totals: _LatencyAndEgressTotals, new_totals: _LatencyAndEgressTotals) -> float | None:
     if (
         not old_totals.rps_with_known_round_trip
         or not new_totals.rps_with_known_round_trip
@@ -324,7 +324,9 @@ def _added_ms(old_totals: _TrafficTotals, new_totals: _TrafficTotals) -> float |
     )
 
 
-def _egress_cost(fleet_totals: _TrafficTotals, world: World, demand: _ForecastDemand) -> float | None:
+def _egress_cost(
+    fleet_totals: _LatencyAndEgressTotals, world: World, demand: _ForecastDemand
+) -> float | None:
     return (
         round(fleet_totals.hourly_egress_cost, 2)
         if demand.gigabytes_per_request and RegionPairLookup(world.region_table()).has_prices
@@ -332,7 +334,7 @@ def _egress_cost(fleet_totals: _TrafficTotals, world: World, demand: _ForecastDe
     )
 
 
-def _cross_cluster_percent(fleet_totals: _TrafficTotals) -> float:
+def _cross_cluster_percent(fleet_totals: _LatencyAndEgressTotals) -> float:
     return (
         round(100 * fleet_totals.cross_cluster_rps / fleet_totals.local_and_cross_cluster_rps, 1)
         if fleet_totals.local_and_cross_cluster_rps

@@ -133,7 +133,9 @@ def _has_quorum(
     counted = counted_witnesses(survivors, cluster_name, view.site, view.region)
     return (
         view.ledger.lost is not None
-        or tally(survivors, counted, lambda _: False, is_agent_silent=False, heartbeat_loss=None).has_quorum
+        or tally(
+            survivors, counted, lambda _: False, is_agent_silent=False, heartbeat_loss=None
+        ).has_unreachable_quorum
     )
 
 

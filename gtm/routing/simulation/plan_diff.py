@@ -66,7 +66,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
-class ComparisonBaseline:
+class PlanComparisonBaseline:
     """The baseline state and plan for comparisons. `unchanged_loads` holds its loads as unchanged entries."""
 
     world: World
@@ -74,13 +74,13 @@ class ComparisonBaseline:
     unchanged_loads: Mapping[ServiceName, tuple[LoadChange, ...]]
 
 
-def comparison_baseline(world: World, plan: RoutingPlan) -> ComparisonBaseline:
+def comparison_baseline(world: World, plan: RoutingPlan) -> PlanComparisonBaseline:
     loads = plan_loads(world, plan)
     unchanged_loads = {
         service: load_changes(service, service_loads, service_loads)
         for service, service_loads in loads.items()
     }
-    return ComparisonBaseline(world, PlanWithLoads(plan, demand_of(world), loads), unchanged_loads)
+    return PlanComparisonBaseline(world, PlanWithLoads(plan, demand_of(world), loads), unchanged_loads)
 
 
 def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
@@ -121,7 +121,7 @@ def compare_worlds(before: World, after: World) -> Comparison:
 
 
 def compare_with_baseline(
-    baseline: ComparisonBaseline, new_world: World, new_plan: RoutingPlan
+    baseline: PlanComparisonBaseline, new_world: World, new_plan: RoutingPlan
 ) -> Comparison:
     old_loads, new_loads = (
         baseline.current.loads_by_service,

@@ -29,8 +29,8 @@ from gtm.store.bulk.stored_format import (
     BulkChangeLayout,
     BulkChangeManifest,
     PendingBulkChange,
+    StoreKeyWrite,
     UndoEntry,
-    Write,
 )
 from gtm.store.codec import DeletionApproval
 from gtm.store.protocol import Compare, Delete, DeletePrefix, Entry, Put, Store, WriteOperation
@@ -65,7 +65,7 @@ class StagedChange:
 @asynccontextmanager
 async def stage(
     store: Store,
-    writes: Sequence[Write],
+    writes: Sequence[StoreKeyWrite],
     previous_entries: Sequence[UndoEntry],
     *,
     deletion_approver_and_reason: tuple[str, str] | None = None,
@@ -294,5 +294,5 @@ def _put_manifest(change_id: str, manifest: BulkChangeManifest) -> Put:
     return Put(MANIFESTS + change_id, msgspec.json.encode(manifest))
 
 
-def _operations(writes: Sequence[Write]) -> list[Put | Delete]:
+def _operations(writes: Sequence[StoreKeyWrite]) -> list[Put | Delete]:
     return [Delete(key) if value is None else Put(key, value) for key, value in writes]

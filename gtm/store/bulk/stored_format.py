@@ -35,7 +35,7 @@ BATCH_OPERATIONS = 120
 _POINTER_START = b'{"storedInChunksNeedsNewerGtm":'
 
 _Record = TypeVar("_Record")
-Write = tuple[str, bytes | None]
+StoreKeyWrite = tuple[str, bytes | None]
 """A key and its new value. None deletes the key."""
 
 DeletionApproverAndReason = tuple[str, str]
@@ -97,7 +97,7 @@ class BulkChangeLayout:
     """The keys that a bulk change stages, and the steps that it then copies to `config/`."""
 
     staging_puts: Sequence[Put]
-    writes_per_step: Sequence[Sequence[Write]]
+    writes_per_step: Sequence[Sequence[StoreKeyWrite]]
     manifest: BulkChangeManifest
 
 
@@ -105,7 +105,7 @@ def step_key(change_id: str, step_number: int) -> str:
     return f"{WORK}{change_id}/step/{step_number:06d}"
 
 
-def previous_prefix(change_id: str) -> str:
+def pending_previous_prefix(change_id: str) -> str:
     """The previous values that a follower reads if it starts while the change is pending."""
     return f"{WORK}{change_id}/previous/"
 
@@ -121,7 +121,7 @@ def end_key(change_id: str) -> str:
 
 
 def lay_out(
-    change_id: str, writes: Sequence[Write], previous_entries: Sequence[UndoEntry]
+    change_id: str, writes: Sequence[StoreKeyWrite], previous_entries: Sequence[UndoEntry]
 ) -> BulkChangeLayout:
     """Split a change into steps and chunks.
 
@@ -129,7 +129,7 @@ def lay_out(
     """
     staged: list[Put] = []
     chunked: dict[str, str] = {}
-    stored: list[Write] = []
+    stored: list[StoreKeyWrite] = []
     for key, value in writes:
         if value is None or len(value) <= MAX_INLINE_BYTES:
             stored.append((key, value))
@@ -143,7 +143,7 @@ def lay_out(
         Put(step_key(change_id, number), _pack_and_compress(step)) for number, step in enumerate(steps)
     )
     undo = _pack_and_compress(previous_entries)
-    staged += [*_chunks(previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
+    staged += [*_chunks(pending_previous_prefix(change_id), undo), *_chunks(undo_prefix(change_id), undo)]
     return BulkChangeLayout(
         staging_puts=staged,
         writes_per_step=steps,
@@ -151,9 +151,9 @@ def lay_out(
     )
 
 
-def batches(writes: Iterable[Write]) -> Iterator[list[Write]]:
+def batches(writes: Iterable[StoreKeyWrite]) -> Iterator[list[StoreKeyWrite]]:
     """Group writes, in order, into transactions that are short enough not to delay other writers."""
-    batch: list[Write] = []
+    batch: list[StoreKeyWrite] = []
     size_bytes = 0
     for write in writes:
         if batch and (len(batch) == BATCH_OPERATIONS or size_bytes + size_of([write]) > CHUNK_BYTES):
@@ -166,7 +166,7 @@ def batches(writes: Iterable[Write]) -> Iterator[list[Write]]:
         yield batch
 
 
-def size_of(writes: Iterable[Write]) -> int:
+def size_of(writes: Iterable[StoreKeyWrite]) -> int:
     return sum(len(key) + len(value or b"") for key, value in writes)
 
 
@@ -191,9 +191,9 @@ def read_chunked(pointer: ChunkedValuePointer, chunk_by_key: Mapping[str, bytes]
     return value
 
 
-def read_step(stored_value: bytes) -> list[Write]:
+def read_step(stored_value: bytes) -> list[StoreKeyWrite]:
     """The writes of one step. Raises RecordError."""
-    return _decompress_and_unpack(stored_value, list[Write])
+    return _decompress_and_unpack(stored_value, list[StoreKeyWrite])
 
 
 def read_previous(prefix: str, chunk_by_key: Mapping[str, bytes]) -> list[UndoEntry]:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from gtm.model.errors import RecordError
 from gtm.store.bulk import stored_format
 from gtm.store.bulk.stored_format import DATA, PENDING, PendingBulkChange
-from gtm.store.protocol import Change, Entry, Listing, RevisionBatch
+from gtm.store.protocol import Entry, Listing, RevisionBatch, StoreKeyChange
 
 _CONFIG = "config/"
 
@@ -20,7 +20,7 @@ class BulkView:
     def __init__(self) -> None:
         self._revision = 0
         self._chunks: dict[str, bytes] = {}
-        self._withheld: dict[str, Change] = {}
+        self._withheld: dict[str, StoreKeyChange] = {}
 
     def filter_listing(self, listing: Listing) -> Listing:
         """The listing with previous values in place of the keys that a pending change has already written."""
@@ -32,7 +32,9 @@ class BulkView:
             key = previous.key
             entry = entries_by_key.pop(key, None)
             self._withheld[key] = (
-                Change(key, entry.value, entry.mod_revision) if entry else Change(key, None, listing.revision)
+                StoreKeyChange(key, entry.value, entry.mod_revision)
+                if entry
+                else StoreKeyChange(key, None, listing.revision)
             )
             if previous.value is not None:
                 entries_by_key[key] = Entry(
@@ -76,7 +78,7 @@ class BulkView:
         pending = stored_format.read_json(marker, PendingBulkChange) if marker is not None else None
         return pending is not None and pending.copied and pending.confirm_as is not None
 
-    def _keep_chunk(self, change: Change) -> None:
+    def _keep_chunk(self, change: StoreKeyChange) -> None:
         if change.value is None:
             self._chunks.pop(change.key, None)
         else:
@@ -105,7 +107,7 @@ def _overwritten_entries(entries_by_key: dict[str, Entry]) -> list[stored_format
     pending = _unfinished_change(entries_by_key[PENDING].value if PENDING in entries_by_key else None)
     if pending is None:
         return []
-    prefix = stored_format.previous_prefix(pending.id)
+    prefix = stored_format.pending_previous_prefix(pending.id)
     chunks = {key: entry.value for key, entry in entries_by_key.items() if key.startswith(prefix)}
     try:
         return stored_format.read_previous(prefix, chunks)[: pending.keys_done]

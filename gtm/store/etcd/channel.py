@@ -215,7 +215,7 @@ class EtcdChannelPool:
                 self.options.endpoints
             )
 
-    def set_reachable(self, is_reachable: bool) -> None:
+    def record_reachability(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""
         self.reachable = is_reachable
         self.metrics.reachable.set(is_reachable)
@@ -262,7 +262,7 @@ class EtcdChannelPool:
             attempts += 1
             pause_s = 0.0 if attempts % len(self.options.endpoints) else backoff.next_s()
             if loop.time() + pause_s >= deadline:
-                self.set_reachable(is_reachable=False)
+                self.record_reachability(is_reachable=False)
                 text = f"etcd: {rpc_name}: no endpoint responded; last error: {last_error}"
                 raise TimedOut(text, is_member_healthy=last_error.is_member_healthy) from last_error
             await asyncio.sleep(pause_s)
@@ -392,7 +392,7 @@ class EtcdChannelPool:
                 if not call.cancel() and not call.cancelled():
                     call.exception()  # a failure that coincides with a cancellation is not worth a log line
         self.metrics.requests.labels(rpc_name, "answered").inc()
-        self.set_reachable(is_reachable=True)
+        self.record_reachability(is_reachable=True)
         if rpc_name in _LINEARIZABLE:
             self.history.observe(response.header, position_before)
         return response

@@ -21,7 +21,7 @@ from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.error_codes import Compacted, Denied
 from gtm.store.etcd.space import (
     SHORT_HISTORY_S,
-    CompactionState,
+    CompactionMode,
     Database,
     DatabaseGrowth,
     DatabaseUsage,
@@ -57,7 +57,7 @@ class EtcdMaintenance:
         self._growth = DatabaseGrowth()
         self._retention = Retention(retention_s or 0.0)
         self._history_number = store.pool.history.position.history_number
-        self._compaction: CompactionState = "off" if retention_s is None else "on"
+        self._compaction: CompactionMode = "off" if retention_s is None else "on"
         self._may_compact = False
         self._retry_at_s = float("-inf")
         self._last_step_at_s = clock()

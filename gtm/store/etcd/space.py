@@ -16,7 +16,7 @@ _QUARTERS = 4
 _EXTRAPOLATION = 120
 """A forecast reaches at most this many times as far ahead as the measurements reach back."""
 
-CompactionState = Literal["on", "off", "denied", "missing"]
+CompactionMode = Literal["on", "off", "denied", "missing"]
 
 
 class DatabaseUsage(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +37,7 @@ class Database(DatabaseUsage, frozen=True, kw_only=True):
 
     full_in_s: float | None
     """Seconds until the quota is reached at the measured growth; null if no steady growth is measured."""
-    compaction: CompactionState
+    compaction: CompactionMode
     """`on`: this process compacts. `off`: it does not. `denied`: etcd allows only root to compact. `missing`:
     denied, and nothing else has compacted for three hours."""
 

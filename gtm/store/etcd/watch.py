@@ -23,7 +23,7 @@ from etcd3.etcdrpc.kv_pb2 import Event
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.error_codes import Compacted, EtcdErrorClass, classify_etcd_error
-from gtm.store.protocol import Change, RevisionBatch
+from gtm.store.protocol import RevisionBatch, StoreKeyChange
 from gtm.waiting import cancel_and_wait, until_tick_s
 
 QUIET_S = 3.0
@@ -74,7 +74,7 @@ async def watch(
         async for response in _read_responses(
             stream, partial(pool.wait_for_response, index), max(response_timeout_s, ATTEMPT_TIMEOUT_S)
         ):
-            pool.set_reachable(is_reachable=True)
+            pool.record_reachability(is_reachable=True)
             if response.canceled:
                 _raise_for_cancellation(pool, response)
             for batch in _batches(response.events, strip_prefix_length):
@@ -91,7 +91,7 @@ def _batches(events: Iterable[Event], strip_prefix_length: int) -> list[Revision
     return [
         RevisionBatch(
             tuple(
-                Change(
+                StoreKeyChange(
                     event.kv.key.decode("utf-8", "replace")[strip_prefix_length:],
                     None if event.type == _DELETED else event.kv.value,
                     revision,

@@ -21,14 +21,14 @@ FaultRuntimeValues = Mapping[str, float]
 def delay_settings(latency_s: float, request_fraction: float) -> FaultRuntimeValues:
     """Return settings that delay a fraction (0..1) of all requests."""
     return {
-        "delay.fixed_delay_percent": _percent(request_fraction),
+        "delay.fixed_delay_percent": _fault_percent(request_fraction),
         "delay.fixed_duration_ms": round(1000 * latency_s),
     }
 
 
 def abort_settings(http_status: int, request_fraction: float) -> FaultRuntimeValues:
     """Return settings that abort a fraction (0..1) of all requests with an HTTP status."""
-    return {"abort.abort_percent": _percent(request_fraction), "abort.http_status": http_status}
+    return {"abort.abort_percent": _fault_percent(request_fraction), "abort.http_status": http_status}
 
 
 def partition_settings(blocked_spiffe_ids: Iterable[str]) -> FaultRuntimeValues:
@@ -45,5 +45,5 @@ def with_faults(snapshot: XdsSnapshot, settings: FaultRuntimeValues) -> XdsSnaps
     return replace(snapshot, resources={**snapshot.resources, RUNTIME: {FAULTS: layer}})
 
 
-def _percent(fraction: float) -> int:
+def _fault_percent(fraction: float) -> int:
     return max(1, round(100 * fraction))

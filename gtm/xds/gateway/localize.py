@@ -27,8 +27,8 @@ from gtm.xds.resource import (
     SECRET,
     SIDECAR,
     Resource,
-    ResourceName,
     UpdatedResources,
+    XdsResourceName,
     XdsSnapshot,
     changed_resources,
     make_resource,
@@ -134,7 +134,7 @@ class LocalizedAssignment:
     """
 
     manager_assignment: XdsSnapshot
-    load_assignments: Mapping[ResourceName, Resource]
+    load_assignments: Mapping[XdsResourceName, Resource]
     selectors_by_envoy_cluster: Mapping[str, EndpointSelector]
     eds_names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
     """The names of each service's load assignments."""

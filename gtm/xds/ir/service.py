@@ -7,14 +7,14 @@ from functools import reduce
 
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ClusterName, DnsName, EnvoyClusterName, ServiceKey
-from gtm.model.rate_limit import ServiceLimits
+from gtm.model.rate_limit import ServiceRateLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
 from gtm.model.traffic import Destination, HttpRoutingRule, Session
 from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
 from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 
-ServiceAndPortId = tuple[ServiceKey, int]
+ServiceKeyAndPortId = tuple[ServiceKey, int]
 """A service and the `ServicePortConfig.id` of one of its ports."""
 
 PortIdAndTargetPort = tuple[int, int]
@@ -48,7 +48,7 @@ class CallerIdentification:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RouteDestinationSettings:
+class DestinationServiceSettings:
     """The settings of the services that a service's rules route to. The first gateway applies them."""
 
     security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
@@ -59,9 +59,9 @@ class RouteDestinationSettings:
     """The request policies of the services that receive mirrored requests."""
     consistent_hashes: tuple[tuple[EnvoyClusterName, ConsistentHashPart], ...] = ()
     """The consistent hash settings of other services, by Envoy cluster."""
-    timeouts: tuple[tuple[ServiceAndPortId, ServiceTimeouts], ...] = ()
+    timeouts: tuple[tuple[ServiceKeyAndPortId, ServiceTimeouts], ...] = ()
     """The timeouts of other services' ports, where they differ from this service's."""
-    closed_ports: frozenset[ServiceAndPortId] = frozenset()
+    closed_ports: frozenset[ServiceKeyAndPortId] = frozenset()
     """The TCP and TLS ports, including this service's own, that deny all local callers."""
 
 
@@ -87,9 +87,9 @@ class Service:
     """At least one port. The first gets the requests that name no other."""
     callers: CallerIdentification = CallerIdentification()
     """How gateways identify and count callers."""
-    destinations: RouteDestinationSettings = RouteDestinationSettings()
+    destinations: DestinationServiceSettings = DestinationServiceSettings()
     """The settings of the services that the routes lead to."""
-    rate_limits: ServiceLimits = ServiceLimits()
+    rate_limits: ServiceRateLimits = ServiceRateLimits()
     """The local rate limits, which all ports share."""
     telemetry: ServiceTelemetry = ServiceTelemetry()
     """The access logs, metrics and trace sampling."""

@@ -50,7 +50,7 @@ class NackCause:
     bisection_group: frozenset[ResourcePartKey] = frozenset()
 
 
-Blames = Mapping[ResourcePartKey, NackCause]
+NackCauseByPart = Mapping[ResourcePartKey, NackCause]
 
 
 def error_for_resource(resource: Resource, nack_message: str) -> str:
@@ -59,7 +59,7 @@ def error_for_resource(resource: Resource, nack_message: str) -> str:
     return match[1] if match and resource.type_url == LISTENER else nack_message
 
 
-def bisect_suspects(suspect_parts: Blames) -> dict[ResourcePartKey, NackCause]:
+def bisect_suspects(suspect_parts: NackCauseByPart) -> dict[ResourcePartKey, NackCause]:
     """Confirm a single suspect, or split several suspects into two halves for bisection."""
     units = sorted(suspect_parts)
     halves = map(frozenset, (units[: len(units) // 2], units[len(units) // 2 :]))
@@ -143,7 +143,7 @@ def _blame_hosts(
             )
 
 
-def blame_services(resource: Resource, last_acked: Resource | None, nack_message: str) -> Blames:
+def blame_services(resource: Resource, last_acked: Resource | None, nack_message: str) -> NackCauseByPart:
     """Blame the changed virtual hosts if nothing else changed. This catches rules that validation missed."""
     if (
         resource.type_url != ROUTE
@@ -168,8 +168,8 @@ def blame_services(resource: Resource, last_acked: Resource | None, nack_message
 
 
 def blame_whole_resource(
-    resource: Resource, last_acked: Resource | None, nack_message: str, reverted_parts: Blames
-) -> Blames:
+    resource: Resource, last_acked: Resource | None, nack_message: str, reverted_parts: NackCauseByPart
+) -> NackCauseByPart:
     """Blame the whole resource because reverting parts did not help. Empty if no document is involved."""
     type_url = resource.type_url
     unit = (type_url, resource.name, "")
@@ -191,11 +191,11 @@ def blame_whole_resource(
     return {unit: blame} if documents else {}
 
 
-def revert_trials(suspect_parts: Blames, widely_applied_documents: set[str]) -> list[Blames]:
+def revert_trials(suspect_parts: NackCauseByPart, documents_to_keep: set[str]) -> list[NackCauseByPart]:
     """Return the sets of parts to try reverting: those of one document, then of two, and finally of all."""
     units_by_document: dict[str, set[ResourcePartKey]] = {}
     for unit, blame in suspect_parts.items():
-        for document in sorted(set(blame.changed_documents) - widely_applied_documents):
+        for document in sorted(set(blame.changed_documents) - documents_to_keep):
             units_by_document.setdefault(document, set()).add(unit)
     groups = sorted(units_by_document.values(), key=len)
     partial_choices = (chosen for size in range(1, len(groups)) for chosen in combinations(groups, size))

@@ -21,8 +21,8 @@ from gtm.model.ids import Digest, DocumentName
 from gtm.xds.nack import revert_access_logs, revert_jwt
 from gtm.xds.nack.blame import (
     MESSAGE_TYPES,
-    Blames,
     NackCause,
+    NackCauseByPart,
     ResourcePartKey,
     all_patch_hashes,
     bisect_suspects,
@@ -44,8 +44,8 @@ from gtm.xds.resource import (
     LISTENER,
     ROUTE,
     Resource,
-    ResourceName,
     TypeUrl,
+    XdsResourceName,
     XdsSnapshot,
     make_resource,
 )
@@ -59,21 +59,21 @@ _MAX_CONFIRMED_HOSTS = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FailClosedSearch:
+class NackRevertSearch:
     """A search for the parts to fail closed in a resource whose previous content is unknown."""
 
     initial_patch_hashes: frozenset[tuple[DocumentName, Digest]]
     """The (document, patch hash) pairs at the start of the search."""
-    remaining_trials: tuple[Blames, ...]
+    remaining_trials: tuple[NackCauseByPart, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NackRecoveryState:
     """One gateway's NACK recovery state. ACKed resources and searches are keyed by type URL and name."""
 
-    acked_resources: Mapping[TypeUrl, Mapping[ResourceName, Resource]] = field(default_factory=dict)
-    blamed_parts: Blames = field(default_factory=dict)
-    searches_by_resource: Mapping[tuple[TypeUrl, ResourceName], FailClosedSearch] = field(
+    acked_resources: Mapping[TypeUrl, Mapping[XdsResourceName, Resource]] = field(default_factory=dict)
+    blamed_parts: NackCauseByPart = field(default_factory=dict)
+    searches_by_resource: Mapping[tuple[TypeUrl, XdsResourceName], NackRevertSearch] = field(
         default_factory=dict
     )
 
@@ -142,7 +142,7 @@ def _record_ack(
     )
 
 
-def _next_suspects(blamed_parts: Blames) -> list[ResourcePartKey]:
+def _next_suspects(blamed_parts: NackCauseByPart) -> list[ResourcePartKey]:
     """Return the smallest half of a resource's suspects. If a whole listener is reverted, it goes first."""
     whole_listeners = {
         unit: blame for unit, blame in blamed_parts.items() if unit[0] == LISTENER and not unit[2]
@@ -177,7 +177,7 @@ def _record_nack(
 ) -> NackRecoveryState:
     """Blame the suspects for one NACKed resource. The gateway may have any version of it, or none."""
 
-    def unblamed(suspect_parts: Blames) -> dict[ResourcePartKey, NackCause]:
+    def unblamed(suspect_parts: NackCauseByPart) -> dict[ResourcePartKey, NackCause]:
         return {unit: blame for unit, blame in suspect_parts.items() if unit not in state.blamed_parts}
 
     last_acked = state.acked_resources.get(resource.type_url, {}).get(resource.name)
@@ -223,7 +223,7 @@ def _next_trial(
             or search.initial_patch_hashes != all_patch_hashes(resource)
         ):
             trials = revert_trials(suspects, widely_applied_filters(published))
-            search = FailClosedSearch(
+            search = NackRevertSearch(
                 initial_patch_hashes=all_patch_hashes(resource), remaining_trials=tuple(trials)
             )
         final_blames = blame_whole_resource(resource, None, nack_message, suspects)
@@ -240,7 +240,7 @@ def _next_trial(
     )
 
 
-def _blamed_in(state: NackRecoveryState, resource: Resource) -> Blames:
+def _blamed_in(state: NackRecoveryState, resource: Resource) -> NackCauseByPart:
     """Return the blamed parts of a resource, except the JWT issuers and log files that a NACK named."""
     return {
         unit: blame

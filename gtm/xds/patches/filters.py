@@ -18,7 +18,9 @@ from gtm.xds.patches.proto_merge import merge_any
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
 from gtm.xds.resources.names import ListenerName
 
-Filter = TypeVar("Filter", bound=listener_components_pb2.Filter | listener_components_pb2.ListenerFilter)
+NetworkOrListenerFilter = TypeVar(
+    "NetworkOrListenerFilter", bound=listener_components_pb2.Filter | listener_components_pb2.ListenerFilter
+)
 _ISTIO_DEFAULT_FILTERS = frozenset(
     {
         *("envoy.filters.http.cors", "envoy.filters.http.fault", "envoy.filters.http.jwt_authn"),
@@ -32,8 +34,12 @@ _GATEWAY_FILTER_NAMES = {"envoy.filters.http.rbac": ACCESS_FILTER, "envoy.filter
 
 
 def apply_to_filter_list(
-    filters: list[Filter], patch: Patch, filter_name_to_match: str, *, max_insertion_index: int
-) -> tuple[list[Filter], bool]:
+    filters: list[NetworkOrListenerFilter],
+    patch: Patch,
+    filter_name_to_match: str,
+    *,
+    max_insertion_index: int,
+) -> tuple[list[NetworkOrListenerFilter], bool]:
     """Return the patched filters and whether the patch matched."""
     matches = [
         index
@@ -47,7 +53,7 @@ def apply_to_filter_list(
         return filters, False
     if patch.operation == "REMOVE":
         return [candidate for index, candidate in enumerate(filters) if index not in matches], True
-    value = cast("Filter", patch.value)
+    value = cast("NetworkOrListenerFilter", patch.value)
     if patch.operation == "REPLACE":
         return [*filters[: matches[0]], value, *filters[matches[0] + 1 :]], True
     index_by_operation = {

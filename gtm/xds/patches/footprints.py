@@ -22,7 +22,7 @@ from google.protobuf.field_mask_pb2 import FieldMask
 from google.protobuf.message import Message
 
 from gtm.xds.resource import Resource
-from gtm.xds.resources.listener.drain import undrained_name
+from gtm.xds.resources.listener.drain import without_drain_prefix
 from gtm.xds.resources.proto import pack
 
 _METADATA_KEY = "gtm.footprints"
@@ -180,7 +180,7 @@ def _footprint_key(parent_message: Message, field_name: str, list_item: Message 
 def _item_key(list_item: Message) -> str:
     """Return an item's key. Filter chains and connection managers keep theirs when they are modified."""
     if isinstance(list_item, FilterChain):
-        return f"{_escape_name(undrained_name(list_item.name))} {_hash(list_item.filter_chain_match)}"
+        return f"{_escape_name(without_drain_prefix(list_item.name))} {_hash(list_item.filter_chain_match)}"
     if isinstance(list_item, Filter) and list_item.typed_config.Is(HttpConnectionManager.DESCRIPTOR):
         return "HTTP"
     return f"{_escape_name(str(getattr(list_item, 'name', '')))}#{_hash(list_item)}"

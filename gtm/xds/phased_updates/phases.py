@@ -26,8 +26,8 @@ from itertools import filterfalse
 from gtm.model.ids import MonotonicTime, ServiceKey, Side
 from gtm.xds.phased_updates.listener_updates import select_listeners, tcp_proxy_clusters
 from gtm.xds.phased_updates.route_tables import (
-    ParsedRouteConfig,
     ParsedVirtualHost,
+    RouteConfigByVirtualHost,
     compose_virtual_hosts,
     parse_route_config,
     with_current_policies,
@@ -41,7 +41,7 @@ from gtm.xds.resource import (
     ROUTE,
     SECRET,
     Resource,
-    ResourceName,
+    XdsResourceName,
     XdsSnapshot,
     removed_names,
 )
@@ -75,21 +75,21 @@ class RouteConfigPresence(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InFlightRoutes:
+class InFlightRouteConfig:
     """An unacknowledged route configuration. Its clusters include those of older, untracked versions."""
 
-    route_config: ParsedRouteConfig
+    route_config: RouteConfigByVirtualHost
     referenced_clusters: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RouteState:
+class RouteConfigUpdateState:
     """A route configuration on one gateway: desired, published, in flight (oldest first) and ACKed."""
 
-    desired: ParsedRouteConfig
-    published: ParsedRouteConfig
-    in_flight: tuple[InFlightRoutes, ...] = ()
-    acked: ParsedRouteConfig | None = None
+    desired: RouteConfigByVirtualHost
+    published: RouteConfigByVirtualHost
+    in_flight: tuple[InFlightRouteConfig, ...] = ()
+    acked: RouteConfigByVirtualHost | None = None
     version_suffix_counter: int = 0
 
     @property
@@ -114,7 +114,7 @@ class XdsUpdateState:
     """
 
     published: XdsSnapshot | None = None
-    route_states: Mapping[ResourceName, RouteState] = field(default_factory=dict)
+    route_states: Mapping[XdsResourceName, RouteConfigUpdateState] = field(default_factory=dict)
     waiting_since_s: Mapping[HostOrListenerKey, MonotonicTime] = field(default_factory=dict)
     withdrawn_at_s_by_host: Mapping[str, MonotonicTime] = field(default_factory=dict)
     closing: frozenset[str] = frozenset()
@@ -152,7 +152,7 @@ def advance_xds_update(
     """
     state = _drop_rejected_hosts(state, rejected_host_bodies) if rejected_host_bodies else state
     withdrawn = _withdrawn_hosts(state, desired_snapshot, now_s)
-    routes: dict[str, RouteState] = {}
+    routes: dict[str, RouteConfigUpdateState] = {}
     waiting: dict[HostOrListenerKey, float] = {}
     for name, resource in desired_snapshot.of(ROUTE).items():
         retained_hosts = [host for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S]
@@ -276,7 +276,7 @@ def _route_step(
     acked_by_type: AckedResourceVersions,
     removed_hosts_to_keep: list[str],
     now_s: float,
-) -> tuple[RouteState, list[HostOrListenerKey]]:
+) -> tuple[RouteConfigUpdateState, list[HostOrListenerKey]]:
     previous_state = state.route_states.get(route_config_name)
     desired_config = _parse_desired_config(previous_state, resource)
     presence = _route_presence(acked_by_type, route_config_name, was_published=previous_state is not None)
@@ -334,18 +334,20 @@ def _route_presence(
     )
 
 
-def _parse_desired_config(previous_state: RouteState | None, resource: Resource) -> ParsedRouteConfig:
+def _parse_desired_config(
+    previous_state: RouteConfigUpdateState | None, resource: Resource
+) -> RouteConfigByVirtualHost:
     if previous_state is not None and previous_state.desired.resource == resource:
         return previous_state.desired
     return parse_route_config(resource)
 
 
 def _record_route_ack(
-    route_state: RouteState, presence: RouteConfigPresence, acked_version: str | None
-) -> RouteState:
+    route_state: RouteConfigUpdateState, presence: RouteConfigPresence, acked_version: str | None
+) -> RouteConfigUpdateState:
     """Record an ACK. Versions older than the ACKed one are out of use."""
     if presence is RouteConfigPresence.EMPTY:
-        last = InFlightRoutes(
+        last = InFlightRouteConfig(
             route_config=route_state.published, referenced_clusters=route_state.published.clusters
         )
         in_flight = route_state.in_flight or (last,)
@@ -359,21 +361,23 @@ def _record_route_ack(
 
 
 def _publish_route_config(
-    previous_state: RouteState | None,
-    desired_config: ParsedRouteConfig,
-    config_to_publish: ParsedRouteConfig,
+    previous_state: RouteConfigUpdateState | None,
+    desired_config: RouteConfigByVirtualHost,
+    config_to_publish: RouteConfigByVirtualHost,
     acked_version: str | None,
-) -> RouteState:
+) -> RouteConfigUpdateState:
     """Publish the route configuration, unless the same content is already published."""
     if previous_state is None:
         # After an agent restart, the gateway may already have this version.
         if config_to_publish.resource.version == acked_version:
-            return RouteState(desired=desired_config, published=config_to_publish, acked=config_to_publish)
-        return RouteState(
+            return RouteConfigUpdateState(
+                desired=desired_config, published=config_to_publish, acked=config_to_publish
+            )
+        return RouteConfigUpdateState(
             desired=desired_config,
             published=config_to_publish,
             in_flight=(
-                InFlightRoutes(
+                InFlightRouteConfig(
                     route_config=config_to_publish, referenced_clusters=config_to_publish.clusters
                 ),
             ),
@@ -390,18 +394,18 @@ def _publish_route_config(
         # The content returned to an earlier version. A new version string keeps the two ACKs distinct.
         serial += 1
         renamed = config_to_publish.resource.with_version(f"{config_to_publish.resource.version}.{serial}")
-        config_to_publish = ParsedRouteConfig(resource=renamed, hosts=config_to_publish.hosts)
+        config_to_publish = RouteConfigByVirtualHost(resource=renamed, hosts=config_to_publish.hosts)
     flights = (
         *previous_state.in_flight,
-        InFlightRoutes(route_config=config_to_publish, referenced_clusters=config_to_publish.clusters),
+        InFlightRouteConfig(route_config=config_to_publish, referenced_clusters=config_to_publish.clusters),
     )
     if len(flights) > _MAX_IN_FLIGHT:
-        merged = InFlightRoutes(
+        merged = InFlightRouteConfig(
             route_config=flights[1].route_config,
             referenced_clusters=flights[0].referenced_clusters | flights[1].referenced_clusters,
         )
         flights = (merged, *flights[2:])
-    return RouteState(
+    return RouteConfigUpdateState(
         desired=desired_config,
         published=config_to_publish,
         in_flight=flights,
@@ -413,7 +417,7 @@ def _publish_route_config(
 def _snapshot_to_publish(
     state: XdsUpdateState,
     desired_snapshot: XdsSnapshot,
-    route_states: Mapping[str, RouteState],
+    route_states: Mapping[str, RouteConfigUpdateState],
     listeners: Mapping[str, Resource],
     acked_by_type: AckedResourceVersions,
 ) -> XdsSnapshot:
@@ -443,7 +447,7 @@ def _snapshot_to_publish(
 
 
 def _extension_configs(
-    state: XdsUpdateState, desired_snapshot: XdsSnapshot, route_states: Mapping[str, RouteState]
+    state: XdsUpdateState, desired_snapshot: XdsSnapshot, route_states: Mapping[str, RouteConfigUpdateState]
 ) -> Mapping[str, Resource]:
     """Return the target's extension configs, with the old JWT requirements that routes may still name."""
     before = state.published.of(EXTENSION_CONFIG) if state.published is not None else {}
@@ -459,7 +463,7 @@ def _extension_configs(
 
 
 def _referenced_clusters(
-    route_states: Mapping[str, RouteState],
+    route_states: Mapping[str, RouteConfigUpdateState],
     listeners: Mapping[str, Resource],
     extension_configs: Mapping[str, Resource],
 ) -> frozenset[str]:

@@ -42,7 +42,7 @@ class ParsedVirtualHost(VirtualHostSummary):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ParsedRouteConfig:
+class RouteConfigByVirtualHost:
     """A route configuration with its virtual hosts by name."""
 
     resource: Resource
@@ -66,9 +66,11 @@ class ComposedVirtualHosts:
 
 
 @lru_cache(maxsize=8)
-def parse_route_config(resource: Resource) -> ParsedRouteConfig:
+def parse_route_config(resource: Resource) -> RouteConfigByVirtualHost:
     """Parse a route configuration. The result is cached for all gateways of a cluster."""
-    return ParsedRouteConfig(resource=resource, hosts={host.name: host for host in read_hosts(resource)})
+    return RouteConfigByVirtualHost(
+        resource=resource, hosts={host.name: host for host in read_hosts(resource)}
+    )
 
 
 def read_hosts(resource: Resource) -> list[ParsedVirtualHost]:
@@ -114,8 +116,8 @@ _HOSTS = SizeBoundedMemo(_read_host)
 
 
 def with_virtual_hosts(
-    route_config: ParsedRouteConfig, hosts: Mapping[str, ParsedVirtualHost]
-) -> ParsedRouteConfig:
+    route_config: RouteConfigByVirtualHost, hosts: Mapping[str, ParsedVirtualHost]
+) -> RouteConfigByVirtualHost:
     """Return the target route configuration with its virtual hosts replaced by `hosts`."""
     if hosts is route_config.hosts or hosts == route_config.hosts:
         return route_config
@@ -123,7 +125,9 @@ def with_virtual_hosts(
     message.ClearField("virtual_hosts")
     for _, host in sorted(hosts.items()):
         message.virtual_hosts.add().ParseFromString(host.body)
-    return ParsedRouteConfig(resource=make_resource(ROUTE, route_config.resource.name, message), hosts=hosts)
+    return RouteConfigByVirtualHost(
+        resource=make_resource(ROUTE, route_config.resource.name, message), hosts=hosts
+    )
 
 
 def compose_virtual_hosts(

@@ -15,7 +15,7 @@ from gtm.model.ids import Position
 from gtm.xds.resource import (
     CLUSTER,
     Resource,
-    ResourceName,
+    XdsResourceName,
     XdsSnapshot,
     changed_resources,
     digest_of,
@@ -34,7 +34,7 @@ class TypeIndex:
     The last entry of the history has the names that changed in `change_serial`.
     """
 
-    resources: Mapping[ResourceName, Resource] = field(default_factory=dict)
+    resources: Mapping[XdsResourceName, Resource] = field(default_factory=dict)
     version: str = ""
     change_serial: int = 0
     changed_names_history: tuple[frozenset[str], ...] = ()

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.xds.protocol.snapshot_index import NEVER, TypeIndex
-from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource, ResourceName
+from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, ROUTE, Resource, XdsResourceName
 
 FULL_STATE_TYPES = frozenset({CLUSTER, LISTENER})
 """Types for which omission from a state-of-the-world response means deletion (xDS, "Deleting Resources")."""
@@ -72,7 +72,7 @@ class ParsedXdsRequest(msgspec.Struct, frozen=True, kw_only=True):
     resource_names: tuple[str, ...] = ()
     names_to_unsubscribe: tuple[str, ...] = ()
     version: str = ""
-    initial_versions: Mapping[ResourceName, str] = msgspec.field(default_factory=dict)
+    initial_versions: Mapping[XdsResourceName, str] = msgspec.field(default_factory=dict)
 
 
 class XdsResponse(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,7 +82,7 @@ class XdsResponse(msgspec.Struct, frozen=True, kw_only=True):
     nonce: str
     version: str
     resources: tuple[Resource, ...] = ()
-    removed: tuple[ResourceName, ...] = ()
+    removed: tuple[XdsResourceName, ...] = ()
     """The names of the removed resources."""
     heartbeat: bool = False
 
@@ -112,9 +112,9 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
     """The resource names that the client subscribes to explicitly."""
     has_ever_named_resource: bool = False
     """Whether the client has ever named a resource, which ends a legacy wildcard subscription."""
-    sent_resources: Mapping[ResourceName, Resource] = msgspec.field(default_factory=dict)
+    sent_resources: Mapping[XdsResourceName, Resource] = msgspec.field(default_factory=dict)
     """The resources last sent, whether ACKed or not."""
-    acked_resources: Mapping[ResourceName, Resource] = msgspec.field(default_factory=dict)
+    acked_resources: Mapping[XdsResourceName, Resource] = msgspec.field(default_factory=dict)
     """The resources that the client has ACKed."""
     names_to_resend: frozenset[str] = frozenset()
     """The names to send even if the resources are unchanged."""
@@ -133,7 +133,7 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
     last_nonce: str = ""
     unresolved_nack: XdsNack | None = None
     """The last NACK that is still unresolved."""
-    quarantined_versions: Mapping[ResourceName, str] = msgspec.field(default_factory=dict)
+    quarantined_versions: Mapping[XdsResourceName, str] = msgspec.field(default_factory=dict)
     """The versions that a NACK named. The rest of that response is resent without them."""
     bisection_batch_size: int = 0
     """The limit on resources per response while bisecting a NACK that names none (0 = no limit)."""

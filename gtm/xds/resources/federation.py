@@ -24,7 +24,7 @@ from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
 from gtm.xds.resources.cluster.outlier_detection import outlier_detection
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import MARKERS
-from gtm.xds.resources.proto import pack, seconds, set_endpoints, uint32
+from gtm.xds.resources.proto import pack, proto_duration, set_endpoints, uint32
 from gtm.xds.resources.route import route_actions, virtual_hosts
 from gtm.xds.resources.tls import secrets, transport_socket
 
@@ -144,7 +144,7 @@ def _partner_route(
         route=route_components_pb2.RouteAction(
             cluster=names.partner_cluster(partner.name),
             host_rewrite_literal=remote_service.authority,
-            timeout=seconds(15.0),
+            timeout=proto_duration(15.0),
             retry_policy=_retry(),
         ),
         # gtm's internal routing headers have no meaning at a partner, so they are removed.
@@ -174,20 +174,20 @@ def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, sni: str
     name = names.partner_cluster(partner.name)
     options = http_protocol_options_pb2.HttpProtocolOptions()
     # ALPN selects HTTP/2 if the partner offers it, and HTTP/1.1 otherwise.
-    keepalive = protocol_pb2.KeepaliveSettings(interval=seconds(5.0), timeout=seconds(2.0))
+    keepalive = protocol_pb2.KeepaliveSettings(interval=proto_duration(5.0), timeout=proto_duration(2.0))
     options.auto_config.http2_protocol_options.connection_keepalive.CopyFrom(keepalive)
     http_limits.set_flow_control_windows(
         options.auto_config.http2_protocol_options, http_limits.RESPONSE_WINDOW
     )
     http_limits.cap_connection_requests(options)
     options.common_http_protocol_options.max_connection_duration.CopyFrom(
-        seconds(partner.document.spec.reconnect)
+        proto_duration(partner.document.spec.reconnect)
     )
     cluster = cluster_pb2.Cluster(
         name=name,
         type=cluster_pb2.Cluster.STRICT_DNS,
         dns_lookup_family=cluster_pb2.Cluster.ALL,
-        connect_timeout=seconds(2.0),
+        connect_timeout=proto_duration(2.0),
         respect_dns_ttl=True,
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         transport_socket=transport_socket.partner_upstream_socket(

@@ -35,7 +35,7 @@ def as_field(field_number: int, message: Message) -> bytes:
     return bytes([*head, size]) + body
 
 
-def seconds(value: float) -> duration_pb2.Duration:
+def proto_duration(value: float) -> duration_pb2.Duration:
     """Return a Duration, rounded to the millisecond."""
     duration = duration_pb2.Duration()
     set_seconds(duration, value)

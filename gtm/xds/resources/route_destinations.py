@@ -8,7 +8,7 @@ from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.xds.ir.port import ServiceTimeouts
-from gtm.xds.ir.service import RouteDestinationSettings, Service, ServiceAndPortId
+from gtm.xds.ir.service import DestinationServiceSettings, Service, ServiceKeyAndPortId
 from gtm.xds.resources import names
 
 _NO_SECURITY = ServiceSecurity()
@@ -30,7 +30,7 @@ def add_destination_settings(service: Service, all_services: Mapping[ServiceKey,
         return service
     routed = [all_services[key] for key in sorted(routed_keys)]
     other_services = [destination for destination in routed if destination.key != service.key]
-    destinations = RouteDestinationSettings(
+    destinations = DestinationServiceSettings(
         security=tuple(_request_security(other_services)),
         security_by_cluster=tuple(_security_by_cluster(routed)),
         mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),
@@ -73,14 +73,16 @@ def _consistent_hashes(destination_services: Iterable[Service]) -> Iterator[tupl
 
 def _differing_timeouts(
     service: Service, destinations: Iterable[Service]
-) -> Iterator[tuple[ServiceAndPortId, ServiceTimeouts]]:
+) -> Iterator[tuple[ServiceKeyAndPortId, ServiceTimeouts]]:
     for destination in destinations:
         for port in destination.ports:
             if any(port.timeouts != own_port.timeouts for own_port in service.ports):
                 yield (destination.key, port.id), port.timeouts
 
 
-def _closed_ports(service: Service, all_services: Mapping[ServiceKey, Service]) -> Iterator[ServiceAndPortId]:
+def _closed_ports(
+    service: Service, all_services: Mapping[ServiceKey, Service]
+) -> Iterator[ServiceKeyAndPortId]:
     """Yield the ports of the service, and of its TCP and TLS destinations, that deny all local callers."""
     if service.callers.workload_trust is None or service.is_http_only:
         return

@@ -13,7 +13,7 @@ from gtm.model.document.external_service import ExternalEndpoints
 from gtm.model.document.istio.traffic_policy import ClientTlsPart
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.xds.resources import names, wildcard_hosts
-from gtm.xds.resources.proto import pack, seconds, set_endpoints
+from gtm.xds.resources.proto import pack, proto_duration, set_endpoints
 from gtm.xds.resources.tls import transport_socket
 
 _INTERNAL_HEADERS = (names.SOURCE_HEADER, names.SERVICE_HEADER, names.SUBSET_HEADER, names.CLIENTS_HEADER)
@@ -70,7 +70,7 @@ def set_external_endpoints(
 
 
 def set_external_connect_timeout(cluster: cluster_pb2.Cluster) -> None:
-    cluster.connect_timeout.CopyFrom(seconds(_CONNECT_S))
+    cluster.connect_timeout.CopyFrom(proto_duration(_CONNECT_S))
 
 
 def strip_internal_headers(

@@ -101,7 +101,7 @@ _Untyped = Any
 Json = dict[str, object]
 
 
-class AttemptCounts(NamedTuple):
+class LocalAttemptCounts(NamedTuple):
     """The attempts of one class of callers at an Envoy cluster's local endpoints, in one interval.
 
     The latency buckets have the attempts that ended without a failure, and `prompt_failed_or_4xx_count`
@@ -138,7 +138,7 @@ class GatewayLoad:
     public_rps_by_locality: Mapping[tuple[ServiceKey, LocalityName], float] = field(default_factory=dict)
     listener_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
     ejected_by_service: Mapping[str, int] = field(default_factory=dict)
-    attempts: Sequence[AttemptCounts] = ()
+    attempts: Sequence[LocalAttemptCounts] = ()
     attempts_interval_s: float = 0.0
 
 
@@ -262,7 +262,7 @@ class _AttemptStats:
                 self.error_counts_by_http_status.get(status, 0) + counter_delta
             )
 
-    def counts(self, service: ServiceKey, subset: str, caller_class: str) -> AttemptCounts:
+    def counts(self, service: ServiceKey, subset: str, caller_class: str) -> LocalAttemptCounts:
         succeeded = [
             max(0, ended - failed)
             for ended, failed in zip_longest(
@@ -270,7 +270,7 @@ class _AttemptStats:
             )
         ]
         latency = succeeded[:UNANSWERED_BUCKET]
-        return AttemptCounts(
+        return LocalAttemptCounts(
             service,
             subset,
             caller_class,
@@ -294,7 +294,7 @@ def _failure_status(stat_tags: Mapping[str, str]) -> int | None:
     return _GRPC_CLIENT_STATUSES.get(stat_tags.get(names.GRPC_STATUS_TAG, ""))
 
 
-def _read_attempts(export_request: _Untyped) -> tuple[list[AttemptCounts], float]:
+def _read_attempts(export_request: _Untyped) -> tuple[list[LocalAttemptCounts], float]:
     """Return the attempts and their interval. Histograms with other buckets than gtm's are ignored."""
     by_series = defaultdict[str, _AttemptStats](_AttemptStats)
     interval_s = 0.0

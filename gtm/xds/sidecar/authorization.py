@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from gtm.model.security import (
     ALWAYS,
     NEVER,
+    AccessCondition,
     AccessPolicy,
     AttributeMatch,
-    Condition,
     Not,
     RequestAttribute,
     ServiceSecurity,
@@ -31,7 +31,7 @@ from gtm.model.workload_identity import (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SidecarTrustSettings:
+class SidecarTrustedIdentities:
     """The cluster's trust domain, its gateways' SPIFFE ID, its meshes' domains and the fleet's aliases."""
 
     trust_domain: str
@@ -58,7 +58,7 @@ class SidecarTrustSettings:
         return local.with_aliases(identity_check)
 
 
-def for_direct_requests(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
+def for_direct_requests(port: InboundPort, trust: SidecarTrustedIdentities) -> ServiceSecurity:
     """Return the policies for HTTP requests that did not pass through a gateway."""
     bound = replace_identity_checks(port.security, lambda check, _: trust.bind_to_caller(check))
     bound = _map_policies(bound, lambda condition, _: _without_forwarded_addresses(condition))
@@ -68,14 +68,14 @@ def for_direct_requests(port: InboundPort, trust: SidecarTrustSettings) -> Servi
     return bound if port.accepts_plaintext else replace(bound, deny=(anonymous, *bound.deny))
 
 
-def for_gateway_requests(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
+def for_gateway_requests(port: InboundPort, trust: SidecarTrustedIdentities) -> ServiceSecurity:
     """Return the policies for HTTP requests from the cluster's gateways."""
     return replace_identity_checks(
         _after_gateway(port.security, trust), lambda check, _: trust.bind_to_caller(check)
     )
 
 
-def for_connections(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSecurity:
+def for_connections(port: InboundPort, trust: SidecarTrustedIdentities) -> ServiceSecurity:
     """Return the policies for mutual TLS connections. For gateways, identity checks fail closed."""
     direct = replace_identity_checks(port.security, lambda check, _: trust.bind_to_certificate(check))
     proxied = replace_identity_checks(
@@ -96,7 +96,7 @@ def for_connections(port: InboundPort, trust: SidecarTrustSettings) -> ServiceSe
     return replace(direct, deny=by_peer(proxied.deny, direct.deny), allow=allow)
 
 
-def _after_gateway(security: ServiceSecurity, trust: SidecarTrustSettings) -> ServiceSecurity:
+def _after_gateway(security: ServiceSecurity, trust: SidecarTrustedIdentities) -> ServiceSecurity:
     """Resolve the checks that only the gateway could evaluate.
 
     They favour the caller if the gateway made the whole decision. Without enforcement, it may have admitted
@@ -109,7 +109,7 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrustSettings) -> Se
             return names_gateway(check)
         return check.attribute is not RequestAttribute.PATH and check.header_or_claim_path != (":method",)
 
-    def resolve(condition: Condition, is_allow_policy: bool) -> Condition:
+    def resolve(condition: AccessCondition, is_allow_policy: bool) -> AccessCondition:
         return resolve_unknown_checks(
             condition, is_unknown, favor_overall_match=is_allow_policy == gateway_decided
         )
@@ -118,7 +118,8 @@ def _after_gateway(security: ServiceSecurity, trust: SidecarTrustSettings) -> Se
 
 
 def _map_policies(
-    security: ServiceSecurity, map_condition_given_is_allow: Callable[[Condition, bool], Condition]
+    security: ServiceSecurity,
+    map_condition_given_is_allow: Callable[[AccessCondition, bool], AccessCondition],
 ) -> ServiceSecurity:
     """Change each policy's condition. The flag is true for ALLOW policies."""
 
@@ -132,7 +133,7 @@ def _map_policies(
     return replace(security, deny=map_all(security.deny), allow=allow, audit=map_all(security.audit))
 
 
-def _without_forwarded_addresses(condition: Condition) -> Condition:
+def _without_forwarded_addresses(condition: AccessCondition) -> AccessCondition:
     """Test the connection's address instead of X-Forwarded-For, which a direct caller can forge."""
     if isinstance(condition, AttributeMatch):
         forwarded = condition.attribute is RequestAttribute.CLIENT_ADDRESS

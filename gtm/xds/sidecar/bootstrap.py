@@ -19,7 +19,7 @@ from gtm.xds.gateway.bootstrap import (
     file_secret_reference,
     render_secret_files,
 )
-from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarOptions
+from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarNodeMetadata
 
 _TYPES = "type.googleapis.com/envoy.extensions"
 _TRUST, _CREDENTIAL = "agent-trust", "sidecar-token"
@@ -32,7 +32,7 @@ def render_sidecar_bootstrap(
     agent_address: str,
     admin_address: str,
     sds_files_directory: PurePath,
-    options: SidecarOptions,
+    options: SidecarNodeMetadata,
     memory_limit_bytes: int = 0,
 ) -> str:
     """Return the bootstrap as JSON. Raises ValueError for a malformed address.

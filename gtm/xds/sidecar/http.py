@@ -19,7 +19,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.xds.resource import ROUTE, Resource, make_resource
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.proto import ads_config_source, boolean, pack, pack_into, seconds
+from gtm.xds.resources.proto import ads_config_source, boolean, pack, pack_into, proto_duration
 from gtm.xds.sidecar.tls import MAX_CONNECTION_S
 
 GATEWAYS = "gateways"
@@ -42,7 +42,7 @@ def connection_manager(
         http_protocol_options=http_limits.downstream_http1_options(),
         generate_request_id=boolean(False),
         proxy_100_continue=True,
-        stream_idle_timeout=seconds(0),
+        stream_idle_timeout=proto_duration(0),
         internal_address_config=http_limits.no_internal_addresses(),
     )
     http_limits.accept_forwarded_requests(manager, http_limits.LOCAL_WINDOW)
@@ -58,7 +58,7 @@ def route_to(envoy_cluster_name: str) -> route_components_pb2.Route:
     """Build a route for every request, without a timeout."""
     return route_components_pb2.Route(
         match=route_components_pb2.RouteMatch(prefix="/"),
-        route=route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=seconds(0)),
+        route=route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=proto_duration(0)),
     )
 
 
@@ -90,7 +90,7 @@ def set_upstream_protocol(
     """Make a cluster use HTTP/2 with these options, or HTTP/1.1 for None."""
     options = http_protocol_options_pb2.HttpProtocolOptions()
     options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
-    options.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(MAX_CONNECTION_S))
+    options.common_http_protocol_options.max_connection_duration.CopyFrom(proto_duration(MAX_CONNECTION_S))
     if http2_options is None:
         options.explicit_http_config.http_protocol_options.SetInParent()
     else:

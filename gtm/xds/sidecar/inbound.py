@@ -24,16 +24,18 @@ from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
 from gtm.xds.resources.names import CALLER_METADATA, WORKLOAD_HEADER, WORKLOAD_KEY
-from gtm.xds.resources.proto import pack, seconds
+from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.sidecar import authorization, http, tls
-from gtm.xds.sidecar.authorization import SidecarTrustSettings
+from gtm.xds.sidecar.authorization import SidecarTrustedIdentities
 from gtm.xds.sidecar.node import DEFAULT_INBOUND
 
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 
 
-def build_inbound(service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrustSettings) -> Resource:
+def build_inbound(
+    service: ServiceKey, ports: Sequence[InboundPort], trust: SidecarTrustedIdentities
+) -> Resource:
     """Build a service's inbound resources, packed into one resource for the agent."""
     resources = list(jwt_authn_rbac.build_jwks_clusters(port.security for port in ports))
     for port in ports:
@@ -55,10 +57,10 @@ def unpack_resources(packed_resources: Resource) -> list[Resource]:
     return [Resource(item.resource.type_url, item.name, item.version, item.resource.value) for item in items]
 
 
-def _port_resources(port: InboundPort, trust: SidecarTrustSettings) -> Iterator[Resource]:
+def _port_resources(port: InboundPort, trust: SidecarTrustedIdentities) -> Iterator[Resource]:
     name = f"inbound|{port.port}"
     cluster = cluster_pb2.Cluster(
-        name=name, connect_timeout=seconds(2), circuit_breakers=default_circuit_breakers()
+        name=name, connect_timeout=proto_duration(2), circuit_breakers=default_circuit_breakers()
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     cluster.load_assignment.cluster_name = name
@@ -78,7 +80,7 @@ def build_listener(
     name: str,
     envoy_cluster_name: str,
     port: InboundPort,
-    trust: SidecarTrustSettings,
+    trust: SidecarTrustedIdentities,
     tcp_idle_timeout_s: float | None = None,
 ) -> listener_pb2.Listener:
     """Build a port's listener, with the mutual TLS chain first. HTTP uses the route configuration `name`."""
@@ -86,7 +88,7 @@ def build_listener(
     if port.protocol in {"tcp", "tls"}:
         proxy = tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=envoy_cluster_name)
         if tcp_idle_timeout_s is not None:
-            proxy.idle_timeout.CopyFrom(seconds(tcp_idle_timeout_s))
+            proxy.idle_timeout.CopyFrom(proto_duration(tcp_idle_timeout_s))
         secure = _tcp_filters(proxy, authorization.for_connections(port, trust))
         plain = _tcp_filters(proxy, port.security.for_clients())
     else:
@@ -97,7 +99,7 @@ def build_listener(
     chain = listener.filter_chains.add(
         filters=secure,
         transport_socket=tls.inbound_socket(protocols),
-        transport_socket_connect_timeout=seconds(5),
+        transport_socket_connect_timeout=proto_duration(5),
     )
     if port.accepts_plaintext:
         _restrict_chain_to_tls(listener, port, chain)
@@ -113,7 +115,7 @@ def _restrict_chain_to_tls(
     listener.listener_filters.add(name="envoy.filters.listener.tls_inspector", typed_config=inspector)
     # A client that sends nothing is waiting for the server to speak first, in plaintext.
     listener.continue_on_listener_filters_timeout = True
-    listener.listener_filters_timeout.CopyFrom(seconds(15 if port.protocol.startswith("http") else 1))
+    listener.listener_filters_timeout.CopyFrom(proto_duration(15 if port.protocol.startswith("http") else 1))
     if port.protocol == "tls":
         # Only the ALPN tells a gateway's handshake from one that is meant for the application.
         mtls_chain.filter_chain_match.application_protocols.append("istio")
@@ -133,14 +135,16 @@ def _tcp_filters(
 
 
 def _http_filter(
-    route_config_name: str, port: InboundPort, trust: SidecarTrustSettings
+    route_config_name: str, port: InboundPort, trust: SidecarTrustedIdentities
 ) -> listener_components_pb2.Filter:
     manager = http.connection_manager(
         route_config_name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
     )
     # Path policies must see the path as the application will interpret it.
     manager.normalize_path.value = True
-    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(tls.MAX_CONNECTION_S))
+    manager.common_http_protocol_options.max_connection_duration.CopyFrom(
+        proto_duration(tls.MAX_CONNECTION_S)
+    )
     manager.http1_safe_max_connection_duration = True
     manager.forward_client_cert_details = manager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
@@ -149,7 +153,7 @@ def _http_filter(
 
 
 def build_routes(
-    route_config_name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrustSettings
+    route_config_name: str, envoy_cluster_name: str, port: InboundPort, trust: SidecarTrustedIdentities
 ) -> Resource:
     proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)

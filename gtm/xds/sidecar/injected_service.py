@@ -17,9 +17,9 @@ from gtm.xds.ir.service import Service
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.names import INJECTED_PREFIX
-from gtm.xds.resources.proto import seconds
+from gtm.xds.resources.proto import proto_duration
 from gtm.xds.sidecar import http, inbound
-from gtm.xds.sidecar.authorization import SidecarTrustSettings
+from gtm.xds.sidecar.authorization import SidecarTrustedIdentities
 
 ORIGINAL_DESTINATION = "original-destination"
 """The Envoy cluster that connects to the address that the client dialled."""
@@ -56,7 +56,7 @@ def unlisted_name(service: ServiceKey, port: int, *, is_http: bool) -> str:
 def build_injected_service(
     service: Service,
     injected_ports: Sequence[InjectedPort],
-    trust: SidecarTrustSettings,
+    trust: SidecarTrustedIdentities,
     gateway_use: SidecarGatewayRequirement,
 ) -> Resource:
     """Pack the resources of all ports, in the ports' order."""
@@ -103,12 +103,12 @@ def _outbound_routes(service: Service, port: ServicePortConfig, *, may_fall_back
     if may_fall_back_to_direct:
         route.route.cluster = GATEWAYS_THEN_DIRECT
         route.route.retry_policy.num_retries.value = http.GATEWAY_ATTEMPTS
-        route.route.retry_policy.retry_back_off.base_interval.CopyFrom(seconds(0.002))
+        route.route.retry_policy.retry_back_off.base_interval.CopyFrom(proto_duration(0.002))
     return http.route_configuration(outbound_name(service.key, port.number), [route])
 
 
 def _inbound_resources(
-    service: ServiceKey, port: ServicePortConfig, injected_port: InjectedPort, trust: SidecarTrustSettings
+    service: ServiceKey, port: ServicePortConfig, injected_port: InjectedPort, trust: SidecarTrustedIdentities
 ) -> Iterator[Resource]:
     name = f"inbound|{service}|{port.number}"
     tls_modes = _tls_modes(port)
@@ -119,7 +119,7 @@ def _inbound_resources(
 
 
 def _listener_resources(
-    name: str, inbound_port: InboundPort, trust: SidecarTrustSettings, *, gateways_use_mutual_tls: bool
+    name: str, inbound_port: InboundPort, trust: SidecarTrustedIdentities, *, gateways_use_mutual_tls: bool
 ) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
     if inbound_port.protocol == "http1":

@@ -18,13 +18,13 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf.wrappers_pb2 import StringValue
 
-from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ClusterService
+from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ExportedKubernetesService
 from gtm.model.sidecar import OTHER_PORTS
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, SECRET, SIDECAR, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.names import WORKLOAD_TRUST
-from gtm.xds.resources.proto import as_field, pack, pack_into, seconds
+from gtm.xds.resources.proto import as_field, pack, pack_into, proto_duration
 from gtm.xds.sidecar import http
 from gtm.xds.sidecar.inbound import unpack_resources
 from gtm.xds.sidecar.injected_service import (
@@ -36,7 +36,7 @@ from gtm.xds.sidecar.injected_service import (
     outbound_name,
     unlisted_name,
 )
-from gtm.xds.sidecar.node import DEFAULT_INBOUND, SidecarOptions
+from gtm.xds.sidecar.node import DEFAULT_INBOUND, SidecarNodeMetadata
 
 _LOOPBACK = {"ipv4": "127.0.0.1", "ipv6": "::1"}
 _WILDCARD = {"ipv4": DEFAULT_INBOUND, "ipv6": "::"}
@@ -48,7 +48,7 @@ _KEEPALIVE_S = 60
 class InterceptedServices:
     """The cluster's exported Services, each with its packed resources, and the workloads' trust bundles."""
 
-    services_with_resources: tuple[tuple[ClusterService, Resource], ...] = ()
+    services_with_resources: tuple[tuple[ExportedKubernetesService, Resource], ...] = ()
     trust_secret: Resource | None = None
 
 
@@ -73,7 +73,7 @@ class _ServicePortResources:
 
 
 def intercepted_services(
-    assignment: XdsSnapshot, exported_services: Iterable[ClusterService]
+    assignment: XdsSnapshot, exported_services: Iterable[ExportedKubernetesService]
 ) -> InterceptedServices:
     """Pair the Services with their resources. A Service that the assignment lacks is not intercepted."""
     pairs = []
@@ -85,7 +85,7 @@ def intercepted_services(
 
 
 def build_interception(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
 ) -> list[Resource]:
     """Build an injected sidecar's additional resources. `pod_namespace` must be authenticated."""
     resources = [
@@ -100,7 +100,9 @@ def build_interception(
     return list({(resource.type_url, resource.name): resource for resource in resources}.values())
 
 
-def _service_ports(service: ClusterService, packed_resources: Resource) -> Iterator[_ServicePortResources]:
+def _service_ports(
+    service: ExportedKubernetesService, packed_resources: Resource
+) -> Iterator[_ServicePortResources]:
     resources = unpack_resources(packed_resources)
     routes = {resource.name: resource for resource in resources if resource.type_url == ROUTE}
     jwks_clusters = [resource for resource in resources if resource.type_url == CLUSTER]
@@ -130,7 +132,7 @@ def _service_ports(service: ClusterService, packed_resources: Resource) -> Itera
 
 
 def _unlisted_listener(
-    service: ClusterService, service_port: int, service_resources: Iterable[Resource]
+    service: ExportedKubernetesService, service_port: int, service_resources: Iterable[Resource]
 ) -> listener_pb2.Listener | None:
     """Return the listener for a port that the GlobalService omits, if the service has any policy."""
     listeners = {resource.name: resource for resource in service_resources if resource.type_url == LISTENER}
@@ -165,7 +167,7 @@ def _outbound_resources(
 
 
 def _http_chain(
-    service: ClusterService, port: int, route_config_name: str
+    service: ExportedKubernetesService, port: int, route_config_name: str
 ) -> listener_components_pb2.FilterChain:
     manager = http.connection_manager(route_config_name)
     manager.stat_prefix = "intercepted"  # Separate statistics would cost memory for each service.
@@ -178,7 +180,7 @@ def _http_chain(
 
 
 def _inbound_resources(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
 ) -> Iterator[Resource]:
     """Yield the inbound listener, and the listeners of container ports to which it hands connections."""
     capture = _capture_listener("inbound-capture")
@@ -196,7 +198,7 @@ def _inbound_resources(
 
 
 def _served_ports(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarOptions
+    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
 ) -> dict[int, _ServicePortResources]:
     """Map container ports to Service ports.
 
@@ -219,7 +221,9 @@ def _served_ports(
 
 def _capture_listener(name: str) -> listener_pb2.Listener:
     """Build a listener that passes connections through by default, however long they are idle."""
-    proxy = tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=ORIGINAL_DESTINATION, idle_timeout=seconds(0))
+    proxy = tcp_proxy_pb2.TcpProxy(
+        stat_prefix=name, cluster=ORIGINAL_DESTINATION, idle_timeout=proto_duration(0)
+    )
     listener = listener_pb2.Listener(name=name)
     listener.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     listener.default_filter_chain.filters.add(
@@ -247,7 +251,7 @@ def _base_envoy_cluster(name: str) -> cluster_pb2.Cluster:
     cluster = cluster_pb2.Cluster(
         name=name,
         lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
-        connect_timeout=seconds(10),
+        connect_timeout=proto_duration(10),
         circuit_breakers=default_circuit_breakers(),
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES

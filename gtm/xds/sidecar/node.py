@@ -21,7 +21,7 @@ CommaSeparatedIpFamilies = str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SidecarOptions:
+class SidecarNodeMetadata:
     """A sidecar's node metadata.
 
     - `service`: the service that the workload implements, in the workload's namespace. '' = outbound only.

@@ -30,11 +30,11 @@ from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.names import WORKLOAD_TRUST, gateway_id
-from gtm.xds.resources.proto import ads_config_source, seconds
+from gtm.xds.resources.proto import ads_config_source, proto_duration
 from gtm.xds.resources.tls.secrets import validator
 from gtm.xds.sidecar import http, tls
 from gtm.xds.sidecar.inbound import unpack_resources
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 
 _OUTBOUND = "outbound"
 
@@ -63,7 +63,7 @@ def inbound_resources(
 
 def build_sidecar_snapshot(
     local_cluster: SidecarClusterSettings,
-    options: SidecarOptions,
+    options: SidecarNodeMetadata,
     key_pair: Resource,
     packed_inbound_and_trust: tuple[Resource, Resource] | None,
     interception_resources: Iterable[Resource] = (),
@@ -118,7 +118,7 @@ def _gateway_cluster(local_cluster_name: ClusterName) -> cluster_pb2.Cluster:
         name=http.GATEWAYS,
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
-        connect_timeout=seconds(2),
+        connect_timeout=proto_duration(2),
         circuit_breakers=default_circuit_breakers(),
         transport_socket=tls.outbound_socket(local_cluster_name),
     )
@@ -129,7 +129,7 @@ def _gateway_cluster(local_cluster_name: ClusterName) -> cluster_pb2.Cluster:
     outliers.enforcing_consecutive_5xx.value = outliers.enforcing_success_rate.value = 0
     outliers.max_ejection_percent.value = 50
     options = protocol_pb2.Http2ProtocolOptions()
-    options.connection_keepalive.interval.CopyFrom(seconds(30))
-    options.connection_keepalive.timeout.CopyFrom(seconds(20))
+    options.connection_keepalive.interval.CopyFrom(proto_duration(30))
+    options.connection_keepalive.timeout.CopyFrom(proto_duration(20))
     http.set_upstream_protocol(cluster, options)
     return cluster

@@ -13,7 +13,7 @@ from gtm.xds.service_policies import count_gateways
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class FleetGatewaySummary:
+class FleetGatewayInventory:
     """The facts, and the resources and profiles that they were derived from."""
 
     gateway_count: int
@@ -25,8 +25,8 @@ class FleetGatewaySummary:
 
 
 def summarize_gateways(
-    world: World, previous_summary: FleetGatewaySummary | None = None
-) -> FleetGatewaySummary:
+    world: World, previous_summary: FleetGatewayInventory | None = None
+) -> FleetGatewayInventory:
     """Return the summary of `world`, which is `previous_summary` if resources and profiles are unchanged."""
     if (
         previous_summary is not None
@@ -39,7 +39,7 @@ def summarize_gateways(
         for name, profile in world.profiles.items()
         if all(gateway.is_foreign for gateway in profile.gateways)
     )
-    return FleetGatewaySummary(
+    return FleetGatewayInventory(
         gateway_count=count_gateways(world),
         dns_only_clusters=world.agentless_clusters().union(external),
         source_documents=world.documents,

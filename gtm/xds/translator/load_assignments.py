@@ -97,7 +97,9 @@ def _shared_assignments(
     """Return the `_planned_assignments`, which are built once for all clusters with the same route."""
     cache = translation.assignments_by_route
     # A change that fills the cache affects many services, and a lookup would seldom succeed.
-    route_key = _route_key(translation, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
+    route_key = (
+        _load_assignment_cache_key(translation, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
+    )
     if route_key is None:
         return _planned_assignments(translation, cluster, key)
     assignments = cache.get(route_key)
@@ -106,7 +108,9 @@ def _shared_assignments(
     return assignments
 
 
-def _route_key(translation: TranslationInput, cluster: ClusterName, key: ServiceKey) -> Hashable | None:
+def _load_assignment_cache_key(
+    translation: TranslationInput, cluster: ClusterName, key: ServiceKey
+) -> Hashable | None:
     """Return the inputs that depend on the calling cluster, or None if its route may name the caller."""
     service_plan = translation.service_peers[key].service_plan
     route = service_plan.route(Source(SourceKind.CLUSTER, cluster)) if service_plan else None

@@ -155,13 +155,13 @@ def _with_pinned_clusters(parts: ServiceParts) -> ServiceParts:
 
 def _subset_and_port_parts(
     service: Service,
-    trusted_exporters: tuple[ClusterName, ...],
+    exporters_with_bundle: tuple[ClusterName, ...],
     clusters_lacking_subset_port: Mapping[tuple[str, int], frozenset[ClusterName]],
 ) -> Iterator[SubsetOrPortEnvoyClusters]:
     ports = {port.id: port for port in service.ports}
     for (subset, port_id), clusters_without_endpoints in clusters_lacking_subset_port.items():
         egress, local = clusters.build_egress_and_local_clusters(
-            service, ports[port_id], trusted_exporters, subset
+            service, ports[port_id], exporters_with_bundle, subset
         )
         yield SubsetOrPortEnvoyClusters(
             subset=subset,

@@ -23,7 +23,7 @@ from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.parse import Patches, PatchProblem, patch_problems, read_patches
 from gtm.xds.patches.shared_resources import SharedPatches, patch_shared_resources
-from gtm.xds.resource import Resource, ResourceName
+from gtm.xds.resource import Resource, XdsResourceName
 from gtm.xds.resources import names
 from gtm.xds.resources.federation import Partner, partner_validators, read_partners
 from gtm.xds.resources.route.client_locality import (
@@ -35,14 +35,14 @@ from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
-from gtm.xds.translator.gateway_summary import FleetGatewaySummary, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewayInventory, summarize_gateways
 from gtm.xds.translator.service_parts import (
     ServiceParts,
     build_service_parts,
     has_several_ports,
 )
 from gtm.xds.translator.sidecars import FleetSidecarPolicies, read_sidecars
-from gtm.xds.translator.wasm_plugins import WasmPlugins, read_wasm_plugins
+from gtm.xds.translator.wasm_plugins import WasmPluginPlacement, read_wasm_plugins
 
 ReportsByServiceAndCluster = Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]]
 
@@ -67,7 +67,7 @@ class Catalog:
     services: Mapping[ServiceKey, ServiceParts]
     locality_by_cluster: Mapping[ClusterName, Locality]
     trust_bundles: GatewayTrustBundles
-    trust_secrets: Mapping[ResourceName, Resource]
+    trust_secrets: Mapping[XdsResourceName, Resource]
     gateway_spiffe_ids: tuple[str, ...]
     partners: tuple[Partner, ...]
     problem_messages: tuple[str, ...]
@@ -80,7 +80,7 @@ class Catalog:
     memo: Memo
     mesh_identity_settings: WorkloadIdentity | None = None
     sidecars: FleetSidecarPolicies | None = None
-    plugins: WasmPlugins = WasmPlugins()
+    plugins: WasmPluginPlacement = WasmPluginPlacement()
     routing_settings: Mapping[ServiceKey, Routing] = field(default_factory=dict)
 
     def forbids(self, service: ServiceKey, cluster: ClusterName) -> bool:
@@ -112,7 +112,7 @@ def read_catalog(
     previous_catalog: Catalog | None = None,
     previous_reports: ReportsByServiceAndCluster | None = None,
     client_ranges: ClientAddressRanges | None = None,
-    gateways: FleetGatewaySummary | None = None,
+    gateways: FleetGatewayInventory | None = None,
 ) -> Catalog:
     """Build the catalog for `world`. Return `previous_catalog` itself if nothing in it has changed.
 
@@ -157,11 +157,11 @@ def _rebuild_catalog(
     inputs: CatalogConfigInputs,
     client_ranges: ClientAddressRanges | None,
     previous_catalog: Catalog | None,
-    changed_services: set[ServiceKey],
+    services_to_rebuild: set[ServiceKey],
 ) -> Catalog:
     """Rebuild the catalog.
 
-    `changed_services` lists the services whose exports differ from `previous_catalog`.
+    `services_to_rebuild` lists the services whose exports differ from `previous_catalog`.
     """
     memo = previous_catalog.memo.next_generation() if previous_catalog else Memo()
     bundles = read_gateway_trust_bundles(world)
@@ -186,7 +186,7 @@ def _rebuild_catalog(
         world,
         bundles,
         previous_catalog,
-        changed_services,
+        services_to_rebuild,
     )
     jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
     public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
@@ -224,21 +224,21 @@ def _build_all_service_parts(
     world: World,
     trust_bundles: GatewayTrustBundles,
     previous_catalog: Catalog | None,
-    changed_services: set[ServiceKey],
+    services_to_rebuild: set[ServiceKey],
 ) -> dict[ServiceKey, ServiceParts]:
     previous_parts: Mapping[ServiceKey, ServiceParts] = previous_catalog.services if previous_catalog else {}
     if (
         previous_catalog is not None
         and previous_catalog.gateway_spiffe_ids != trust_bundles.gateway_spiffe_ids
     ):
-        changed_services = set(previous_parts)
+        services_to_rebuild = set(previous_parts)
         previous_parts = {key: parts for key, parts in previous_parts.items() if parts.service.is_http_only}
     services = {}
     for service in ir_services:
         parts = previous_parts.get(key := service.key)
         if (
             parts is None
-            or key in changed_services
+            or key in services_to_rebuild
             or (parts.declared_service, parts.applied_patches) != (service, patches.of(key))
         ):
             parts = build_service_parts(service, patches, world, trust_bundles, parts)

@@ -23,7 +23,7 @@ from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.names import gateway_id
-from gtm.xds.sidecar.authorization import SidecarTrustSettings
+from gtm.xds.sidecar.authorization import SidecarTrustedIdentities
 from gtm.xds.sidecar.inbound import build_inbound
 from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement, build_injected_service
 
@@ -45,7 +45,7 @@ class FleetSidecarPolicies:
         memo: Memo,
     ) -> dict[str, Resource]:
         """Build the sidecar resources of a cluster's exported services, by name."""
-        trust = SidecarTrustSettings(
+        trust = SidecarTrustedIdentities(
             trust_domain=trust_domain,
             gateway_spiffe_id=gateway_id(trust_domain, cluster),
             local_mesh_trust_domains=tuple(

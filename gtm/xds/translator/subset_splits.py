@@ -24,7 +24,7 @@ from gtm.xds.translator.shared_resources import Catalog
 _MAX_TOTAL_WEIGHT = (1 << 32) - 1
 """Envoy's limit for the sum of a route's weights."""
 
-SubsetSplitPercents = tuple[tuple[ServiceKey, str, str, int], ...]
+SplitPercentsByService = tuple[tuple[ServiceKey, str, str, int], ...]
 """For each split service: its key, the old subset, the new subset and the new subset's percentage."""
 
 
@@ -38,7 +38,7 @@ class RolloutSubsetSplits:
     catalog: Catalog
     splits: Mapping[ServiceKey, SubsetSplit]
     split_destinations_by_service: Mapping[ServiceKey, tuple[ServiceKey, ...]]
-    _hosts_cache: dict[tuple[ServiceKey, SubsetSplitPercents], VirtualHosts] = field(default_factory=dict)
+    _hosts_cache: dict[tuple[ServiceKey, SplitPercentsByService], VirtualHosts] = field(default_factory=dict)
 
     def virtual_hosts_in(self, cluster: ClusterName) -> dict[ServiceKey, VirtualHosts]:
         """Return the virtual hosts that replace the catalog's in one cluster."""
@@ -99,7 +99,7 @@ def _destinations(service: Service) -> set[ServiceKey]:
 
 
 def _build_split_hosts(
-    catalog: Catalog, parts: ServiceParts, subset_splits: SubsetSplitPercents
+    catalog: Catalog, parts: ServiceParts, subset_splits: SplitPercentsByService
 ) -> VirtualHosts:
     service = parts.service
     hosts = build_virtual_hosts(
@@ -114,7 +114,7 @@ def _build_split_hosts(
 
 
 def _split_port(
-    service: Service, port: ServicePortConfig, subset_splits: SubsetSplitPercents
+    service: Service, port: ServicePortConfig, subset_splits: SplitPercentsByService
 ) -> ServicePortConfig:
     """Return the port with split rules. The last group stands for the default route."""
     groups = (
@@ -129,7 +129,7 @@ def _split_port(
 
 
 def _split_rule(
-    rule: HttpRoutingRule, service: Service, port: ServicePortConfig, subset_splits: SubsetSplitPercents
+    rule: HttpRoutingRule, service: Service, port: ServicePortConfig, subset_splits: SplitPercentsByService
 ) -> HttpRoutingRule:
     if rule.redirect is not None or rule.direct_response is not None:
         return rule
@@ -143,7 +143,9 @@ def _split_rule(
     )
 
 
-def _split_destination(destination: Destination, subset_splits: SubsetSplitPercents) -> Iterator[Destination]:
+def _split_destination(
+    destination: Destination, subset_splits: SplitPercentsByService
+) -> Iterator[Destination]:
     """Yield the destination's parts, whose weights sum to 100 times its own."""
     percents = {destination.subset: 100}
     for service, old, new, percent in subset_splits:

@@ -11,7 +11,7 @@ from gtm.model.world import World
 from gtm.xds.resource import Resource
 from gtm.xds.resources.route.client_locality import ClientAddressRanges
 from gtm.xds.translator.drained_clusters import fully_drained_clusters
-from gtm.xds.translator.gateway_summary import FleetGatewaySummary, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewayInventory, summarize_gateways
 from gtm.xds.translator.priorities import (
     DEFAULT_ROUTING,
     GatewaysByCluster,
@@ -43,7 +43,7 @@ class TranslationInput:
     import_resources: Imports
     splits: RolloutSubsetSplits | None = None
     scopes: FleetScopingContext | None = None
-    gateway_summary: FleetGatewaySummary | None = None
+    gateway_summary: FleetGatewayInventory | None = None
     cache_key: object = field(default_factory=object, init=False)
     """Identifies this input without keeping its plan alive."""
     assignments_by_route: dict[Hashable, tuple[Resource, ...]] = field(default_factory=dict, init=False)

@@ -48,7 +48,7 @@ PluginPhase = str
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class WasmPlugins:
+class WasmPluginPlacement:
     """The plugins in use, in order and with their phases.
 
     `public_listener_plugins` handle every public request.
@@ -103,10 +103,10 @@ class WasmPlugins:
         return SizeBoundedMemo(partial(_enable_in_part, self, _NONE))
 
 
-_NO_PLUGINS = WasmPlugins()
+_NO_PLUGINS = WasmPluginPlacement()
 
 
-def read_wasm_plugins(world: World, memo: Memo) -> WasmPlugins:
+def read_wasm_plugins(world: World, memo: Memo) -> WasmPluginPlacement:
     """Order the plugins by phase, then highest priority, then name, and match them to services."""
     if not world.documents_of(WasmPlugin):
         return _NO_PLUGINS
@@ -129,7 +129,7 @@ def _sort_plugins(documents: Iterable[WasmPlugin]) -> list[WasmPlugin]:
 
 def _assemble(
     ordered_plugins: Sequence[WasmPlugin], plugin_keys_by_service: Mapping[ServiceKey, Sequence[DocumentKey]]
-) -> WasmPlugins:
+) -> WasmPluginPlacement:
     settings = {plugin.key: _settings(plugin) for plugin in ordered_plugins}
     by_service = {
         service: frozenset(map(settings.__getitem__, keys))
@@ -142,7 +142,9 @@ def _assemble(
         for plugin in ordered_plugins
         if settings[plugin.key] in used
     )
-    return WasmPlugins(ordered_with_phase=ordered, by_service=by_service, public_listener_plugins=public)
+    return WasmPluginPlacement(
+        ordered_with_phase=ordered, by_service=by_service, public_listener_plugins=public
+    )
 
 
 def _settings(document: WasmPlugin) -> PluginSettings:
@@ -167,7 +169,7 @@ def _fail_closed_plugins(plugins: Iterable[PluginSettings]) -> _PluginSet:
     return frozenset(plugin for plugin in plugins if not plugin.fails_open)
 
 
-def _add_filters(listener: Resource, plugins: WasmPlugins) -> Resource:
+def _add_filters(listener: Resource, plugins: WasmPluginPlacement) -> Resource:
     message = listener_pb2.Listener.FromString(listener.body)
     always_enabled = plugins.public_listener_plugins if listener.name == ListenerName.PUBLIC else _NONE
     enabled_per_route = _NONE.union(*plugins.by_service.values()) - always_enabled
@@ -203,7 +205,7 @@ def _end_of_phase(connection_manager: HttpConnectionManager, plugin_phase: str) 
 
 
 def _enable_in_part(
-    plugins: WasmPlugins, always_enabled: _PluginSet, serialised_route_config_chunk: bytes
+    plugins: WasmPluginPlacement, always_enabled: _PluginSet, serialised_route_config_chunk: bytes
 ) -> bytes:
     message = route_pb2.RouteConfiguration.FromString(serialised_route_config_chunk)
     changed = [_enable_in_host(host, plugins, always_enabled) for host in message.virtual_hosts]
@@ -214,7 +216,7 @@ def _enable_in_part(
     )
 
 
-def _enable_in_host(host: VirtualHost, plugins: WasmPlugins, always_enabled: _PluginSet) -> bool:
+def _enable_in_host(host: VirtualHost, plugins: WasmPluginPlacement, always_enabled: _PluginSet) -> bool:
     """Enable each destination's plugins, except those in `always_enabled`.
 
     Return whether it has any.

@@ -24,7 +24,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.dns.config import CookieOptions, ServerOptions
 from gtm.dns.ipc.state_dir import COOKIE_FILE
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.model.errors import ConfigError
 from gtm.native.build import DNS_LOOP
@@ -158,7 +158,9 @@ def from_port_0(port: int, query: bytes) -> None:
 async def test_nothing_goes_to_port_0_rfc1035(tmp_path: Path) -> None:
     """RFC 768: a source port of 0 says that no reply is wanted; the server goes on, limited or not."""
     query = dns.message.make_query("www.example.com", "A").to_wire()
-    for number, options in enumerate((ServerOptions(), ServerOptions(rates=RateLimits(answers_per_s=1000)))):
+    for number, options in enumerate(
+        (ServerOptions(), ServerOptions(rates=ResponseRateLimits(answers_per_s=1000)))
+    ):
         async with serving(tmp_path / str(number), options) as (port, pool, registry):
             pid = pool.pids()[0]
             try:
@@ -227,7 +229,7 @@ async def test_unreadable_secrets_end_the_start_with_the_reason(tmp_path: Path) 
 @pytest.mark.parametrize("loop", ["auto", "off"])
 async def test_floods_are_limited_and_honest_clients_come_by_tcp(tmp_path: Path, loop: str) -> None:
     """ISC RRL: no amplifier; RFC 7766 section 5: TC leads true clients to TCP."""
-    limits = ServerOptions(rates=RateLimits(answers_per_s=50, slip=2), nsid="n1", compiled_loop=loop)
+    limits = ServerOptions(rates=ResponseRateLimits(answers_per_s=50, slip=2), nsid="n1", compiled_loop=loop)
     async with serving(tmp_path, limits) as (port, pool, registry):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.connect(("127.0.0.1", port))

@@ -18,7 +18,7 @@ from prometheus_client import CollectorRegistry
 from gtm.dns.config import ProxyProtocolOptions, ServerOptions, TcpLimits
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import read_proxy_header
-from gtm.dns.responder.response_rate_limit import RateLimits
+from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from tests.support.dns import addresses, table
 from tests.support.ports import free_port
@@ -43,7 +43,9 @@ async def port(tmp_path: Path) -> AsyncIterator[int]:
     proxied = ProxyProtocolOptions(listen=(("127.0.0.1", found),), trusted=("127.0.0.1/32",))
     plain, registry = [("127.0.0.1", free_port())], CollectorRegistry()
     options = ServerOptions(
-        proxied=proxied, tcp=TcpLimits(per_client=2), rates=RateLimits(nodata_per_s=1, slip=1, window_s=1)
+        proxied=proxied,
+        tcp=TcpLimits(per_client=2),
+        rates=ResponseRateLimits(nodata_per_s=1, slip=1, window_s=1),
     )
     async with WorkerPool(plain, 1, tmp_path / "state", registry, options=options) as pool:
         await pool.publish(table())

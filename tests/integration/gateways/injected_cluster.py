@@ -18,8 +18,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.federation.ca.authority import Authority
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import INJECTED_LABEL, CaptureRules, ClusterService
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.model.interception import INJECTED_LABEL, CaptureRules, ExportedKubernetesService
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families
@@ -37,7 +37,7 @@ EXCLUDED_PORT, EXCLUDED_ADDRESS = 7000, "10.7.0.1"
 CLUSTER_IP_OF = {"orders": CLUSTER_IPV4, "catalog": CLUSTER_IPV6}
 _AGENT = f"[{NODE}]:18003"
 _ADDITIONAL_PORTS = {WEBSOCKET_PORT: "HTTP", GRPC_PORT: "GRPC", SMTP_PORT: "TCP"}
-WEB = ClusterService(
+WEB = ExportedKubernetesService(
     key=ServiceKey("shop", "web"),
     intercepted_cluster_ips=(CLUSTER_IPV4, CLUSTER_IPV6),
     selector=frozenset({("app", "web")}),
@@ -129,7 +129,7 @@ class InjectedCluster:
             install_nftables_rules(_RULES)
             self.sidecars[name] = await start_injected_sidecar(
                 self._directory / name,
-                SidecarOptions(
+                SidecarNodeMetadata(
                     intercept=ip_families(), labels=f"app={name},tier=any", named_ports=f"http={WEB_PORT}"
                 ),
                 token=name,

@@ -30,7 +30,7 @@ from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Compare, Put
 from gtm.witness.http_probe import ReadyConnection
 from gtm.xds.resource import XdsSnapshot
-from gtm_agent.gateways.config_merger import ManagerConnection
+from gtm_agent.gateways.config_merger import ReconnectingManagerClient
 from tests.integration.identity.conftest import TlsEtcd
 from tests.integration.manager.stage import documents, reports
 from tests.support.command import Command
@@ -158,7 +158,7 @@ async def busy(world: World) -> AsyncIterator[Callable[[], Awaitable[None]]]:
     users = {"agent": pki.agent("eu"), "manager": pki.manager(), "dns": pki.dns("d1")}
     places = {"agent": "clusters/eu/load/0", "manager": "config/x", "dns": "witnesses/d1/x"}
     taken: list[XdsSnapshot] = []
-    line = ManagerConnection([world.xds], "eu", pki.agent("eu"), CollectorRegistry())
+    line = ReconnectingManagerClient([world.xds], "eu", pki.agent("eu"), CollectorRegistry())
     channels: dict[str, Channel] = {}
 
     async def answered() -> None:
@@ -235,7 +235,7 @@ async def test_servers_learn_by_the_next_connection_who_a_client_has_become(worl
     etcd, pki, authority = world.etcd, world.etcd.pki, world.etcd.pki.root / "authorities" / CONTROL
     agent, operator = pki.agent("eu"), pki.operator("op")
     taken: list[XdsSnapshot] = []
-    line = ManagerConnection([world.xds], "eu", agent, CollectorRegistry())
+    line = ReconnectingManagerClient([world.xds], "eu", agent, CollectorRegistry())
     store = store_of(etcd, agent)
     follow = line.run(None, taken.append, lambda: None)
     async with background(follow, watch_identity(agent, line.renew, poll_s=0.05)):

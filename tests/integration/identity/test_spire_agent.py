@@ -15,13 +15,13 @@ from aiohttp import web
 from cryptography import x509
 
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, svid_matcher_for_kinds
+from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
 from gtm.federation.mtls.ssl_context import public_server_context
 from gtm.federation.spiffe_id import AGENT, MANAGER
 from gtm.federation.svid import load_pem_chain
 from gtm.model.locality import Locality
 from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap
-from gtm_agent.identities import AgentIdentities, fetch_identities
+from gtm_agent.identities import AgentIdentityFiles, fetch_identities
 from gtm_agent.settings import AgentSettings
 from tests.integration.agent.stage import Stage, stage
 from tests.integration.gateways.test_identity import serials
@@ -112,7 +112,7 @@ async def test_a_gateway_believes_nobody_else_of_its_trust_domain(node: Node, tm
     await node.spire.register("/gtm/gateway/eu")
     await node.spire.register("/gtm/agent/us")
     other, admin = tmp_path / "other", f"127.0.0.1:{free_port()}"
-    await WorkloadSource(node.socket, {other: svid_matcher_for_kinds(AGENT)}).wait_for_svids()
+    await WorkloadSource(node.socket, {other: own_svid_selector(AGENT)}).wait_for_svids()
     async with serving(web.Application(), public_server_context(IdentityFiles(other))) as port:
         bootstrap = render_bootstrap(
             node_id="eu-gw-1",
@@ -178,7 +178,7 @@ async def test_all_identities_of_an_agent_may_come_from_spire(node: Node, tmp_pa
             }
         )
         await fetch_identities(settings)
-    own = AgentIdentities(settings)
+    own = AgentIdentityFiles(settings)
     assert [files.current().spiffe_id.trust_domain for files in own.in_use] == [
         CONTROL,
         *(cluster_trust_domain("eu"),) * 2,
@@ -190,5 +190,5 @@ async def test_the_first_dns_name_of_an_entry_becomes_the_user_in_etcd(node: Nod
     """As docs/operations/security.md has managers registered."""
     await node.spire.register("/gtm/manager/m1", "-dns", "manager", "-dns", "manager.gtm.internal")
     folder = tmp_path / "manager"
-    await WorkloadSource(node.socket, {folder: svid_matcher_for_kinds(MANAGER)}).wait_for_svids()
+    await WorkloadSource(node.socket, {folder: own_svid_selector(MANAGER)}).wait_for_svids()
     assert "CN=manager" in leaf(folder).subject.rfc4514_string().split(",")

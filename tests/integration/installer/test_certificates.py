@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from gtm.installer.certificates.consumers import KubernetesConsumers
-from gtm.installer.certificates.inventory import SecretRef
+from gtm.installer.certificates.inventory import ClusterSecretRef
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, cluster_clients
 from gtm.installer.fleet_file import load_fleet_file
@@ -70,7 +70,7 @@ async def test_two_stages_do_not_begin_without_the_managers_safety_check(test_fl
 async def test_an_update_survives_a_concurrent_write_and_leaves_no_old_key(test_fleet):
     _, (cluster,) = await create_namespaces(test_fleet.write(["eu"]))
     await cluster.kubectl("create", "secret", "generic", "one", "--from-literal=old=x", "--save-config")
-    secret = SecretRef("eu", "one")
+    secret = ClusterSecretRef("eu", "one")
 
     def compute(stored):
         label = cluster.kubectl_command("label", "secret", "one", "team=a", "--overwrite")
@@ -121,7 +121,9 @@ async def test_a_pod_with_outdated_files_is_annotated_for_its_kubelet(test_fleet
     annotations = set()
     for _ in range(3):
         ca = ca.next_stage(now)
-        assert "pod manager does not have" in await consumers.find_outdated({SecretRef("eu", "identity"): ca})
+        assert "pod manager does not have" in await consumers.find_outdated(
+            {ClusterSecretRef("eu", "identity"): ca}
+        )
         pod = await test_fleet.request("eu", "GET", "pods/manager")
         annotations.add(pod["metadata"]["annotations"]["gtm.internal/trust-bundle"])
     assert len(annotations) == 3

@@ -15,9 +15,9 @@ from gtm.federation.ca.authority import Authority
 from gtm.kubernetes.client import KubernetesApi
 from gtm.settings.load import load_settings
 from gtm.waiting import cancel_and_wait
-from gtm_agent.identities import AgentIdentities
+from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.missed_pods import MissedPodScanner
-from gtm_agent.local_cluster import LocalClusterRuntime
+from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.settings import AgentSettings
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE
 from tests.support.command import Command
@@ -79,7 +79,7 @@ async def webhook(cluster, tmp_path):
     await plane.apply(role, binding, namespace, configuration)
     (tmp_path / "agent.yaml").write_text(find(objects, "ConfigMap", "edge-agent")["data"]["agent.yaml"])
     settings = load_settings(AgentSettings, tmp_path / "agent.yaml", {})
-    local = LocalClusterRuntime(settings, AgentIdentities(settings), CollectorRegistry())
+    local = AgentLocalComponents(settings, AgentIdentityFiles(settings), CollectorRegistry())
     async with local.kubernetes:
         (server,) = [
             asyncio.create_task(task.run()) for task in local.tasks() if task.name == "sidecar injection"

@@ -28,7 +28,7 @@ from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import DRILL_TTL_S, STOP
 from gtm.drill.report.result import EXIT_CODES, Outcome, Report
 from gtm.drill.runner import STABLE_FOR_S, Runner
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.lab.faults.injector import LabFaults
 from gtm.manager.app import ManagerApp
 from gtm.manager.tasks.drills import DrillSchedule
@@ -64,7 +64,7 @@ class Drills:
     async def run(self, more: str = SHORT, method: str = DRAIN) -> Report:
         text = f"title: rehearsal\nmethod: [{method}]\n{more}\n"
         control = ApiDrillControl(self.client, {"text": text, "reason": "test"})
-        return await Runner(control, NoLabFaultInjector(), None, print).run(read_scenario(text).spec)
+        return await Runner(control, NoLabFaultInjector(), None, print).run(read_drill_scenario(text).spec)
 
     async def shares(self) -> dict[str, int]:
         rows = await self.client.get("services")
@@ -218,7 +218,9 @@ async def test_what_cant_be_undone_is_told_and_the_rest_is_undone(
     kill = "{name: kill, provider: {type: gtm, fault: kill, process: agent}}"
     text = f"title: rehearsal\nmethod: [{DRAIN}, {kill}]\n{LONG}"
     control = ApiDrillControl(drills.client, {"text": text, "reason": "test", "lab": True})
-    running = Runner(control, LabFaults(tmp_path / "faults.sock"), None, print).run(read_scenario(text).spec)
+    running = Runner(control, LabFaults(tmp_path / "faults.sock"), None, print).run(
+        read_drill_scenario(text).spec
+    )
     task = asyncio.create_task(running)
     await until_answered(lambda: _dead(sleepers))
     (tmp_path / "sleep-c").unlink()
@@ -442,7 +444,7 @@ def nightly(drills: Drills) -> tuple[DrillPlan, DrillSchedule]:
     probes = "probes: [{name: p, tolerance: true, provider: {type: gtm, service: shop/web}}]"
     window = "schedule: {days: [mon, tue, wed, thu, fri, sat, sun], earliest: '00:00', latest: '23:59'}"
     text = f"title: nightly\nmethod: [{DRAIN}]\n{SHORT}\nsteady-state-hypothesis: {{{probes}}}\n{window}"
-    plan = DrillPlan.model_validate({"metadata": {"name": "nightly"}, "spec": read_scenario(text).spec})
+    plan = DrillPlan.model_validate({"metadata": {"name": "nightly"}, "spec": read_drill_scenario(text).spec})
     election = Election(drills.stage.store, "drills", "m1", leading_gauge(CollectorRegistry()))
     return plan, DrillSchedule(drills.app, election)
 

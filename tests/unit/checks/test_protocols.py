@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
-from gtm.checks.checker import AddressCheck, SharedCheckState
+from gtm.checks.checker import AddressChecker, SharedCheckResources
 from gtm.checks.deadline import STALL_S
 from gtm.checks.secret_files import SecretFiles
 from gtm.checks.settings import CheckSettings
@@ -29,10 +29,10 @@ NO_TEXT = "body lacks the expected text"
 
 
 def prepare(port, address="127.0.0.1", *, settings=None, busy=False, **fields):
-    checker = SharedCheckState(settings or CheckSettings(), "gtm")
+    checker = SharedCheckResources(settings or CheckSettings(), "gtm")
     checker.handshakes_per_s = 500 if busy else 0
     check = HealthCheck.model_validate({"timeout": "45s", **fields})
-    return AddressCheck(checker, CheckTarget(check, address, port, "www.shop.test"), address)
+    return AddressChecker(checker, CheckTarget(check, address, port, "www.shop.test"), address)
 
 
 @pytest.fixture

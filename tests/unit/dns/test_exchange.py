@@ -86,7 +86,7 @@ async def test_the_lab_resolver_moves_on_from_a_refusing_server():
     listen = asyncio.get_running_loop().create_datagram_endpoint
     endpoints = [(await listen(partial(Server, rcode), local_addr=("127.0.0.1", 0)))[0] for rcode in (5, 0)]
     servers = [f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in endpoints]
-    resolver = stub_resolver.StubResolver("127.0.0.9", servers)
+    resolver = stub_resolver.LabClientResolver("127.0.0.9", servers)
     reply = await resolver.query("www.example.test")
     reply.tried_servers = list(
         dict.fromkeys(reply.tried_servers)

@@ -7,7 +7,7 @@ from immutables import Map
 from gtm.drill.forecast import forecast
 from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.drill.safety_checks import check_drill, check_failback_done, check_fresh, unknown_name_errors
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.override import Action, Override
@@ -23,7 +23,7 @@ def fleet() -> ScriptedFleet:
 
 
 def scenario(fault: str, more: str = "") -> DrillPlanSpec:
-    return read_scenario(f"title: t\nmethod: [{{name: f, provider: {{fault: {fault}}}}}]\n{more}").spec
+    return read_drill_scenario(f"title: t\nmethod: [{{name: f, provider: {{fault: {fault}}}}}]\n{more}").spec
 
 
 def refusals(world: World, spec: DrillPlanSpec) -> list[str]:
@@ -90,7 +90,7 @@ def test_guards_refuse_with_the_forecast(fleet: ScriptedFleet) -> None:
     both = "title: t\nmethod:\n" + "".join(
         f"  - {{name: {name}, provider: {{fault: drain, cluster: {name}}}}}\n" for name in ("eu", "us", "ap")
     )
-    told = "\n".join(refusals(fleet.world, read_scenario(both).spec))
+    told = "\n".join(refusals(fleet.world, read_drill_scenario(both).spec))
     assert "removes the last cluster" in told
     assert "0 clusters stay untouched" in told
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from gtm.drill.forecast import forecast
 from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.drill.report.build import build_drill_report
-from gtm.drill.report.measurements import RequestSample
+from gtm.drill.report.measurements import SampledRequest
 from gtm.drill.report.result import Outcome, Times
 from gtm.model.document.global_service import Routing
 from tests.simulation.scripted import ScriptedFleet
@@ -49,10 +49,10 @@ def expectations(*, gateways_at, dns_at):
             cluster = "eu" if at < shift_at or number % 20 == 0 else "us"
             ok = kind == "dns" or at < 100 or cluster == "us" or number % 3 > 0
             samples.append(
-                RequestSample(at=at, kind=kind, label="shop/web from x", ok=ok, clusters=(cluster,))
+                SampledRequest(at=at, kind=kind, label="shop/web from x", ok=ok, clusters=(cluster,))
             )
         samples.append(
-            RequestSample(at=at, kind="call", label="shop/other from x", ok=True, clusters=("eu",))
+            SampledRequest(at=at, kind="call", label="shop/other from x", ok=True, clusters=("eu",))
         )
     expect = "expect: {shifted: 10s, failedShareAfterShift: 5%}"
     spec = scenario("backend, cluster: eu, service: shop/web, errorRate: 35%", expect)

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from gtm.control.drills.repository import DrillRepository
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.federation.identity.svid_files import Identity
 from gtm.federation.signed_text import SignedText
 from gtm.model.document.drill_plan import CutFault
@@ -22,8 +22,8 @@ from tests.support.pki import CONTROL, LabPki, make_pki
 from tests.unit.api.mutation_cases import _fill, following
 from tests.unit.drill.test_repository import ANN, Keeper, pass_time
 
-ERROR = read_scenario("title: t\nmethod: [{name: e, provider: {fault: error, cluster: eu}}]").spec
-CUT = read_scenario("title: t\nmethod: [{name: c, provider: {fault: cut, cluster: eu}}]").spec
+ERROR = read_drill_scenario("title: t\nmethod: [{name: e, provider: {fault: error, cluster: eu}}]").spec
+CUT = read_drill_scenario("title: t\nmethod: [{name: c, provider: {fault: cut, cluster: eu}}]").spec
 
 
 class Manager(Keeper):
@@ -60,7 +60,7 @@ async def manager(tmp_path: Path) -> AsyncIterator[Manager]:
 @pytest.mark.parametrize("fault", ["backend, cluster: eu, serviceTime: 1s", "load, requestsPerSecond: 5"])
 async def test_only_a_lab_accepts_overload_faults(manager, fault):
     text = f"title: t\nmethod: [{{name: f, provider: {{fault: {fault}}}}}]"
-    spec, book = read_scenario(text).spec, DrillRepository(manager)
+    spec, book = read_drill_scenario(text).spec, DrillRepository(manager)
     with pytest.raises(GuardRefused, match=f"{spec.method[0].provider.fault}: needs a lab"):
         await book.begin(spec, ANN)
     assert not (await book.assess(spec, is_lab=True)).refusals
@@ -70,7 +70,9 @@ async def test_who_doesnt_allow_what_is_told_before_anything_is_done(manager: Ma
     book = DrillRepository(manager)
     with pytest.raises(GuardRefused, match="the agent of eu doesn't allow error; add it"):
         await book.begin(ERROR, ANN)
-    skewed = read_scenario("title: t\nmethod: [{name: c, provider: {fault: clock, process: agent}}]").spec
+    skewed = read_drill_scenario(
+        "title: t\nmethod: [{name: c, provider: {fault: clock, process: agent}}]"
+    ).spec
     assert (
         "clock agent: needs a lab on this machine, and this fleet is not a lab"
         in (await book.assess(skewed)).refusals
@@ -80,7 +82,9 @@ async def test_who_doesnt_allow_what_is_told_before_anything_is_done(manager: Ma
         "cut: the agent of us doesn't allow cut; add it to drills.allow in its agent.yaml",
     )
     assert not (await book.assess(CUT, is_lab=True)).refusals
-    anywhere = read_scenario("title: t\nmethod: [{name: k, provider: {fault: kill, process: backend}}]").spec
+    anywhere = read_drill_scenario(
+        "title: t\nmethod: [{name: k, provider: {fault: kill, process: backend}}]"
+    ).spec
     assert (
         "kill backend: name the cluster whose agent should inject it"
         in (await book.assess(anywhere)).refusals

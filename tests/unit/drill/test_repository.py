@@ -22,7 +22,7 @@ from gtm.drill.records import (
     report_key,
     state_key,
 )
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.errors import GuardRefused
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
@@ -35,7 +35,7 @@ from tests.unit.api.test_reference import Nobody
 
 ANN = Actor(name="ann", reason="rehearsal")
 BOB = Actor(name="bob", reason="no")
-DRAIN = read_scenario("title: t\nmethod: [{name: d, provider: {fault: drain, cluster: eu}}]").spec
+DRAIN = read_drill_scenario("title: t\nmethod: [{name: d, provider: {fault: drain, cluster: eu}}]").spec
 
 
 class Keeper(Nobody):
@@ -196,7 +196,7 @@ async def test_a_guard_refuses_and_nothing_is_written(keeper: Keeper) -> None:
 
 async def test_a_random_cluster_is_drawn_among_those_that_may_go(keeper: Keeper) -> None:
     text = "title: t\nmethod: [{name: d, provider: {fault: drain, cluster: random}}]"
-    judged = await DrillRepository(keeper).assess(read_scenario(text).spec)
+    judged = await DrillRepository(keeper).assess(read_drill_scenario(text).spec)
     assert judged.clusters in {("eu",), ("us",)}
     assert judged.refusals == ()
 
@@ -223,7 +223,7 @@ async def test_no_other_cluster_is_drawn_where_none_may_go(
     keeper: Keeper, connected: bool, tried: int
 ) -> None:
     text, agents = "title: t\nmethod: [{name: d, provider: {fault: freeze, cluster: random}}]", Agents()
-    spec = read_scenario(text).spec
+    spec = read_drill_scenario(text).spec
     judged = assess_drill(keeper.world, keeper.plan, spec, agents, etcd_connected=connected, is_lab=False)
     assert judged.refusals
     assert len(agents.asked) == tried

@@ -218,7 +218,7 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
             voted_unreachable=("x",) * against,
             voted_reachable=("y",) * pro,
             counted_witness_count=9,
-            has_quorum=False,
+            has_unreachable_quorum=False,
         ).ends_withdrawal
 
     assert [ends(0, 0), ends(1, 0), ends(1, 1), ends(2, 1), ends(0, 1)] == [False, False, True, False, True]
@@ -226,4 +226,6 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
 
 def test_votes_of_nobody_make_no_quorum() -> None:
     empty = electorate(World())
-    assert not tally(empty, (), lambda _: False, is_agent_silent=False, heartbeat_loss=None).has_quorum
+    assert not tally(
+        empty, (), lambda _: False, is_agent_silent=False, heartbeat_loss=None
+    ).has_unreachable_quorum

@@ -13,7 +13,11 @@ from gtm.federation.ca.operations import init_trust_domain, issue_identity
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.certificates.consumers import is_mount_current
 from gtm.installer.certificates.desired import RootRotationStage, desired_secrets, stored_ca
-from gtm.installer.certificates.inventory import SecretRef, managed_trust_domains, operator_supplied_secrets
+from gtm.installer.certificates.inventory import (
+    ClusterSecretRef,
+    managed_trust_domains,
+    operator_supplied_secrets,
+)
 from gtm.installer.certificates.rotation import describe_roots, rotate_roots
 from gtm.installer.cluster import InstallError
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
@@ -23,9 +27,9 @@ from tests.support.fleet_secrets import MemorySecrets
 from tests.unit.renewal.fleet import verify
 
 EXAMPLES = Path(__file__).parents[3] / "deploy" / "examples"
-MANAGER = SecretRef("eu", "gtm-manager-identity")
-ETCD = SecretRef("eu", "gtm-etcd-identity")
-AGENT = SecretRef("ap", "edge-control")
+MANAGER = ClusterSecretRef("eu", "gtm-manager-identity")
+ETCD = ClusterSecretRef("eu", "gtm-etcd-identity")
+AGENT = ClusterSecretRef("ap", "edge-control")
 
 
 def make_fleet(names=("eu", "us", "ap"), **fields):

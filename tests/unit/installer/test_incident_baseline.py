@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """An upgrade stops only at incidents that began after it."""
 
-from gtm.installer.incident_baseline import FleetStatus, incident_baseline, new_incident_summaries
+from gtm.installer.incident_baseline import FleetIncidentStatus, incident_baseline, new_incident_summaries
 from gtm.model.incident import Incident, IncidentSeverity
 
 
@@ -12,11 +12,11 @@ def status_with(**start_by_cluster):
         )
         for name, start in start_by_cluster.items()
     )
-    return FleetStatus(plan_time=200, alarms=(), incidents=incidents)
+    return FleetIncidentStatus(plan_time=200, alarms=(), incidents=incidents)
 
 
 def test_a_problem_that_the_older_manager_did_not_report_is_not_new():
-    baseline = incident_baseline(FleetStatus(plan_time=100, alarms=()))
+    baseline = incident_baseline(FleetIncidentStatus(plan_time=100, alarms=()))
     assert new_incident_summaries(status_with(ap=90, eu=110, us=None), baseline) == ["eu", "us"]
 
 

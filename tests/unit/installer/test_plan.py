@@ -238,9 +238,9 @@ def test_helm_values_that_agree_with_the_file_and_the_installation_are_accepted(
         "agent": {"etcd": etcd},
     }
     fleet = fleet_of("eu", values=values)
-    assert plan_changes(fleet, {"eu": ClusterInstallState(kube_system_uid="eu")}).clusters_to_install == (
-        "eu",
-    )
+    assert plan_changes(
+        fleet, {"eu": ClusterInstallState(kube_system_uid="eu")}
+    ).clusters_not_yet_installed == ("eu",)
     assert described(fleet, states_of("eu", installed="eu", values=values)) == ["eu: up to date"]
 
 

@@ -70,7 +70,7 @@ class LabWithoutEtcd(Lab):
     async def start_etcd(self, name):
         await self.processes.start(shell(self.paths.root / "logs", name, "echo bad flag; exit 2"))
 
-    async def start_backend(self, cluster, backend, role="backend"):
+    async def start_backend(self, cluster, backend, process_role="backend"):
         """The start fails before it needs a backend."""
 
 

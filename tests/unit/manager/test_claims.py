@@ -13,7 +13,7 @@ from gtm.routing.compute import compute_plan
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch
 from gtm.store.fold import fold_batch, fold_listing
-from gtm.store.protocol import Change, Entry, Listing
+from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from gtm.store.state_file import dump_world, load_world
 from gtm.xds.service_policies import translate_services
 from tests.support.records import service
@@ -35,7 +35,7 @@ ZONE = DnsZone.model_validate(
 
 def _put(world: World, document: Document, revision: int) -> World:
     return fold_batch(
-        world, [Change(keys.document(document.key), codec.encode(document), revision)], revision
+        world, [StoreKeyChange(keys.document(document.key), codec.encode(document), revision)], revision
     )
 
 
@@ -71,7 +71,7 @@ def test_the_older_service_has_the_host_everywhere(world: World) -> None:
 
 
 def test_who_leaves_and_comes_back_is_the_newer_one() -> None:
-    world = fold_batch(_by_history(), [Change(keys.document(ZETA.key), None, 10)], 10)
+    world = fold_batch(_by_history(), [StoreKeyChange(keys.document(ZETA.key), None, 10)], 10)
     assert ZETA.key not in world.created
     world = _put(world, ZETA, 11)
     assert world.created[ZETA.key] == 11 > world.created[ALPHA.key]

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import gateways_table
-from gtm.manager.outputs.sharding import Shard, withheld_assignment_messages
+from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_messages
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
     AssignmentOutput,
@@ -45,7 +45,7 @@ def with_managers(world, *names):
 def shards(*managers, standby=0):
     world = with_managers(World(), *managers)
     return {
-        name: Shard(manager_name=name, max_standby_clusters=standby).clusters(world, NAMES)
+        name: ManagerShard(manager_name=name, max_standby_clusters=standby).clusters(world, NAMES)
         for name in managers
     }
 
@@ -87,9 +87,9 @@ def test_the_standby_set_is_bounded_and_holds_clusters_that_the_manager_would_ta
 
 def test_dns_nodes_and_agents_get_no_shard():
     others = Map({"dns-1": replace(BEAT, roles=("dns",)), "eu": WitnessHeartbeat(instance="i", sequence=1)})
-    assert Shard(manager_name="m1", max_standby_clusters=0).clusters(World(heartbeats=others), NAMES) == set(
-        NAMES
-    )
+    assert ManagerShard(manager_name="m1", max_standby_clusters=0).clusters(
+        World(heartbeats=others), NAMES
+    ) == set(NAMES)
 
 
 def test_every_manager_reports_an_assignment_that_one_withholds():
@@ -100,7 +100,7 @@ def test_every_manager_reports_an_assignment_that_one_withholds():
 
 
 async def test_a_manager_builds_its_shard_and_follows_the_other_managers_coming_and_going(world):
-    shard, both = Shard(manager_name="m1", max_standby_clusters=1), with_managers(world, "m1", "m2")
+    shard, both = ManagerShard(manager_name="m1", max_standby_clusters=1), with_managers(world, "m1", "m2")
     cycle = next_cycle(Cycle(), both)
     async with building(shard=shard) as (output, _, publish):
         for state in (both, with_managers(world, "m1"), both):
@@ -112,7 +112,7 @@ async def test_a_manager_builds_its_shard_and_follows_the_other_managers_coming_
 async def test_a_guest_is_built_on_demand_kept_current_and_forgotten_a_while_after_it_leaves(world):
     world, skipped = with_managers(world, "m1", "m2"), []
     options = {
-        "shard": Shard(manager_name="m1", max_standby_clusters=0),
+        "shard": ManagerShard(manager_name="m1", max_standby_clusters=0),
         "clock": lambda: time.monotonic() + sum(skipped),
     }
     async with building(**options) as (output, board, publish):
@@ -143,7 +143,7 @@ async def test_a_takeover_of_many_agents_does_not_hold_up_a_failover_for_the_oth
         return build_assignment(edition, cluster, before)
 
     options = {"build": first_builds_are_slow, "clock": lambda: time.monotonic() + sum(skipped)}
-    async with building(shard=Shard(manager_name="m1", max_standby_clusters=0), **options) as (
+    async with building(shard=ManagerShard(manager_name="m1", max_standby_clusters=0), **options) as (
         output,
         board,
         publish,

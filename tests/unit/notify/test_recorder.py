@@ -13,7 +13,7 @@ from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.rollout import RolloutPhase
-from gtm.notify.conditions import AlertCondition, AlertConditionState, ConditionKind
+from gtm.notify.conditions import ClusterAlertCondition, ConditionKind, FleetAlertConditions
 from gtm.notify.message import Notification
 from gtm.notify.recorder import Recorder
 from gtm.notify.records import (
@@ -247,10 +247,10 @@ async def test_a_new_destination_starts_at_the_end_of_the_log(managers):
 def test_100_lost_clusters_with_1000_services_fit_in_one_small_record():
     names = [f"namespace/service-{number}" for number in range(1000)]
     out = {
-        AlertCondition(ConditionKind.OUT, f"cluster-{number}"): frozenset(names[number:])
+        ClusterAlertCondition(ConditionKind.OUT, f"cluster-{number}"): frozenset(names[number:])
         for number in range(100)
     }
-    changes = AlertConditionState(plan_time=1.0, active=out, unreported_began=out)
+    changes = FleetAlertConditions(plan_time=1.0, active=out, unreported_began=out)
     assert len(msgspec.json.encode(pack_condition_state(changes))) < 100_000
     assert unpack_condition_state(pack_condition_state(changes)) == changes
 

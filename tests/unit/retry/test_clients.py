@@ -97,7 +97,7 @@ def polled_federation():
     refresh = bundle_refresh.BundleRefresh(None, follower, "us.test", election, CollectorRegistry())
     endpoint = {"url": "https://127.0.0.1:1/", "profile": "https_web"}
     document = {"metadata": {"name": "f"}, "spec": {"trustDomain": "eu.test", "bundleEndpoint": endpoint}}
-    return refresh, bundle_refresh._PollState(Federation.model_validate(document), 0.0)
+    return refresh, bundle_refresh._BundlePollState(Federation.model_validate(document), 0.0)
 
 
 @pytest.mark.parametrize(("header", "delay_s"), [("120", 120), ("86400", 300), ("1", 15), ("soon", 15)])

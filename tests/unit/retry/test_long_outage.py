@@ -323,7 +323,7 @@ async def federation_polling(outage):
     refresh._fetch = outage.raising(bundle_refresh.FetchFailed, "refused")
     endpoint = {"url": "https://127.0.0.1:1/", "profile": "https_web"}
     document = {"metadata": {"name": "f"}, "spec": {"trustDomain": "eu.test", "bundleEndpoint": endpoint}}
-    watch = bundle_refresh._PollState(Federation.model_validate(document), 0.0)
+    watch = bundle_refresh._BundlePollState(Federation.model_validate(document), 0.0)
     while not outage.over.done():
         await refresh._poll(watch)
         asyncio.get_running_loop().advance_to(watch.next_poll_at)

@@ -7,7 +7,7 @@ from gtm.model.errors import RecordError
 from gtm.model.report import ServiceReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec
-from gtm.store.codec import KeyKind, ParsedKey
+from gtm.store.codec import ParsedKey, StoreKeyKind
 from tests.support.records import cluster, service
 
 
@@ -32,13 +32,15 @@ def test_keys_without_a_rule_have_no_place(key: str) -> None:
 
 def test_a_place_carries_the_names_in_its_key() -> None:
     assert codec.parse_store_key("config/globalservice/shop/web") == ParsedKey(
-        KeyKind.DOCUMENT, ("GlobalService", "shop", "web")
+        StoreKeyKind.DOCUMENT, ("GlobalService", "shop", "web")
     )
-    assert codec.parse_store_key("config/cluster/_/eu") == ParsedKey(KeyKind.DOCUMENT, ("Cluster", "", "eu"))
+    assert codec.parse_store_key("config/cluster/_/eu") == ParsedKey(
+        StoreKeyKind.DOCUMENT, ("Cluster", "", "eu")
+    )
     assert codec.parse_store_key("clusters/eu/services/shop/web") == ParsedKey(
-        KeyKind.SERVICE, ("eu", "shop", "web")
+        StoreKeyKind.SERVICE, ("eu", "shop", "web")
     )
-    assert codec.parse_store_key("overrides/_revision") == ParsedKey(KeyKind.OVERRIDES_REVISION, ())
+    assert codec.parse_store_key("overrides/_revision") == ParsedKey(StoreKeyKind.OVERRIDES_REVISION, ())
 
 
 def test_fields_of_a_newer_release_are_tolerated() -> None:

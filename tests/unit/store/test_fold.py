@@ -10,7 +10,7 @@ from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import DeletionApproval, Epoch, StoreRecord
 from gtm.store.fold import fold_batch, fold_listing
-from gtm.store.protocol import Change, Entry, Listing
+from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from tests.support.records import cluster, examples, heartbeat, report, service
 
 OLD, NEW = 100, 200
@@ -22,7 +22,7 @@ def _put(world: World, records: Mapping[str, StoreRecord | bytes]) -> World:
     return fold_batch(
         world,
         [
-            Change(key, record if isinstance(record, bytes) else codec.encode(record), revision)
+            StoreKeyChange(key, record if isinstance(record, bytes) else codec.encode(record), revision)
             for key, record in records.items()
         ],
         revision,
@@ -31,7 +31,7 @@ def _put(world: World, records: Mapping[str, StoreRecord | bytes]) -> World:
 
 def _delete(world: World, *gone: str) -> World:
     revision = world.position.revision + 1
-    return fold_batch(world, [Change(key, None, revision) for key in gone], revision)
+    return fold_batch(world, [StoreKeyChange(key, None, revision) for key in gone], revision)
 
 
 def _listing(
@@ -126,8 +126,8 @@ def test_hosts_that_move_to_another_service_in_the_same_revision_do_not_count() 
     moved = service("other", *(f"h{j}.s0.example.org" for j in range(4)))
     revision = world.position.revision + 1
     changes = [
-        Change("config/globalservice/shop/s0", None, revision),
-        Change("config/globalservice/shop/other", codec.encode(moved), revision),
+        StoreKeyChange("config/globalservice/shop/s0", None, revision),
+        StoreKeyChange("config/globalservice/shop/other", codec.encode(moved), revision),
     ]
     after = fold_batch(world, changes, revision)
     assert not after.held

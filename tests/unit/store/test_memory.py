@@ -8,7 +8,7 @@ import pytest
 
 from gtm.model.errors import StoreUnavailable
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Change, Entry, Listing, Put, RevisionBatch
+from gtm.store.protocol import Entry, Listing, Put, RevisionBatch, StoreKeyChange
 
 
 async def test_an_interrupted_store_is_unavailable_and_loses_nothing() -> None:
@@ -23,7 +23,7 @@ async def test_an_interrupted_store_is_unavailable_and_loses_nothing() -> None:
         waiting = asyncio.ensure_future(anext(items))
         store.resume()
         made = await store.commit([], [Put("k", b"1")])
-        assert await waiting == RevisionBatch((Change("k", b"1", made.revision),), made.revision)
+        assert await waiting == RevisionBatch((StoreKeyChange("k", b"1", made.revision),), made.revision)
 
 
 async def test_replaced_content_is_listed_as_a_regression() -> None:

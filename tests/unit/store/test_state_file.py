@@ -7,7 +7,7 @@ from gtm.model.errors import RecordError
 from gtm.model.world import World
 from gtm.store import codec
 from gtm.store.fold import fold_batch
-from gtm.store.protocol import Change
+from gtm.store.protocol import StoreKeyChange
 from gtm.store.state_file import WorldEncoder, dump_world, load_world, without_signals
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.operations import lines_run
@@ -15,10 +15,10 @@ from tests.support.records import cluster, examples
 
 
 def _world() -> World:
-    records = [Change(key, codec.encode(record), 5) for key, record in examples().items()]
-    records += [Change(f"config/cluster/_/c{i}", codec.encode(cluster(f"c{i}")), 5) for i in range(9)]
-    world = fold_batch(World(), [*records, Change("overrides/bad", b"{", 5)], 5)
-    return fold_batch(world, [Change(f"config/cluster/_/c{i}", None, 6) for i in range(9)], 6)
+    records = [StoreKeyChange(key, codec.encode(record), 5) for key, record in examples().items()]
+    records += [StoreKeyChange(f"config/cluster/_/c{i}", codec.encode(cluster(f"c{i}")), 5) for i in range(9)]
+    world = fold_batch(World(), [*records, StoreKeyChange("overrides/bad", b"{", 5)], 5)
+    return fold_batch(world, [StoreKeyChange(f"config/cluster/_/c{i}", None, 6) for i in range(9)], 6)
 
 
 def test_a_world_with_rejected_and_held_keys_is_read_back_whole() -> None:

@@ -36,7 +36,7 @@ SIGNALS = "gtm.internal/signals"
 ADDRESS = "gtm.internal/address"
 """Comma-separated IP addresses or host names that replace the status of a Service, Ingress or Gateway."""
 _MAX_TEXT = {PROBE: 1000, HEALTH_CHECK: 100_000, SIGNALS: 10_000, ADDRESS: 1000}
-_Model = TypeVar("_Model", bound=BaseModel)
+_AnnotationModelT = TypeVar("_AnnotationModelT", bound=BaseModel)
 _PROTOCOLS = {
     "http": "HTTP",
     "kubernetes.io/ws": "HTTP",
@@ -143,7 +143,9 @@ def read_signals(
         return last_valid, f"annotation {SIGNALS}: {error}; {effect}"
 
 
-def _parse(kube_object: KubernetesObject, annotation_name: str, model: type[_Model]) -> _Model:
+def _parse(
+    kube_object: KubernetesObject, annotation_name: str, model: type[_AnnotationModelT]
+) -> _AnnotationModelT:
     """Parse an annotation that holds YAML. Raises ValueError with the reason."""
     text = _annotation(kube_object, annotation_name)
     if len(text) > _MAX_TEXT[annotation_name]:

@@ -31,7 +31,7 @@ from gtm_agent.sources.kubernetes.route_parser import (
     HTTP,
     HTTPS,
     BackendServiceRef,
-    ParsedRoute,
+    RouteHostsAndBackends,
     parents_of,
     read_ingress,
     read_route,
@@ -57,7 +57,7 @@ class _RouteIndexEntry:
     global_service: ServiceKey
     object_uid: str
     creation_timestamp: str
-    parsed_route: ParsedRoute
+    parsed_route: RouteHostsAndBackends
     probe: ProbeSpec | None
     export_label_value: bool | None
     is_own_export_label_true: bool
@@ -71,7 +71,7 @@ class _RouteIndexEntry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ExportedRouteHosts:
+class GlobalServiceHosts:
     """The combined hosts, load balancers and backends of a GlobalService's exported objects."""
 
     exposed_hosts: Exposure
@@ -136,7 +136,7 @@ class RouteIndex:
         """Return the GlobalServices that use a Service as a backend."""
         return self._services_by_backend.get(backend_kube_service, {}).values()
 
-    def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> ExportedRouteHosts | None:
+    def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> GlobalServiceHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
         entries = [
             entry
@@ -149,7 +149,7 @@ class RouteIndex:
             return None
         entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed_route.hosts))
         has_tls = any(entry.parsed_route.has_tls for entry in entries)
-        return ExportedRouteHosts(
+        return GlobalServiceHosts(
             exposed_hosts=Exposure(
                 since=entries[0].creation_timestamp,
                 hosts=tuple(sorted({host for entry in entries for host in entry.parsed_route.hosts})),
@@ -209,7 +209,7 @@ class RouteIndex:
         self,
         object_key: RouteObjectKey,
         kube_object: KubernetesObject | None,
-        parsed_route: ParsedRoute | None,
+        parsed_route: RouteHostsAndBackends | None,
         gateway_export_label: bool | None,
         address_annotation_errors: tuple[ObjectError, ...] = (),
     ) -> None:
@@ -250,7 +250,7 @@ def _export_label(kube_object: KubernetesObject | None) -> bool | None:
     return None if value is None else value == "true"
 
 
-def _missing_host_or_backend(parsed_route: ParsedRoute) -> Iterator[str]:
+def _missing_host_or_backend(parsed_route: RouteHostsAndBackends) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
     if not (parsed_route.hosts and parsed_route.backends):
         yield f"has no {'backend Service' if parsed_route.hosts else 'host'}, so it isn't exported"
@@ -259,7 +259,7 @@ def _missing_host_or_backend(parsed_route: ParsedRoute) -> Iterator[str]:
 def _build_entry(
     object_key: RouteObjectKey,
     kube_object: KubernetesObject,
-    parsed_route: ParsedRoute,
+    parsed_route: RouteHostsAndBackends,
     previous_entry: _RouteIndexEntry | None,
     export_label_value: bool | None,
 ) -> _RouteIndexEntry:

@@ -43,7 +43,7 @@ class BackendServiceRef:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ParsedRoute:
+class RouteHostsAndBackends:
     """The hosts, load balancers and backends of one object."""
 
     hosts: tuple[str, ...]
@@ -53,7 +53,7 @@ class ParsedRoute:
     errors: tuple[str, ...] = ()
 
 
-def read_ingress(ingress: Ingress) -> ParsedRoute:
+def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
     spec, namespace = ingress.spec, ingress.metadata.namespace
     rules = spec.rules or ()
     rule_backends = [path.backend for rule in rules if rule.http for path in rule.http.paths]
@@ -70,7 +70,7 @@ def read_ingress(ingress: Ingress) -> ParsedRoute:
         for load_balancer in ingress.status.load_balancer.ingress or (IngressLoadBalancerAddress(),)
         for address in published_addresses(ingress, [load_balancer.ip or load_balancer.hostname])
     }
-    return ParsedRoute(
+    return RouteHostsAndBackends(
         hosts=hosts,
         load_balancers=tuple(sorted(balancers)),
         backends=backends,
@@ -100,7 +100,7 @@ def _port(load_balancer: IngressLoadBalancerAddress, has_tls: bool) -> int:
     return standard_port if standard_port in listed_ports or not listed_ports else listed_ports[0]
 
 
-def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> ParsedRoute:
+def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> RouteHostsAndBackends:
     """Parse a route, ignoring the Gateways that rejected it."""
     spec, namespace = route.spec, route.metadata.namespace
     declared_hosts: list[str] = []
@@ -128,7 +128,7 @@ def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> ParsedRoute:
         if ref.kind == "Service" and ref.weight
     }
     valid_hosts, errors = _valid_hosts(declared_hosts)
-    return ParsedRoute(
+    return RouteHostsAndBackends(
         hosts=valid_hosts,
         load_balancers=tuple(sorted(balancers)),
         backends=tuple(backends),

@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ClusterService
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ExportedKubernetesService
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 from gtm.model.report import ServicePort
@@ -41,7 +41,7 @@ from gtm_agent.sources.kubernetes.annotations import (
     published_addresses,
     read_export_options,
 )
-from gtm_agent.sources.kubernetes.route_index import EXPORT, ExportedRouteHosts, RouteIndex
+from gtm_agent.sources.kubernetes.route_index import EXPORT, GlobalServiceHosts, RouteIndex
 from gtm_agent.sources.kubernetes.route_parser import BackendServiceRef
 
 SERVICE_NAME = "kubernetes.io/service-name"
@@ -84,7 +84,7 @@ class KubernetesInventory:
         """Return a Service, whether or not it is exported."""
         return self._services.get(key)
 
-    def cluster_services(self) -> list[ClusterService]:
+    def cluster_services(self) -> list[ExportedKubernetesService]:
         """Return the exported Services as injected sidecars need them."""
         return [
             _cluster_service(self._services[key], options)
@@ -253,7 +253,7 @@ class KubernetesInventory:
         return self._service_from_hosts(key, exported_hosts)
 
     def _service_from_hosts(
-        self, key: ServiceKey, exported_hosts: ExportedRouteHosts
+        self, key: ServiceKey, exported_hosts: GlobalServiceHosts
     ) -> DiscoveredService | None:
         """Build a client-only service from all the backend Services of its hosts."""
         backends = {
@@ -353,13 +353,13 @@ class KubernetesInventory:
         return address_errors(service)
 
 
-def _cluster_service(service: KubeService, options: ExportOptions) -> ClusterService:
+def _cluster_service(service: KubeService, options: ExportOptions) -> ExportedKubernetesService:
     spec = service.spec
     opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
     others = [
         port for port in spec.ports if port.protocol == "TCP" and port.port != options.primary_port.port
     ]
-    return ClusterService(
+    return ExportedKubernetesService(
         key=service.metadata.key,
         intercepted_cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
         selector=frozenset((spec.selector or _NO_LABELS).items()),

@@ -15,7 +15,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.kubernetes.informer import Informer, InformerMetrics, WatchedResource
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import ClusterService
+from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
@@ -117,7 +117,7 @@ class KubernetesSource:
         """Return the addresses of a Service's ready endpoints, whether or not it is exported."""
         return self._inventory.addresses(key)
 
-    def cluster_services(self) -> list[ClusterService]:
+    def cluster_services(self) -> list[ExportedKubernetesService]:
         """Return the exported Services as injected sidecars need them."""
         return self._inventory.cluster_services()
 

@@ -38,7 +38,7 @@ QuestionArgument = Annotated[
 ServerOption = Annotated[
     str | None, typer.Option("--server", metavar="HOST:PORT", help="The default is the lab's first DNS node.")
 ]
-TemporaryZoneOption = Annotated[
+TemporaryZoneFilesOption = Annotated[
     list[str] | None,
     typer.Option("--zone", metavar="ORIGIN=FILE", help="Start a temporary server for this zone and test it."),
 ]
@@ -49,7 +49,7 @@ RateOption = Annotated[
 TotalOutstandingOption = Annotated[
     int, typer.Option("--outstanding", min=1, max=4096, help="The maximum number of queries in flight.")
 ]
-SubnetsOption = Annotated[
+SubnetCountOption = Annotated[
     int, typer.Option("--subnets", min=0, max=65536, help="Client subnets to rotate through. 0 sends none.")
 ]
 
@@ -58,7 +58,7 @@ SubnetsOption = Annotated[
 async def bench(
     question: QuestionArgument,
     server: ServerOption = None,
-    zone: TemporaryZoneOption = None,
+    zone: TemporaryZoneFilesOption = None,
     workers: Annotated[
         int, typer.Option("--workers", min=1, max=64, help="Workers of the --zone server.")
     ] = 1,
@@ -69,7 +69,7 @@ async def bench(
     rate: RateOption = None,
     clients: Annotated[int, typer.Option("--clients", min=1, max=64, help="Sockets.")] = 8,
     outstanding: TotalOutstandingOption = 128,
-    subnets: SubnetsOption = 0,
+    subnets: SubnetCountOption = 0,
     allow_remote: Annotated[
         bool, typer.Option("--elsewhere", help="Allow a server that is not on loopback.")
     ] = False,

@@ -13,7 +13,7 @@ from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.dnssec.apex import SignedZones
 from gtm.dns.dnssec.keyfile import ZoneKeyPair
 from gtm.dns.geo.client_map import geography_of_place
-from gtm.dns.geo.record_layouts import Place
+from gtm.dns.geo.record_layouts import GeoIpCodes
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.tools.check_zone import ZoneFinding, errors_as_findings
@@ -35,7 +35,7 @@ class FleetDns:
 
 
 async def fetch_fleet(
-    manager: ApiClient, key_pairs: Sequence[ZoneKeyPair] = (), client_location: Place | None = None
+    manager: ApiClient, key_pairs: Sequence[ZoneKeyPair] = (), client_location: GeoIpCodes | None = None
 ) -> FleetDns:
     """Compile the answer table from a manager's current plan and resources, and sign it with `key_pairs`.
 

@@ -22,7 +22,7 @@ from gtm.telemetry.log import configure_logging
 
 _MAX_WORKERS = 64
 _DEFAULT_LISTEN = "127.0.0.1:5300"
-ZoneOption = Annotated[
+ServedZoneFilesOption = Annotated[
     list[str], typer.Option("--zone", metavar="ORIGIN=FILE", help="A zone file (RFC 1035). Repeatable.")
 ]
 
@@ -73,7 +73,7 @@ DnssecKeysOption = Annotated[
 
 @command
 async def serve(
-    zone: ZoneOption,
+    zone: ServedZoneFilesOption,
     listen: ListenOption = None,
     workers: Annotated[
         int | None,

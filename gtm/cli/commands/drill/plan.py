@@ -41,13 +41,13 @@ ScenarioFileArgument = Annotated[
 
 def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
-    from gtm.drill.scenarios.parser import check_schedule_dates, read_scenario
+    from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 
     try:
         text = sys.stdin.read() if str(path) == "-" else path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"{path}: can't be read: {error}"]) from error
-    parsed = read_scenario(text, str(path))
+    parsed = read_drill_scenario(text, str(path))
     date_errors = check_schedule_dates(parsed.spec, dt.datetime.now(dt.UTC).date())
     if date_errors:
         raise ConfigError([f"{path}: {message}" for message in date_errors])

@@ -38,7 +38,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.terminal import TextConsole
 from gtm.cli.watch import Row
-from gtm.drill.probes import FaultInjector, NoLabFaultInjector, TrafficGenerator
+from gtm.drill.probes import NoLabFaultInjector, RunnerFaultInjector, TrafficGenerator
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
 from gtm.model.document import DrillPlanSpec
@@ -149,7 +149,7 @@ def _confirm_drill(forecast: Row) -> None:
 
 async def _lab_faults_and_traffic(
     client: ApiClient, identity_dir: Path | None
-) -> tuple[FaultInjector, TrafficGenerator | None]:
+) -> tuple[RunnerFaultInjector, TrafficGenerator | None]:
     """Return the fault injector and load generator of the identity's lab, if it belongs to one."""
     context = lab_of(identity_dir)
     if identity_dir is None or context is None:

@@ -46,10 +46,10 @@ _RenderDirOption = Annotated[
     Path | None,
     typer.Option("--render", metavar="DIR", help="Only write values and manifests for Argo CD or Flux."),
 ]
-_SkipVerifyOption = Annotated[
+_SkipSmokeTestOption = Annotated[
     bool, typer.Option("--skip-verify", help="Skip the final requests and DNS queries.")
 ]
-_ImportKeysOption = Annotated[
+_CaImportDirOption = Annotated[
     Path | None,
     typer.Option("--import-keys", metavar="DIR", help="Use the existing CAs in DIR/control and DIR/CLUSTER."),
 ]
@@ -92,11 +92,11 @@ async def apply(
     yes: YesOption = False,
     dry_run: _DryRunOption = False,
     render: _RenderDirOption = None,
-    import_keys: _ImportKeysOption = None,
+    import_keys: _CaImportDirOption = None,
     timeout: _TimeoutOption = "15m",
     stop_after: _StopAfterOption = None,
     no_wait: _NoWaitOption = False,
-    skip_verify: _SkipVerifyOption = False,
+    skip_verify: _SkipSmokeTestOption = False,
     resources_out: _ResourcesOutOption = None,
     force: _ForceOption = False,
     forget: _ForgetOption = None,

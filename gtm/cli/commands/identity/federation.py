@@ -18,7 +18,7 @@ from gtm.cli.output import (
     IdentityOption,
     Output,
     OutputOption,
-    TokenOption,
+    TokenFileOption,
     api_client,
     command,
     emit,
@@ -43,7 +43,7 @@ async def show_all(
     output: OutputOption = Output.TABLE,
     api: ApiAddressesOption = None,
     identity: IdentityOption = None,
-    token_file: TokenOption = None,
+    token_file: TokenFileOption = None,
 ) -> None:
     """Show each trust bundle's age, CA count and expiry. Exits with 1 if a bundle has an alert.
 
@@ -63,7 +63,7 @@ async def refresh(
     output: OutputOption = Output.TABLE,
     api: ApiAddressesOption = None,
     identity: IdentityOption = None,
-    token_file: TokenOption = None,
+    token_file: TokenFileOption = None,
 ) -> None:
     """Fetch trust bundles now. If a fetch fails, the last good bundle stays and the command exits with 1.
 
@@ -104,7 +104,7 @@ async def bundle(
     pem: Annotated[bool, typer.Option("--pem", help="Print only the certificates, as PEM.")] = False,
     api: ApiAddressesOption = None,
     identity: IdentityOption = None,
-    token_file: TokenOption = None,
+    token_file: TokenFileOption = None,
 ) -> None:
     """Print a trust domain's current bundle in SPIFFE format.
 

@@ -30,7 +30,7 @@ from gtm.cli.watch import (
     describe_endpoints,
     describe_gateways,
     describe_out_of_rotation,
-    is_outdated,
+    is_cluster_report_stale,
     print_lines,
     service_lines,
     status_lines,
@@ -163,7 +163,7 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
     table = make_table("cluster", "region", "state", "agent", "gateways", "endpoints", "out of rotation")
     for row in rows:
         liveness = describe_agent(row)
-        style = "dim" if is_outdated(row) else ""
+        style = "dim" if is_cluster_report_stale(row) else ""
         table.add_row(
             row["name"],
             row["region"],

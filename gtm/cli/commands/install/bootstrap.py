@@ -16,8 +16,10 @@ from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)
-EtcdMemberOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]
-RootOption = Annotated[Path, typer.Option("--identity", metavar="DIR", help="The root identity's directory.")]
+EtcdEndpointOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]
+EtcdRootIdentityOption = Annotated[
+    Path, typer.Option("--identity", metavar="DIR", help="The root identity's directory.")
+]
 _EtcdCaOption = Annotated[
     Path | None,
     typer.Option("--etcd-ca", metavar="FILE", help="The CA of etcd's certificate, if not the identity's CA."),
@@ -36,8 +38,8 @@ def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> Et
 @command
 async def remove(
     cluster: Annotated[str, typer.Argument(metavar="CLUSTER", help="The agent's cluster.")],
-    endpoint: EtcdMemberOption,
-    identity: RootOption,
+    endpoint: EtcdEndpointOption,
+    identity: EtcdRootIdentityOption,
     etcd_ca: _EtcdCaOption = None,
 ) -> None:
     """Remove an agent's etcd user and role, which revokes its certificate's access to etcd.
@@ -55,8 +57,8 @@ async def remove(
 @app.command()
 @command
 async def etcd(
-    endpoint: EtcdMemberOption,
-    identity: RootOption,
+    endpoint: EtcdEndpointOption,
+    identity: EtcdRootIdentityOption,
     cluster: Annotated[
         list[str] | None,
         typer.Option("--cluster", help="Create a user for this cluster's agent. Repeatable."),

@@ -35,13 +35,13 @@ class _RangeSeries(msgspec.Struct):
     """Prometheus's samples: each is a Unix time and a value as text."""
 
 
-class _RangeData(msgspec.Struct):
+class _PrometheusRangeData(msgspec.Struct):
     result: list[_RangeSeries] = []
 
 
 class _RangeResponse(msgspec.Struct):
     status: str
-    data: _RangeData | None = None
+    data: _PrometheusRangeData | None = None
     error: str = ""
 
 

@@ -29,7 +29,7 @@ class FindingsFormat(StrEnum):
     SARIF = "sarif"
 
 
-ReportOption = Annotated[
+FindingsFormatOption = Annotated[
     FindingsFormat,
     typer.Option("--output", "-o", envvar="GTM_OUTPUT", help="The output format. sarif is SARIF 2.1.0."),
 ]
@@ -59,7 +59,7 @@ async def analyze(
     file: FilesOption = None,
     live: LiveOption = False,
     fail_on: FailOnOption = Severity.ERROR,
-    output: ReportOption = FindingsFormat.TABLE,
+    output: FindingsFormatOption = FindingsFormat.TABLE,
     namespace: DefaultNamespaceOption = "",
 ) -> None:
     """Find errors and likely mistakes in manifests or in the fleet. Exits with 1 on errors.
@@ -101,9 +101,9 @@ def _analyze_offline(text: str) -> _Analysis:
     from gtm.control.writes.findings import findings_of
     from gtm.model.document import GlobalService
     from gtm.policy.analysis.rules import RULES
-    from gtm.policy.load import load_text
+    from gtm.policy.load import load_manifest_text
 
-    loaded = load_text(text)
+    loaded = load_manifest_text(text)
     findings = findings_of(loaded.documents, {}, load_findings=loaded.findings)
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.
     if any(isinstance(document, GlobalService) for document in loaded.documents):

@@ -16,7 +16,7 @@ from gtm.api.client import ApiClient
 from gtm.cli.output import emit, invalid_value
 from gtm.model.errors import GtmError
 from gtm.model.plan import ServicePlan
-from gtm.model.syntax.target_address import address_in_target_key, canonical_address
+from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
 from gtm.routing.answered_addresses import answered_targets
 
 _Row = dict[str, Any]
@@ -170,7 +170,7 @@ class AddressDrainTracker(ClusterDrainTracker):
     async def poll(self) -> int:
         """Return the number of services that still answer with the address, and note when answers expire."""
         with invalid_value("ADDRESS"):
-            address = canonical_address(self._cluster)
+            address = canonical_ip_or_host_name(self._cluster)
         polled_at = time.monotonic()
         addresses_by_service = dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):

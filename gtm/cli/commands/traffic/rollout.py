@@ -284,7 +284,7 @@ async def _wait(
     rollout_name: str,
     namespace: str,
     output: Output,
-    wait_limits_s: Mapping[str, float | None],
+    waiter_timeout_kwargs: Mapping[str, float | None],
     started_run: RolloutJson | None,
 ) -> None:
     path = ""
@@ -296,7 +296,7 @@ async def _wait(
         return row
 
     on_event = (lambda line: emit(f"{line}\n")) if output is Output.TABLE else print_stderr
-    result = await RolloutWaiter(fetch, on_event, **wait_limits_s).wait(started_run)
+    result = await RolloutWaiter(fetch, on_event, **waiter_timeout_kwargs).wait(started_run)
     if result.last_seen_run is not None and output is not Output.TABLE:
         _show_result(result.last_seen_run, output)
     if result.exit_code:

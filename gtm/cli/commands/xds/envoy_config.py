@@ -151,7 +151,7 @@ async def _config_dump(admin_address: str) -> dict[str, Any]:
     return dump
 
 
-GatewayIdentityOption = Annotated[
+GatewayIdentityDirOption = Annotated[
     Path | None,
     typer.Option(
         "--identity",
@@ -163,7 +163,7 @@ IdentityIsMountedSecretFlag = Annotated[
     bool,
     typer.Option("--mounted-secret", help="The directory is a mounted Secret: tls.crt, tls.key and ca.crt."),
 ]
-SpireOption = Annotated[
+SpireSocketOption = Annotated[
     Path | None,
     typer.Option(
         "--spire",
@@ -181,10 +181,10 @@ PublicSdsSocketOption = Annotated[
         ),
     ),
 ]
-NodeOption = Annotated[
+GatewayNodeIdOption = Annotated[
     str, typer.Option("--node", help="The gateway's name in agent.yaml. The default is CLUSTER-gw-1.")
 ]
-DomainOption = Annotated[
+TrustDomainOption = Annotated[
     str,
     typer.Option(
         "--trust-domain",
@@ -198,7 +198,7 @@ AgentOption = Annotated[
     ),
 ]
 AdminOption = Annotated[str, typer.Option("--admin", metavar="ADDRESS:PORT", help="Envoy's admin address.")]
-SecretsOption = Annotated[
+SdsOutputDirOption = Annotated[
     Path | None,
     typer.Option(
         "--secrets",
@@ -206,7 +206,7 @@ SecretsOption = Annotated[
         help="Write two SDS files to this directory, so that Envoy reloads a renewed identity.",
     ),
 ]
-LoadOption = Annotated[
+SendLoadReportsFlag = Annotated[
     bool,
     typer.Option(
         help="Have Envoy report its load. This requires Envoy 1.37 or later; older versions do not start."
@@ -236,17 +236,17 @@ ContainerMemoryLimitOption = Annotated[
 @sync_command
 def bootstrap(
     cluster: Annotated[str, typer.Option("--cluster", help="The gateway's cluster.")],
-    node: NodeOption = "",
-    trust_domain: DomainOption = "",
+    node: GatewayNodeIdOption = "",
+    trust_domain: TrustDomainOption = "",
     agent: AgentOption = "",
     region: Annotated[str, typer.Option("--region", help="The default is the cluster name.")] = "",
-    identity: GatewayIdentityOption = None,
+    identity: GatewayIdentityDirOption = None,
     mounted: IdentityIsMountedSecretFlag = False,
-    spire: SpireOption = None,
+    spire: SpireSocketOption = None,
     zone: Annotated[str, typer.Option("--zone", help="The gateway's zone.")] = "",
     admin: AdminOption = "127.0.0.1:9901",
-    secrets: SecretsOption = None,
-    load_reports: LoadOption = True,
+    secrets: SdsOutputDirOption = None,
+    load_reports: SendLoadReportsFlag = True,
     metrics: MetricsOption = "",
     public_sds: PublicSdsSocketOption = None,
     sidecar: xds_sidecar.SidecarBootstrapFlag = False,
@@ -283,7 +283,7 @@ def bootstrap(
         )
         return
     _reject_sidecar_options(bundle, workload_token, sidecar_options)
-    source = _identity_source(identity, spire, needs_identity_dir=mounted or secrets is not None)
+    source = _identity_source(identity, spire, has_identity_file_flags=mounted or secrets is not None)
     trust_domain = trust_domain or _trust_domain(source, cluster)
     with invalid_value("--agent, --admin, --metrics"):
         text = render_bootstrap(
@@ -306,9 +306,9 @@ def bootstrap(
 
 
 def _reject_sidecar_options(
-    bundle_file: Path | None, token_file: Path | None, sidecar_options: dict[str, str]
+    bundle_file: Path | None, workload_token_file: Path | None, sidecar_options: dict[str, str]
 ) -> None:
-    options: dict[str, object] = {"--bundle": bundle_file, "--workload-token": token_file}
+    options: dict[str, object] = {"--bundle": bundle_file, "--workload-token": workload_token_file}
     options |= {f"--{name}": value for name, value in sidecar_options.items()}
     xds_sidecar.reject_options("requires --sidecar", options)
 
@@ -368,12 +368,12 @@ def _trust_domain(identity_source: Path | SpireAgentSocket, cluster: str) -> str
 
 
 def _identity_source(
-    identity_dir: Path | None, spire_socket: Path | None, *, needs_identity_dir: bool
+    identity_dir: Path | None, spire_socket: Path | None, *, has_identity_file_flags: bool
 ) -> Path | SpireAgentSocket:
     """Return the source of the identity, given whether other options refer to identity files."""
     if spire_socket is None:
         note = "Envoy reloads a renewed identity only with --secrets"
         return identity_dir or Path(_announce_default("--identity", _DEFAULT_IDENTITY, note))
-    if identity_dir is not None or needs_identity_dir:
+    if identity_dir is not None or has_identity_file_flags:
         raise ConfigError(["--spire: cannot be combined with --identity, --secrets or --mounted-secret"])
     return SpireAgentSocket(spire_socket)

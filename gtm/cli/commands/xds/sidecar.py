@@ -9,7 +9,7 @@ import typer
 from gtm.cli.output import emit, invalid_value
 from gtm.model.errors import ConfigError, WireError
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
-from gtm.xds.sidecar.node import DEFAULT_INBOUND, DEFAULT_OUTBOUND, SidecarOptions
+from gtm.xds.sidecar.node import DEFAULT_INBOUND, DEFAULT_OUTBOUND, SidecarNodeMetadata
 
 SidecarBootstrapFlag = Annotated[
     bool,
@@ -74,7 +74,7 @@ def emit_sidecar_bootstrap(
     sidecar_options: dict[str, str],
     memory_limit_bytes: int = 0,
 ) -> None:
-    """Print the bootstrap and write its SDS files. `sidecar_options` has the options of `SidecarOptions`."""
+    """Print the bootstrap and write its SDS files. `sidecar_options` fills `SidecarNodeMetadata`."""
     required = {"--agent": agent_address, "--trust-domain": trust_domain, "--secrets": sds_output_dir}
     required |= {"--bundle": bundle_file, "--workload-token": token_file}
     reject_options("is required with --sidecar", {name: not value for name, value in required.items()})
@@ -82,7 +82,7 @@ def emit_sidecar_bootstrap(
     assert bundle_file is not None
     assert token_file is not None
     try:
-        options = SidecarOptions.from_metadata(
+        options = SidecarNodeMetadata.from_metadata(
             {name: value for name, value in sidecar_options.items() if value}
         )
     except WireError as error:

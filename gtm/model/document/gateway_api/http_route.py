@@ -11,13 +11,13 @@ from pydantic import Field, model_validator
 
 from gtm.model.document.gateway_api.session_persistence import SessionPersistencePart
 from gtm.model.document.istio.http_route_fields import (
-    Authority,
-    ChangedName,
     GoDuration,
     HeaderName,
-    LiteralValue,
-    PathText,
-    SentValue,
+    HttpAuthority,
+    ModifiableHeaderName,
+    PrintableText,
+    SentHeaderValue,
+    UrlPathText,
 )
 from gtm.model.document_base import (
     Label,
@@ -35,7 +35,7 @@ HttpRouteVersion = Literal[
 ]
 GrpcRouteVersion = Literal["gateway.networking.k8s.io/v1", "gateway.networking.k8s.io/v1alpha2"]
 QueryName = Annotated[str, Field(min_length=1, max_length=256)]
-Hostname = Annotated[str, Field(pattern=r"^(\*\.)?[a-z0-9][a-z0-9.-]*$", max_length=253)]
+HostnamePattern = Annotated[str, Field(pattern=r"^(\*\.)?[a-z0-9][a-z0-9.-]*$", max_length=253)]
 _ORIGIN = r"^(\*|[a-z][a-z0-9+.-]*://(\*|(\*\.)?[A-Za-z0-9.-]+)(:[0-9]{1,5})?)$"
 _GROUPS = {
     "Service": ("core", ""),
@@ -101,9 +101,9 @@ class PathReplacementPart(Part):
 
     type: Literal["ReplaceFullPath", "ReplacePrefixMatch"]
     """Whether to replace the full path or only the matched prefix."""
-    replace_full_path: PathText | None = None
+    replace_full_path: UrlPathText | None = None
     """Replacement for the full path."""
-    replace_prefix_match: PathText | None = None
+    replace_prefix_match: UrlPathText | None = None
     """Replacement for the matched prefix."""
 
     @model_validator(mode="after")
@@ -119,9 +119,9 @@ class PathReplacementPart(Part):
 class NamedValuePart(Part):
     """A header and its value."""
 
-    name: ChangedName
+    name: ModifiableHeaderName
     """Header name."""
-    value: SentValue
+    value: SentHeaderValue
     """Literal header value."""
 
 
@@ -132,7 +132,7 @@ class HeaderModifierPart(Part):
     """Headers to overwrite."""
     add: tuple[NamedValuePart, ...] = Field(default=(), max_length=1000)
     """Header values to append."""
-    remove: tuple[ChangedName, ...] = ()
+    remove: tuple[ModifiableHeaderName, ...] = ()
     """Headers to remove."""
 
 
@@ -141,7 +141,7 @@ class RequestRedirectPart(Part):
 
     scheme: Literal["http", "https"] | None = None
     """Scheme to redirect to."""
-    hostname: Authority | None = None
+    hostname: HttpAuthority | None = None
     """Host to redirect to."""
     path: PathReplacementPart | None = None
     """Path to redirect to."""
@@ -154,7 +154,7 @@ class RequestRedirectPart(Part):
 class UrlRewritePart(Part):
     """Rewrites the request before it is forwarded."""
 
-    hostname: Authority | None = None
+    hostname: HttpAuthority | None = None
     """Replacement for the authority (Host header)."""
     path: PathReplacementPart | None = None
     """Replacement for the path."""
@@ -278,7 +278,7 @@ class ValueMatchPart(Part):
     """How the value is matched."""
     name: HeaderName
     """Header name."""
-    value: LiteralValue
+    value: PrintableText
     """Exact value or regular expression (RE2)."""
 
     @model_validator(mode="after")
@@ -299,7 +299,7 @@ class PathMatchPart(Part):
 
     type: Literal["Exact", "PathPrefix", "RegularExpression"] = "PathPrefix"
     """How the path is matched. A prefix matches whole path segments."""
-    value: PathText = "/"
+    value: UrlPathText = "/"
     """Path, prefix or regular expression (RE2)."""
 
     @model_validator(mode="after")
@@ -432,7 +432,7 @@ class _RouteSpec(Part):
 
     parent_refs: tuple[ParentRefPart, ...] = ()
     """Services (for their in-cluster callers) and Gateways (for the public listener) to attach to."""
-    hostnames: tuple[Hostname, ...] = ()
+    hostnames: tuple[HostnamePattern, ...] = ()
     """Public hosts, or wildcards such as `*.example.com`, that the route serves at Gateways. The default is
     the hosts of its backends, plus all hosts that belong to no service."""
 

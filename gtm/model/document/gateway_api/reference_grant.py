@@ -15,7 +15,7 @@ GrantVersion = Literal[
 """Every cluster that has this kind serves the first version."""
 
 
-class Grant(NamedTuple):
+class CrossNamespaceGrant(NamedTuple):
     """Lets routes of one kind and namespace reference a service in another namespace ('' means any)."""
 
     route_kind: str
@@ -63,10 +63,10 @@ class ReferenceGrant(NamespacedBase):
     spec: ReferenceGrantSpec
 
     @property
-    def grants(self) -> Iterator[Grant]:
+    def grants(self) -> Iterator[CrossNamespaceGrant]:
         """The references that this resource allows."""
         for source in self.spec.source:
             for target in self.spec.to:
                 if target.kind in {"Service", "ServiceImport", "GlobalService"}:
                     own_namespace = self.metadata.namespace or ""
-                    yield Grant(source.kind, source.namespace, own_namespace, target.name or "")
+                    yield CrossNamespaceGrant(source.kind, source.namespace, own_namespace, target.name or "")

@@ -8,7 +8,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, model_validator
 
-from gtm.model.document.istio.http_route_fields import ChangedName, GoDuration
+from gtm.model.document.istio.http_route_fields import GoDuration, ModifiableHeaderName
 from gtm.model.document_base import Part, raise_validation_errors
 
 CookieName = Annotated[str, Field(pattern=r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$", max_length=256)]
@@ -34,7 +34,7 @@ class SessionCookiePart(CookieLifetimePart):
 class SessionHeaderPart(Part):
     """The header that holds a session's cluster."""
 
-    name: ChangedName
+    name: ModifiableHeaderName
     """Header name. Clients copy this header from a response to their later requests."""
 
 
@@ -49,7 +49,7 @@ class SessionPersistencePart(Part):
     """Cookie settings."""
     header: SessionHeaderPart | None = None
     """Header settings."""
-    session_name: ChangedName | None = None
+    session_name: ModifiableHeaderName | None = None
     """Older spelling of `cookie.name` and `header.name`."""
     cookie_config: CookieLifetimePart | None = None
     """Older spelling of `cookie`."""

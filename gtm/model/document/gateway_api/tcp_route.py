@@ -5,10 +5,10 @@ from typing import Literal
 
 from pydantic import Field
 
-from gtm.model.document.gateway_api.http_route import BackendRefPart, Hostname, ParentRefPart
+from gtm.model.document.gateway_api.http_route import BackendRefPart, HostnamePattern, ParentRefPart
 from gtm.model.document_base import NamespacedBase, Part
 
-ConnectionRouteVersion = Literal[
+ConnectionRouteApiVersion = Literal[
     "gateway.networking.k8s.io/v1alpha2", "gateway.networking.k8s.io/v1alpha3", "gateway.networking.k8s.io/v1"
 ]
 """Every cluster that has these kinds serves the first version."""
@@ -42,7 +42,7 @@ class TcpRouteSpec(Part):
 class TlsRouteSpec(TcpRouteSpec):
     """Routes TLS connections by server name (SNI)."""
 
-    hostnames: tuple[Hostname, ...] = Field(default=(), max_length=16)
+    hostnames: tuple[HostnamePattern, ...] = Field(default=(), max_length=16)
     """Server names, or wildcards such as `*.example.com`, among the hosts of TLS services. The default is the
     hosts of the route's backends."""
 
@@ -50,7 +50,7 @@ class TlsRouteSpec(TcpRouteSpec):
 class TCPRoute(NamespacedBase):
     """`TCPRoute` of Gateway API."""
 
-    api_version: ConnectionRouteVersion = "gateway.networking.k8s.io/v1alpha2"
+    api_version: ConnectionRouteApiVersion = "gateway.networking.k8s.io/v1alpha2"
     kind: Literal["TCPRoute"] = "TCPRoute"
     spec: TcpRouteSpec
 
@@ -58,6 +58,6 @@ class TCPRoute(NamespacedBase):
 class TLSRoute(NamespacedBase):
     """`TLSRoute` of Gateway API."""
 
-    api_version: ConnectionRouteVersion = "gateway.networking.k8s.io/v1"
+    api_version: ConnectionRouteApiVersion = "gateway.networking.k8s.io/v1"
     kind: Literal["TLSRoute"] = "TLSRoute"
     spec: TlsRouteSpec

@@ -23,8 +23,10 @@ from gtm.model.document.istio.traffic_policy import (
 from gtm.model.document_base import NamespacedBase, Part
 from gtm.model.ids import ServiceKey
 
-ApiVersion = Literal["networking.istio.io/v1", "networking.istio.io/v1beta1", "networking.istio.io/v1alpha3"]
-API_VERSIONS: tuple[str, ...] = get_args(ApiVersion)
+IstioNetworkingVersion = Literal[
+    "networking.istio.io/v1", "networking.istio.io/v1beta1", "networking.istio.io/v1alpha3"
+]
+API_VERSIONS: tuple[str, ...] = get_args(IstioNetworkingVersion)
 """All accepted API versions. A stored resource keeps the version that it was written with."""
 
 
@@ -38,7 +40,7 @@ def uppercase_protocol(text: object) -> object:
     return text.upper() if isinstance(text, str) else text
 
 
-RuleHost = Annotated[
+RuleHostPattern = Annotated[
     str, BeforeValidator(lowercase_host), Field(pattern=r"^(\*|(\*\.)?[a-z0-9][a-z0-9.-]*)$", max_length=253)
 ]
 _ANY_HOST = "*"
@@ -56,7 +58,7 @@ class CallersPart(Part):
 class DestinationRuleSpec(Part):
     """Traffic policy for a service's endpoints. Locality settings need the strategy `istioLocality`."""
 
-    host: RuleHost
+    host: RuleHostPattern
     """The service: `web` (of the rule's namespace), `web.shop`, `web.shop.svc.cluster.local`,
     `web.shop.global`, one of its public hosts, or a pattern such as `*.shop.global`."""
     traffic_policy: TrafficPolicyPart = TrafficPolicyPart()
@@ -83,7 +85,7 @@ class DestinationRuleSpec(Part):
 class NetworkingDocument(NamespacedBase):
     """Base class of Istio's networking kinds."""
 
-    api_version: ApiVersion = "networking.istio.io/v1"
+    api_version: IstioNetworkingVersion = "networking.istio.io/v1"
 
 
 class DestinationRule(NetworkingDocument):

@@ -28,7 +28,7 @@ ApplyTo = Literal[
     "EXTENSION_CONFIG",
     "BOOTSTRAP",
 ]
-Operation = Literal[
+EnvoyPatchOperation = Literal[
     "ADD",
     "MERGE",
     "MERGE_AND_REPLACE_LIST",
@@ -202,7 +202,7 @@ class PatchMatchPart(Part):
 class PatchPart(Part):
     """The change to make."""
 
-    operation: Operation
+    operation: EnvoyPatchOperation
     """How the patch is applied."""
     value: dict[str, JsonValue] | None = None
     """The Envoy v3 message, or the fields to merge into it."""

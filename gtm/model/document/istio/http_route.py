@@ -8,9 +8,8 @@ from typing import Annotated, Self
 
 from pydantic import Field, model_validator
 
-from gtm.model.document.istio.destination_rule import RuleHost
+from gtm.model.document.istio.destination_rule import RuleHostPattern
 from gtm.model.document.istio.http_route_fields import (
-    AnyText,
     CorsPart,
     DirectResponsePart,
     FaultPart,
@@ -21,6 +20,7 @@ from gtm.model.document.istio.http_route_fields import (
     RedirectPart,
     RetriesPart,
     RewritePart,
+    StringMatchOrAny,
     StringMatchPart,
 )
 from gtm.model.document_base import (
@@ -32,7 +32,7 @@ from gtm.model.document_base import (
     raise_validation_errors,
 )
 
-QueryName = Annotated[str, Field(min_length=1), at_most_bytes(1024)]
+QueryParameterName = Annotated[str, Field(min_length=1), at_most_bytes(1024)]
 Weight = Annotated[int, Field(ge=0, le=1_000_000)]
 
 
@@ -46,7 +46,7 @@ class PortSelectorPart(Part):
 class DestinationPart(Part):
     """A service, or a subset of it."""
 
-    host: RuleHost
+    host: RuleHostPattern
     """`web` (in the same namespace), `web.shop`, `web.shop.svc.cluster.local`, `web.shop.global`, or one of
     the service's public hosts."""
     subset: str | None = Field(default=None, max_length=253)
@@ -69,12 +69,12 @@ class HttpMatchPart(Part):
     """The method."""
     authority: StringMatchPart | None = None
     """The authority (the Host header), with its port where it has one."""
-    headers: dict[MatchedName, AnyText] = Field(default={})
+    headers: dict[MatchedName, StringMatchOrAny] = Field(default={})
     """Header matches. `{}` only requires the header to be present. `@request.auth.claims.<claim>` matches a
     JWT claim, on public listeners where a RequestAuthentication validates the token."""
-    without_headers: dict[MatchedName, AnyText] = Field(default={})
+    without_headers: dict[MatchedName, StringMatchOrAny] = Field(default={})
     """Headers or claims that must not match. `{}` requires the header to be absent."""
-    query_params: dict[QueryName, AnyText] = Field(default={})
+    query_params: dict[QueryParameterName, StringMatchOrAny] = Field(default={})
     """Query parameter matches. `{}` only requires the parameter to be present."""
     ignore_uri_case: bool = False
     """Make an exact or prefix `uri` match case-insensitive."""

@@ -77,7 +77,7 @@ _TOKEN = r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$"  # noqa: S105  # a header's name (RFC 
 _PRINTABLE = r"^[^\x00-\x08\x0a-\x1f\x7f]*$"
 GoDuration = Annotated[float, BeforeValidator(parse_duration), PlainSerializer(render_seconds_duration)]
 """Seconds, written as Go writes durations."""
-Expression = Annotated[str, Field(min_length=1), AfterValidator(_check_regex)]
+Re2Pattern = Annotated[str, Field(min_length=1), AfterValidator(_check_regex)]
 HeaderName = Annotated[str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_check_unreserved_header)]
 MatchedName = Annotated[
     str,
@@ -85,22 +85,24 @@ MatchedName = Annotated[
     AfterValidator(_check_matchable_name),
 ]
 """A header, or a claim of the caller's token."""
-ChangedName = Annotated[str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_check_modifiable_header)]
-LiteralValue = Annotated[str, Field(pattern=_PRINTABLE, max_length=8192)]
-SentValue = Annotated[LiteralValue, at_most_bytes(16384)]
-HeaderText = Annotated[SentValue, AfterValidator(_check_header_operators)]
-Authority = Annotated[str, Field(pattern=r"^[A-Za-z0-9._:\[\]-]+$", max_length=255)]
-PathText = Annotated[str, Field(pattern=r"^[^\x00-\x20\x7f]*$", max_length=4096)]
+ModifiableHeaderName = Annotated[
+    str, Field(pattern=_TOKEN, max_length=256), AfterValidator(_check_modifiable_header)
+]
+PrintableText = Annotated[str, Field(pattern=_PRINTABLE, max_length=8192)]
+SentHeaderValue = Annotated[PrintableText, at_most_bytes(16384)]
+HeaderText = Annotated[SentHeaderValue, AfterValidator(_check_header_operators)]
+HttpAuthority = Annotated[str, Field(pattern=r"^[A-Za-z0-9._:\[\]-]+$", max_length=255)]
+UrlPathText = Annotated[str, Field(pattern=r"^[^\x00-\x20\x7f]*$", max_length=4096)]
 
 
 class StringMatchPart(Part):
     """A string match. Set one of the three fields."""
 
-    exact: LiteralValue | None = None
+    exact: PrintableText | None = None
     """Exact match."""
-    prefix: Annotated[LiteralValue, Field(min_length=1)] | None = None
+    prefix: Annotated[PrintableText, Field(min_length=1)] | None = None
     """Prefix match."""
-    regex: Expression | None = None
+    regex: Re2Pattern | None = None
     """Regular expression (RE2) that must match the whole string."""
 
     @model_validator(mode="after")
@@ -115,7 +117,7 @@ def _normalize_match_any(raw_string_match: object) -> object:
     return {} if raw_string_match is None or raw_string_match == {"regex": "*"} else raw_string_match
 
 
-AnyText = Annotated[StringMatchPart, BeforeValidator(_normalize_match_any)]
+StringMatchOrAny = Annotated[StringMatchPart, BeforeValidator(_normalize_match_any)]
 """A string match in which `{}`, null and Istio's `regex: "*"` match any value."""
 
 
@@ -129,11 +131,11 @@ class PercentPart(Part):
 class HeaderOperationsPart(Part):
     """Header modifications in one direction."""
 
-    set: dict[ChangedName, HeaderText] = Field(default={}, max_length=1000)
+    set: dict[ModifiableHeaderName, HeaderText] = Field(default={}, max_length=1000)
     """Headers to overwrite."""
-    add: dict[ChangedName, HeaderText] = Field(default={}, max_length=1000)
+    add: dict[ModifiableHeaderName, HeaderText] = Field(default={}, max_length=1000)
     """Header values to append."""
-    remove: tuple[ChangedName, ...] = ()
+    remove: tuple[ModifiableHeaderName, ...] = ()
     """Headers to remove."""
 
 
@@ -149,9 +151,9 @@ class HeadersPart(Part):
 class RegexRewritePart(Part):
     """A regular expression substitution on the path."""
 
-    match: Expression
+    match: Re2Pattern
     """The part of the path that is replaced (RE2)."""
-    rewrite: PathText
+    rewrite: UrlPathText
     r"""The replacement. `\1` is the first capture group."""
 
     @model_validator(mode="after")
@@ -169,9 +171,9 @@ class RegexRewritePart(Part):
 class RewritePart(Part):
     """Rewrites the request before it is forwarded."""
 
-    uri: PathText = ""
+    uri: UrlPathText = ""
     """Replacement for the path, or for the matched prefix of a prefix match."""
-    authority: Authority | None = None
+    authority: HttpAuthority | None = None
     """Replacement for the authority (Host header)."""
     uri_regex_rewrite: RegexRewritePart | None = None
     """Rewrites the path with a regular expression."""
@@ -186,11 +188,11 @@ class RewritePart(Part):
 class RedirectPart(Part):
     """A redirect response."""
 
-    uri: PathText = ""
+    uri: UrlPathText = ""
     """Path to redirect to. A leading `%PREFIX()%` keeps the part of the path after the matched prefix."""
-    prefix_rewrite: PathText = ""
+    prefix_rewrite: UrlPathText = ""
     """Replacement for the matched path prefix."""
-    authority: Authority | None = None
+    authority: HttpAuthority | None = None
     """Authority to redirect to."""
     port: ValidPortNumber | None = None
     """Port to redirect to."""
@@ -330,7 +332,7 @@ class CorsPart(Part):
 
     allow_origins: tuple[StringMatchPart, ...] = ()
     """Allowed origins."""
-    allow_origin: tuple[LiteralValue, ...] = ()
+    allow_origin: tuple[PrintableText, ...] = ()
     """Deprecated form of `allowOrigins`. `*` allows all."""
     allow_methods: tuple[Annotated[str, Field(pattern=r"^([A-Z]+|\*)$")], ...] = ()
     """Allowed methods."""

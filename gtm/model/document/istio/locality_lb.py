@@ -9,7 +9,7 @@ from typing import Self
 
 from pydantic import Field, model_validator
 
-from gtm.model.document.global_service import DistributePart, LabelKey
+from gtm.model.document.global_service import DistributePart, LabelKeyOrPair
 from gtm.model.document_base import Part, reject_duplicates
 
 _WILDCARD = "*"
@@ -41,7 +41,7 @@ class LocalityLbSettingPart(Part):
     """Traffic split by locality, for each caller locality."""
     failover: tuple[FailoverPart, ...] = ()
     """The preferred failover region of each region."""
-    failover_priority: tuple[LabelKey, ...] = ()
+    failover_priority: tuple[LabelKeyOrPair, ...] = ()
     """Labels that caller and cluster must share, the most important first."""
 
     @model_validator(mode="after")

@@ -26,13 +26,15 @@ def _parse_validator(parse: Callable[[str], object]) -> Callable[[str], str]:
     return check
 
 
-Expression = Annotated[
+MixerValueText = Annotated[
     str, Field(min_length=1, max_length=1024), AfterValidator(_parse_validator(parse_mixer_value))
 ]
-Condition = Annotated[str, Field(max_length=1024), AfterValidator(_parse_validator(parse_mixer_condition))]
-Amount = Annotated[int, Field(ge=1, le=1_000_000_000)]
-Window = Annotated[GoDuration, Field(ge=0.05, le=86400)]
-Name = Annotated[str, Field(min_length=1, max_length=253)]
+MixerConditionText = Annotated[
+    str, Field(max_length=1024), AfterValidator(_parse_validator(parse_mixer_condition))
+]
+QuotaAmount = Annotated[int, Field(ge=1, le=1_000_000_000)]
+QuotaWindowDuration = Annotated[GoDuration, Field(ge=0.05, le=86400)]
+MixerResourceName = Annotated[str, Field(min_length=1, max_length=253)]
 
 
 class QuotaOverridePart(Part):
@@ -40,20 +42,20 @@ class QuotaOverridePart(Part):
 
     dimensions: dict[str, str] = Field(min_length=1)
     """Values that the instance's dimensions must have."""
-    max_amount: Amount
+    max_amount: QuotaAmount
     """Number of requests allowed per window."""
-    valid_duration: Window | None = None
+    valid_duration: QuotaWindowDuration | None = None
     """Length of the window. The default is the quota's `validDuration`."""
 
 
 class QuotaPart(Part):
     """The request limit of an instance, for each combination of dimension values."""
 
-    name: Name
+    name: MixerResourceName
     """The instance: `name`, `name.instance` or `name.instance.namespace`."""
-    max_amount: Amount
+    max_amount: QuotaAmount
     """Number of requests allowed per window."""
-    valid_duration: Window
+    valid_duration: QuotaWindowDuration
     """Length of the window."""
     overrides: tuple[QuotaOverridePart, ...] = Field(default=(), max_length=50)
     """Different limits for some requests."""
@@ -90,7 +92,7 @@ class HandlerSpec(Part):
 class DimensionsPart(Part):
     """The dimensions by which requests are counted separately."""
 
-    dimensions: dict[str, Expression] = Field(default={}, max_length=20)
+    dimensions: dict[str, MixerValueText] = Field(default={}, max_length=20)
     """The attribute expression of each dimension."""
 
 
@@ -108,16 +110,16 @@ class InstanceSpec(Part):
 class MixerActionPart(Part):
     """Sends instances to a handler."""
 
-    handler: Name
+    handler: MixerResourceName
     """The handler: `name`, optionally followed by its kind and namespace."""
-    instances: tuple[Name, ...] = Field(min_length=1)
+    instances: tuple[MixerResourceName, ...] = Field(min_length=1)
     """The instances, named in the same way."""
 
 
 class RuleSpec(Part):
     """Selects the requests that a handler counts."""
 
-    match: Condition = ""
+    match: MixerConditionText = ""
     """Condition on requests. The default is all requests."""
     actions: tuple[MixerActionPart, ...] = Field(min_length=1)
     """The handlers and instances to use."""
@@ -148,7 +150,7 @@ class ClausePart(Part):
 class ChargePart(Part):
     """The quota cost of a request."""
 
-    quota: Name
+    quota: MixerResourceName
     """The instance."""
     charge: int = Field(default=1, ge=1, le=1_000_000)
     """Amount of quota that one request uses."""
@@ -173,7 +175,7 @@ class QuotaSpecSpec(Part):
 class BoundServicePart(Part):
     """A service."""
 
-    name: Name = ""
+    name: MixerResourceName = ""
     """Name of the service."""
     namespace: str = ""
     """Namespace of the service. The default is this resource's namespace."""
@@ -192,7 +194,7 @@ class BoundServicePart(Part):
 class SpecReferencePart(Part):
     """A QuotaSpec."""
 
-    name: Name
+    name: MixerResourceName
     """Name of the QuotaSpec."""
     namespace: str = ""
     """Namespace of the QuotaSpec. The default is this resource's namespace."""

@@ -26,8 +26,8 @@ from gtm.model.syntax.quantity import Duration
 SecurityVersion = Literal["security.istio.io/v1", "security.istio.io/v1beta1"]
 SECURITY_VERSIONS: tuple[str, ...] = get_args(SecurityVersion)
 """All accepted API versions. A stored resource keeps the version that it was written with."""
-Action = Literal["ALLOW", "DENY", "AUDIT"]
-Mode = Literal["UNSET", "DISABLE", "PERMISSIVE", "STRICT"]
+AuthorizationAction = Literal["ALLOW", "DENY", "AUDIT"]
+PeerMtlsMode = Literal["UNSET", "DISABLE", "PERMISSIVE", "STRICT"]
 Text = Annotated[str, Field(min_length=1, max_length=1000)]
 HeaderName = Annotated[str, Field(pattern=r"^[A-Za-z0-9!#$%&'*+.^_`|~-]+$", max_length=256)]
 KNOWN_KEYS = (
@@ -73,7 +73,7 @@ def _check_jwks_uri(value: str) -> str:
     return value
 
 
-Block = Annotated[str, AfterValidator(_check_ip_block), Field(max_length=64)]
+IpOrCidrText = Annotated[str, AfterValidator(_check_ip_block), Field(max_length=64)]
 
 
 class SelectorPart(Part):
@@ -120,7 +120,7 @@ class SecurityDocument(NamespacedBase):
 class MtlsPart(Part):
     """Mutual TLS."""
 
-    mode: Mode = "UNSET"
+    mode: PeerMtlsMode = "UNSET"
     """In a resource that selects services, PERMISSIVE and DISABLE make the ingress listener also accept HTTP
     callers without mutual TLS. Gateways still use mutual TLS. In all other cases the ingress listener is
     STRICT. An explicit STRICT also applies to local callers if a WorkloadIdentity resource has `enforce`."""
@@ -168,13 +168,13 @@ class SourcePart(Part):
     """Trust domains of callers. At the ingress listener, this is the calling gateway's trust domain."""
     not_trust_domains: tuple[Text, ...] = ()
     """Negated form of `trustDomains`."""
-    ip_blocks: tuple[Block, ...] = ()
+    ip_blocks: tuple[IpOrCidrText, ...] = ()
     """Source addresses of the connection. At the ingress listener, this is the calling gateway."""
-    not_ip_blocks: tuple[Block, ...] = ()
+    not_ip_blocks: tuple[IpOrCidrText, ...] = ()
     """Negated form of `ipBlocks`."""
-    remote_ip_blocks: tuple[Block, ...] = ()
+    remote_ip_blocks: tuple[IpOrCidrText, ...] = ()
     """Addresses of clients, as the first gateway saw them."""
-    not_remote_ip_blocks: tuple[Block, ...] = ()
+    not_remote_ip_blocks: tuple[IpOrCidrText, ...] = ()
     """Negated form of `remoteIpBlocks`."""
 
 
@@ -258,7 +258,7 @@ def _reject_custom_action(action: object) -> object:
 class AuthorizationPolicySpec(TargetedSpec):
     """Access control at the public and ingress listeners. DENY takes precedence over ALLOW."""
 
-    action: Annotated[Action, BeforeValidator(_reject_custom_action)] = "ALLOW"
+    action: Annotated[AuthorizationAction, BeforeValidator(_reject_custom_action)] = "ALLOW"
     """ALLOW without rules denies everything. AUDIT only counts matching requests."""
     rules: tuple[AccessRulePart, ...] = ()
     """The policy applies if any rule matches. An empty rule always matches."""
@@ -271,7 +271,7 @@ class AuthorizationPolicy(SecurityDocument):
     spec: AuthorizationPolicySpec = AuthorizationPolicySpec()
 
     @property
-    def action(self) -> Action:
+    def action(self) -> AuthorizationAction:
         """The effective action, which is AUDIT for a dry-run policy."""
         return "AUDIT" if self.metadata.annotations.get(_DRY_RUN_ANNOTATION) in _TRUE else self.spec.action
 

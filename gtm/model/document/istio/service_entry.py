@@ -33,7 +33,9 @@ def _check_wildcard(host: object) -> object:
     return lowercase_host(host)
 
 
-EntryHost = Annotated[str, Field(pattern=HOST_OR_WILDCARD, max_length=253), BeforeValidator(_check_wildcard)]
+EntryHostPattern = Annotated[
+    str, Field(pattern=HOST_OR_WILDCARD, max_length=253), BeforeValidator(_check_wildcard)
+]
 EntryProtocol = Annotated[
     Literal["HTTP", "HTTP2", "GRPC", "GRPC-WEB", "HTTPS", "TLS", "TCP", "MONGO", "MYSQL", "REDIS"],
     BeforeValidator(uppercase_protocol),
@@ -69,7 +71,7 @@ class EntryEndpointPart(Part):
 class ServiceEntrySpec(Part):
     """External hosts that in-cluster callers reach through the egress listener."""
 
-    hosts: tuple[EntryHost, ...] = Field(min_length=1)
+    hosts: tuple[EntryHostPattern, ...] = Field(min_length=1)
     """Fully qualified host names, or wildcards such as `*.example.com`. Without `endpoints`, gateways resolve
     the name that a caller asks for."""
     ports: tuple[EntryPortPart, ...] = Field(min_length=1)

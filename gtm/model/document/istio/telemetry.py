@@ -26,7 +26,7 @@ TELEMETRY_VERSIONS: tuple[str, ...] = get_args(TelemetryVersion)
 """All accepted API versions. A stored resource keeps the version that it was written with."""
 _LOG = "gtm_access_log"
 Mode = Literal["CLIENT_AND_SERVER", "CLIENT", "SERVER"]
-Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$")]
+TelemetryProviderName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$")]
 TagName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
 
 
@@ -55,14 +55,14 @@ def _reject_secret_header(header_name: str) -> str:
     return header_name
 
 
-Format = Annotated[str, Field(max_length=4096), AfterValidator(_check_log_format)]
+AccessLogFormatText = Annotated[str, Field(max_length=4096), AfterValidator(_check_log_format)]
 LoggableHeader = Annotated[HeaderName, AfterValidator(_reject_secret_header)]
 
 
 class ProviderRefPart(Part):
     """A provider."""
 
-    name: Name
+    name: TelemetryProviderName
     """A provider from `TelemetryProviders`, or `envoy`, `stdout-json`, `stdout-text` or `prometheus`."""
 
 
@@ -248,9 +248,9 @@ class Telemetry(NamespacedBase):
 class LogFormatPart(Part):
     """Access log format. Set `text` or `labels`, not both."""
 
-    text: Format | None = None
+    text: AccessLogFormatText | None = None
     """Text format with Envoy's command operators."""
-    labels: dict[Annotated[str, Field(min_length=1, max_length=100)], Format] = Field(default={})
+    labels: dict[Annotated[str, Field(min_length=1, max_length=100)], AccessLogFormatText] = Field(default={})
     """Fields of a JSON log line."""
 
     @model_validator(mode="after")
@@ -336,7 +336,7 @@ class PrometheusPart(Part):
 class ProviderPart(Part):
     """An entry of `extensionProviders`. For an unsupported provider type, only the name is kept."""
 
-    name: Name
+    name: TelemetryProviderName
     """Name of the provider."""
     envoy_file_access_log: FileLogPart | None = None
     """Writes access logs to a file."""
@@ -360,11 +360,11 @@ class ProviderPart(Part):
 class DefaultProvidersPart(Part):
     """Providers used by a `Telemetry` that names none."""
 
-    access_logging: tuple[Name, ...] = ()
+    access_logging: tuple[TelemetryProviderName, ...] = ()
     """Access log providers. The default is `stdout-json`."""
-    tracing: tuple[Name, ...] = Field(default=(), max_length=1)
+    tracing: tuple[TelemetryProviderName, ...] = Field(default=(), max_length=1)
     """Tracing provider. By default nothing is traced."""
-    metrics: tuple[Name, ...] = ()
+    metrics: tuple[TelemetryProviderName, ...] = ()
     """Metrics providers. The default is `prometheus`."""
 
 

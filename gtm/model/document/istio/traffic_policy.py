@@ -19,11 +19,11 @@ PositiveTimeout = Annotated[
     Duration, Field(gt=0, le=3600), AfterValidator(lambda seconds: max(seconds, 0.001))
 ]
 """A timeout of at least 1 ms, because Envoy counts in milliseconds and rejects 0."""
-Span = Annotated[Duration, Field(ge=0, le=31_536_000)]
+NonNegativeDuration = Annotated[Duration, Field(ge=0, le=31_536_000)]
 HeaderName = Annotated[str, Field(pattern=r"^:?[A-Za-z0-9!#$%&'*+.^_`|~-]+$", max_length=256)]
 LabelValue = Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]*$", max_length=63)]
-Name = Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
-GatewayFile = Annotated[str, Field(pattern=r"^/[!-~]+$", max_length=400)]
+PrintableAsciiName = Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[!-~]+$")]
+FilePathOnGateway = Annotated[str, Field(pattern=r"^/[!-~]+$", max_length=400)]
 
 
 class CookieAttributePart(Part):
@@ -42,7 +42,7 @@ class HashCookiePart(Part):
     """Cookie name."""
     path: str | None = Field(default=None, max_length=400)
     """Path of the generated cookie."""
-    ttl: Span | None = None
+    ttl: NonNegativeDuration | None = None
     """Lifetime of the generated cookie. `0s` makes a session cookie. By default no cookie is generated."""
     attributes: tuple[CookieAttributePart, ...] = ()
     """Additional attributes of the generated cookie."""
@@ -78,7 +78,7 @@ class ConsistentHashPart(Part):
     """Hash on this cookie."""
     use_source_ip: bool | None = None
     """Hash on the caller's IP address."""
-    http_query_parameter_name: Name | None = None
+    http_query_parameter_name: PrintableAsciiName | None = None
     """Hash on this query parameter."""
     ring_hash: RingHashPart | None = None
     """Use ring hash, which is the default algorithm."""
@@ -149,9 +149,9 @@ class TcpKeepalivePart(Part):
 
     probes: Count | None = None
     """Number of unanswered probes after which the connection is closed."""
-    time: Span | None = None
+    time: NonNegativeDuration | None = None
     """Idle time before the first probe."""
-    interval: Span | None = None
+    interval: NonNegativeDuration | None = None
     """Time between probes."""
 
 
@@ -166,7 +166,7 @@ class TcpPoolPart(Part):
     """TCP keepalive settings."""
     max_connection_duration: PositiveTimeout | None = None
     """Maximum lifetime of a connection."""
-    idle_timeout: Span | None = None
+    idle_timeout: NonNegativeDuration | None = None
     """Idle timeout of a connection. `http.idleTimeout` takes precedence."""
 
 
@@ -190,7 +190,7 @@ class HttpPoolPart(Part):
     """Maximum requests per connection. 1 turns off connection reuse."""
     max_retries: Count | None = None
     """Maximum concurrent retries per gateway. The default is 1000."""
-    idle_timeout: Span | None = None
+    idle_timeout: NonNegativeDuration | None = None
     """Idle timeout of a connection. The default is 1h."""
     h2_upgrade_policy: Literal["DEFAULT", "DO_NOT_UPGRADE", "UPGRADE"] | None = Field(
         default=None, alias="h2UpgradePolicy"
@@ -263,15 +263,15 @@ class ClientTlsPart(Part):
     mode: Literal["DISABLE", "SIMPLE", "MUTUAL", "ISTIO_MUTUAL"] = "DISABLE"
     """DISABLE: plaintext. SIMPLE: TLS. MUTUAL: mutual TLS with `clientCertificate`. ISTIO_MUTUAL: mutual
     TLS with the gateway's SPIFFE certificate; without a WorkloadIdentity resource, it acts as DISABLE."""
-    client_certificate: GatewayFile | None = None
+    client_certificate: FilePathOnGateway | None = None
     """Path of the PEM client certificate on the gateway."""
-    private_key: GatewayFile | None = None
+    private_key: FilePathOnGateway | None = None
     """Path of the PEM private key on the gateway."""
-    ca_certificates: GatewayFile | None = None
+    ca_certificates: FilePathOnGateway | None = None
     """Path of the PEM CA bundle on the gateway. The default is the system trust store."""
-    subject_alt_names: tuple[Name, ...] = ()
+    subject_alt_names: tuple[PrintableAsciiName, ...] = ()
     """The endpoint's certificate must have one of these names. The default is `sni`."""
-    sni: Name | None = None
+    sni: PrintableAsciiName | None = None
     """Server name (SNI) to send."""
     insecure_skip_verify: bool | None = None
     """Do not verify the endpoint's certificate."""
@@ -340,7 +340,7 @@ class SubsetPart(Part):
 
     name: Label
     """Subset name, which routes refer to."""
-    labels: dict[Name, LabelValue] | None = None
+    labels: dict[PrintableAsciiName, LabelValue] | None = None
     """Labels that the endpoints must have. The default is all endpoints."""
     traffic_policy: TrafficPolicyPart | None = None
     """Overrides of the traffic policy for this subset."""

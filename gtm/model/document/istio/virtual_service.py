@@ -6,7 +6,7 @@ from typing import Literal
 from pydantic import Field
 
 from gtm.model.document.export_to import ExportTo
-from gtm.model.document.istio.destination_rule import NetworkingDocument, RuleHost
+from gtm.model.document.istio.destination_rule import NetworkingDocument, RuleHostPattern
 from gtm.model.document.istio.http_route import HttpRoutePart
 from gtm.model.document.istio.tcp_route import TcpRoutePart, TlsRoutePart
 from gtm.model.document_base import Part
@@ -15,7 +15,7 @@ from gtm.model.document_base import Part
 class VirtualServiceSpec(Part):
     """Routes for service hosts at the egress and public listeners. The first matching route applies."""
 
-    hosts: tuple[RuleHost, ...] = ()
+    hosts: tuple[RuleHostPattern, ...] = ()
     """Service names, written as in a destination, or wildcards such as `*.shop.global`. If several
     VirtualServices name one host, the oldest wins; for external clients it is merged with those of the same
     Gateway. A VirtualService without hosts is a delegate."""

@@ -29,7 +29,7 @@ from gtm.xds.resources.cluster.outlier_detection import (
     tolerate_timeouts,
 )
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.proto import ads_config_source, pack_into, seconds, uint32
+from gtm.xds.resources.proto import ads_config_source, pack_into, proto_duration, uint32
 from gtm.xds.resources.tls import transport_socket, workloads
 
 PEER_LABEL = "gw"
@@ -228,12 +228,12 @@ def _default_cluster(*, enable_panic_mode: bool) -> bytes:
     cluster = cluster_pb2.Cluster(
         type=cluster_pb2.Cluster.EDS,
         eds_cluster_config=cluster_pb2.Cluster.EdsClusterConfig(eds_config=ads_config_source()),
-        connect_timeout=seconds(CONNECT_TIMEOUT_S),
+        connect_timeout=proto_duration(CONNECT_TIMEOUT_S),
         common_lb_config=cluster_pb2.Cluster.CommonLbConfig(
             healthy_panic_threshold=percent_pb2.Percent(value=_PANIC_FAIL_OPEN if enable_panic_mode else 0.0),
             locality_weighted_lb_config=cluster_pb2.Cluster.CommonLbConfig.LocalityWeightedLbConfig(),
             # Apply health and weight changes at once. By default Envoy batches them for a second.
-            update_merge_window=seconds(0),
+            update_merge_window=proto_duration(0),
         ),
         circuit_breakers=default_circuit_breakers(),
         outlier_detection=outlier_detection(),

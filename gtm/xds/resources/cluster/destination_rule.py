@@ -19,7 +19,7 @@ from gtm.model.document.istio.traffic_policy import (
     RetryBudgetPart,
     WarmupPart,
 )
-from gtm.xds.resources.proto import seconds, uint32
+from gtm.xds.resources.proto import proto_duration, uint32
 
 _EnvoyCluster = cluster_pb2.Cluster
 _SIMPLE = {
@@ -52,9 +52,9 @@ def apply_http_options(
     if idle_s is None and tcp is not None:
         idle_s = tcp.idle_timeout
     if idle_s is not None:
-        common.idle_timeout.CopyFrom(seconds(idle_s))
+        common.idle_timeout.CopyFrom(proto_duration(idle_s))
     if tcp is not None and tcp.max_connection_duration:
-        common.max_connection_duration.CopyFrom(seconds(tcp.max_connection_duration))
+        common.max_connection_duration.CopyFrom(proto_duration(tcp.max_connection_duration))
     if http is not None and http.max_requests_per_connection:
         common.max_requests_per_connection.CopyFrom(uint32(http.max_requests_per_connection))
     explicit = options.explicit_http_config
@@ -64,8 +64,8 @@ def apply_http_options(
             explicit.http2_protocol_options.max_concurrent_streams.CopyFrom(streams)
         if http.http2_keep_alive is not None:
             ping = explicit.http2_protocol_options.connection_keepalive
-            ping.interval.CopyFrom(seconds(http.http2_keep_alive.interval))
-            ping.timeout.CopyFrom(seconds(http.http2_keep_alive.timeout))
+            ping.interval.CopyFrom(proto_duration(http.http2_keep_alive.interval))
+            ping.timeout.CopyFrom(proto_duration(http.http2_keep_alive.timeout))
 
 
 def hash_policies(settings: ConsistentHashPart | None) -> list[route_components_pb2.RouteAction.HashPolicy]:
@@ -82,7 +82,7 @@ def hash_policies(settings: ConsistentHashPart | None) -> list[route_components_
     if settings.http_cookie is not None:
         cookie = policy_type.Cookie(name=settings.http_cookie.name, path=settings.http_cookie.path or "")
         if settings.http_cookie.ttl is not None:
-            cookie.ttl.CopyFrom(seconds(settings.http_cookie.ttl))
+            cookie.ttl.CopyFrom(proto_duration(settings.http_cookie.ttl))
         for attribute in settings.http_cookie.attributes:
             cookie.attributes.add(name=attribute.name, value=attribute.value)
         return [policy_type(cookie=cookie)]
@@ -125,7 +125,7 @@ def _set_consistent_hash(cluster: cluster_pb2.Cluster, hashing: ConsistentHashPa
 
 
 def _slow_start(warmup: WarmupPart) -> cluster_pb2.Cluster.SlowStartConfig:
-    config = _EnvoyCluster.SlowStartConfig(slow_start_window=seconds(warmup.duration))
+    config = _EnvoyCluster.SlowStartConfig(slow_start_window=proto_duration(warmup.duration))
     config.min_weight_percent.value = 10.0 if warmup.minimum_percent is None else warmup.minimum_percent
     if warmup.aggression is not None:
         aggression = base_pb2.RuntimeDouble(default_value=warmup.aggression, runtime_key="gtm.warmup")
@@ -140,7 +140,7 @@ def _set_connection_pool(cluster: cluster_pb2.Cluster, pool: ConnectionPoolPart)
         if tcp.max_connections:
             limits.max_connections.value = tcp.max_connections
         if tcp.connect_timeout is not None:
-            cluster.connect_timeout.CopyFrom(seconds(tcp.connect_timeout))
+            cluster.connect_timeout.CopyFrom(proto_duration(tcp.connect_timeout))
         if tcp.tcp_keepalive is not None:
             keepalive = cluster.upstream_connection_options.tcp_keepalive
             keepalive.SetInParent()
@@ -185,10 +185,12 @@ def _set_outlier_detection(cluster: cluster_pb2.Cluster, settings: OutlierDetect
         elif count == 0:
             enforcing.value = 0
     if settings.interval is not None:
-        config.interval.CopyFrom(seconds(settings.interval))
+        config.interval.CopyFrom(proto_duration(settings.interval))
     if settings.base_ejection_time is not None:
-        config.base_ejection_time.CopyFrom(seconds(settings.base_ejection_time))
-        config.max_ejection_time.CopyFrom(seconds(max(settings.base_ejection_time, _LONGEST_EJECTION_S)))
+        config.base_ejection_time.CopyFrom(proto_duration(settings.base_ejection_time))
+        config.max_ejection_time.CopyFrom(
+            proto_duration(max(settings.base_ejection_time, _LONGEST_EJECTION_S))
+        )
     if settings.max_ejection_percent is not None:
         config.max_ejection_percent.value = settings.max_ejection_percent
     if settings.min_health_percent is not None:

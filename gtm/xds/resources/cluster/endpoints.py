@@ -47,7 +47,7 @@ class GatewayAddress(NamedTuple):
     port: int
 
 
-PeerGatewayAddresses = tuple[GatewayAddress, ...]
+GatewayAddressesOfPeer = tuple[GatewayAddress, ...]
 
 
 class ShareReason(NamedTuple):
@@ -137,7 +137,7 @@ def local_cluster_locality(region: str) -> LocalityEndpoints:
 
 @lru_cache(maxsize=1 << 12)
 def peer_cluster_locality(
-    cluster: ClusterName, region: str, zone: str, gateways: PeerGatewayAddresses
+    cluster: ClusterName, region: str, zone: str, gateways: GatewayAddressesOfPeer
 ) -> LocalityEndpoints:
     """Return a peer's locality, with equal weights for its gateway addresses."""
     addresses = tuple(dict.fromkeys(gateways))

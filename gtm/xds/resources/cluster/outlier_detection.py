@@ -10,7 +10,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.model.document.istio.traffic_policy import OutlierDetectionPart
 from gtm.xds.resources.names import UNSERVED_HEADER
-from gtm.xds.resources.proto import boolean, seconds, uint32
+from gtm.xds.resources.proto import boolean, proto_duration, uint32
 
 _FAILURES = 3
 """Fewer than a request has attempts. In a rolling restart one gateway is still ejected when the other stops,
@@ -32,9 +32,9 @@ def outlier_detection() -> outlier_detection_pb2.OutlierDetection:
         enforcing_success_rate=uint32(0),
         enforcing_local_origin_success_rate=uint32(0),
         enforcing_failure_percentage=uint32(0),
-        interval=seconds(0.5),
-        base_ejection_time=seconds(1.0),
-        max_ejection_time=seconds(30.0),
+        interval=proto_duration(0.5),
+        base_ejection_time=proto_duration(1.0),
+        max_ejection_time=proto_duration(30.0),
         max_ejection_percent=uint32(100),
         successful_active_health_check_uneject_host=boolean(True),
     )

@@ -16,7 +16,7 @@ from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS
 from gtm.xds.resources.listener import http_limits, internal
 from gtm.xds.resources.listener.pool_selection import pool_listener
-from gtm.xds.resources.proto import pack_into, seconds
+from gtm.xds.resources.proto import pack_into, proto_duration
 from gtm.xds.resources.tls import transport_socket
 
 PING_INTERVAL_S = 1.0
@@ -28,7 +28,7 @@ _PRECONNECT_RATIO = 3.0
 """Opens the replacement connection while the old one still takes requests."""
 
 
-class PeerConnectionPool(NamedTuple):
+class PeerPoolKey(NamedTuple):
     """Services share a pool unless a DestinationRule gives them a longer connect timeout."""
 
     peer: ClusterName
@@ -49,9 +49,9 @@ def is_pool_cluster(envoy_cluster_name: str) -> bool:
 
 
 @lru_cache(maxsize=1 << 12)
-def pool_resources(pool: PeerConnectionPool) -> tuple[Resource, ...]:
+def pool_resources(pool: PeerPoolKey) -> tuple[Resource, ...]:
     """Build the peer's internal listener, which is the same for all of its pools, and the two clusters."""
-    default_name = PeerConnectionPool(pool.peer).name
+    default_name = PeerPoolKey(pool.peer).name
     http1_name = f"{default_name}-http1"
     # An external gateway may not support WebSockets over HTTP/2 (RFC 8441).
     upgrade = internal.route_to(http1_name)
@@ -68,9 +68,9 @@ def pool_resources(pool: PeerConnectionPool) -> tuple[Resource, ...]:
     )
 
 
-def _cluster(pool: PeerConnectionPool, envoy_cluster_name: str, *, http2: bool) -> Resource:
+def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Resource:
     cluster = internal.original_destination(envoy_cluster_name)
-    cluster.connect_timeout.CopyFrom(seconds(pool.connect_timeout_s))
+    cluster.connect_timeout.CopyFrom(proto_duration(pool.connect_timeout_s))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())
     cluster.transport_socket.CopyFrom(
         transport_socket.peer_upstream_socket(pool.peer, ("h2", "http/1.1") if http2 else ())
@@ -84,8 +84,10 @@ def _cluster(pool: PeerConnectionPool, envoy_cluster_name: str, *, http2: bool) 
         settings.max_concurrent_streams.value = http_limits.MAX_STREAMS
         settings.override_stream_error_on_invalid_http_message.value = True
         http_limits.set_flow_control_windows(settings, http_limits.RESPONSE_WINDOW)
-        settings.connection_keepalive.interval.CopyFrom(seconds(PING_INTERVAL_S))
-        settings.connection_keepalive.timeout.CopyFrom(seconds(max(PING_TIMEOUT_S, pool.connect_timeout_s)))
+        settings.connection_keepalive.interval.CopyFrom(proto_duration(PING_INTERVAL_S))
+        settings.connection_keepalive.timeout.CopyFrom(
+            proto_duration(max(PING_TIMEOUT_S, pool.connect_timeout_s))
+        )
         # Replacing connections also spreads the load over the peer's workers and replicas.
         http_limits.cap_connection_requests(options)
         cluster.preconnect_policy.per_upstream_preconnect_ratio.value = _PRECONNECT_RATIO

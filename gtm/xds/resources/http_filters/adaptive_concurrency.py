@@ -15,7 +15,7 @@ from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.listener import internal
 from gtm.xds.resources.listener.local_replies import MARKERS
-from gtm.xds.resources.proto import pack, seconds
+from gtm.xds.resources.proto import pack, proto_duration
 
 _UPDATE_S = 0.25
 _REMEASURE_S = 3600.0
@@ -50,13 +50,13 @@ def _filter(settings: AdaptiveConcurrency) -> hcm_pb2.HttpFilter:
     config = adaptive_concurrency_pb2.AdaptiveConcurrency()
     limit = config.gradient_controller_config.concurrency_limit_params
     limit.max_concurrency_limit.value = settings.max_concurrency
-    limit.concurrency_update_interval.CopyFrom(seconds(_UPDATE_S))
+    limit.concurrency_update_interval.CopyFrom(proto_duration(_UPDATE_S))
     baseline = config.gradient_controller_config.min_rtt_calc_params
     baseline.min_concurrency.value = settings.min_concurrency
     baseline.buffer.value = _TOLERANCE_PERCENT
     if settings.baseline_latency is not None:
-        baseline.fixed_value.CopyFrom(seconds(settings.baseline_latency))
+        baseline.fixed_value.CopyFrom(proto_duration(settings.baseline_latency))
     else:
-        baseline.interval.CopyFrom(seconds(_REMEASURE_S))
+        baseline.interval.CopyFrom(proto_duration(_REMEASURE_S))
         baseline.request_count.value = settings.min_concurrency
     return hcm_pb2.HttpFilter(name="envoy.filters.http.adaptive_concurrency", typed_config=pack(config))

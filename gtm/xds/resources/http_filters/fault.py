@@ -9,7 +9,7 @@ from envoy.type.v3 import percent_pb2
 
 from gtm.model.traffic import HttpRoutingRule
 from gtm.xds.resources.http_filters.feature import OUTBOUND_LISTENERS, HttpFeature
-from gtm.xds.resources.proto import pack, seconds
+from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import parts_per_million
 
 FAULT_FILTER = "envoy.filters.http.fault"
@@ -19,7 +19,7 @@ def build_fault_filter() -> hcm_pb2.HttpFilter:
     # Lab drills enable faults through runtime keys. Envoy reads those only if `delay` and `abort` are set.
     never = percent_pb2.FractionalPercent()
     config = fault_pb2.HTTPFault(
-        delay=delay_pb2.FaultDelay(fixed_delay=seconds(1.0), percentage=never),
+        delay=delay_pb2.FaultDelay(fixed_delay=proto_duration(1.0), percentage=never),
         abort=fault_pb2.FaultAbort(http_status=503, percentage=never),
     )
     return hcm_pb2.HttpFilter(name=FAULT_FILTER, typed_config=pack(config))
@@ -31,7 +31,7 @@ def configure_route(route: route_components_pb2.Route, rule: HttpRoutingRule) ->
         return
     config = fault_pb2.HTTPFault()
     if fault.delay_per_million:
-        config.delay.fixed_delay.CopyFrom(seconds(fault.delay_s))
+        config.delay.fixed_delay.CopyFrom(proto_duration(fault.delay_s))
         config.delay.percentage.CopyFrom(parts_per_million(fault.delay_per_million))
     if fault.abort_per_million:
         config.abort.percentage.CopyFrom(parts_per_million(fault.abort_per_million))

@@ -36,10 +36,10 @@ from gtm.model.document.istio.traffic_policy import ClientTlsPart
 from gtm.model.security import (
     ALWAYS,
     NEVER,
+    AccessCondition,
     AccessPolicy,
     All,
     AttributeMatch,
-    Condition,
     JwtIssuer,
     Not,
     RequestAttribute,
@@ -49,7 +49,7 @@ from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import peer_rbac, rbac_rewrites
 from gtm.xds.resources.http_filters.rbac_rewrites import RequestRewrite, RouteOrWeightedCluster
-from gtm.xds.resources.proto import pack, pack_into, seconds, set_endpoints
+from gtm.xds.resources.proto import pack, pack_into, proto_duration, set_endpoints
 from gtm.xds.resources.tls import transport_socket
 
 JWT_FILTER = "gtm.jwt"
@@ -269,8 +269,8 @@ def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:
         return provider
     keys = provider.remote_jwks
     keys.http_uri.uri, keys.http_uri.cluster = issuer.jwks_url, _jwks_cluster_name(issuer.jwks_url)
-    keys.http_uri.timeout.CopyFrom(seconds(issuer.timeout_s))
-    keys.cache_duration.CopyFrom(seconds(300))
+    keys.http_uri.timeout.CopyFrom(proto_duration(issuer.timeout_s))
+    keys.cache_duration.CopyFrom(proto_duration(300))
     # Fetch the keys in the background, so that the first request does not wait for them.
     keys.async_fetch.fast_listener = True
     return provider
@@ -293,7 +293,7 @@ def _jwks_cluster(name: str, jwks_url: str) -> Resource:
         type=cluster_pb2.Cluster.LOGICAL_DNS,
         # Try both address families. Many issuers have IPv6, but some gateways do not.
         dns_lookup_family=cluster_pb2.Cluster.ALL,
-        connect_timeout=seconds(5.0),
+        connect_timeout=proto_duration(5.0),
         transport_socket=transport_socket.endpoint_upstream_socket(
             ClientTlsPart(mode="SIMPLE", sni=host), ("http/1.1",)
         ),
@@ -340,7 +340,7 @@ def _action(policy_name: str, rbac_action: int) -> bytes:
     return bytes(on_match.SerializeToString())
 
 
-def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: Condition) -> None:
+def _fill_predicate(predicate: matcher_pb2.Matcher.MatcherList.Predicate, condition: AccessCondition) -> None:
     if isinstance(condition, AttributeMatch):
         predicate.MergeFromString(_single_predicate(condition))
     elif isinstance(condition, Not):

@@ -47,7 +47,7 @@ _SET_PREFIX = f"{JWT_FILTER} "
 _HEADERS_FILTER = f"{JWT_FILTER}.headers"
 _RETAINED = "retained "
 
-_JwtFilterNames = frozenset[str]
+_EnabledJwtFilterNames = frozenset[str]
 """The names of the assignment's JWT filters that apply to a request."""
 _JwtAuthnConfigsByFilter = Mapping[str, Sequence[JwtAuthentication]]
 """The configs of the assignment's JWT filters, by name."""
@@ -83,7 +83,7 @@ def move_providers_to_ecds(
         if network_filter.typed_config.Unpack(manager):
             configs_by_filter |= _replace_jwt_filters_with_ecds(manager, names)
             network_filter.typed_config.CopyFrom(pack(manager))
-    requirements_by_filter: dict[str, set[_JwtFilterNames]] = {name: set() for name in names}
+    requirements_by_filter: dict[str, set[_EnabledJwtFilterNames]] = {name: set() for name in names}
     if _SET_PREFIX.encode() in route_config.body:
         table = RouteConfiguration.FromString(route_config.body)
         for host in table.virtual_hosts:
@@ -136,7 +136,7 @@ def _replace_jwt_filters_with_ecds(
 
 def _config_levels(
     host: VirtualHost,
-) -> Iterator[tuple[VirtualHost | RouteOrWeightedCluster, _JwtFilterNames, _JwtFilterNames]]:
+) -> Iterator[tuple[VirtualHost | RouteOrWeightedCluster, _EnabledJwtFilterNames, _EnabledJwtFilterNames]]:
     """Yield the host, its routes and their weighted clusters, each with its own and its parent's sets."""
     on_host = _enabled_filter_names(host, frozenset())
     yield host, on_host, frozenset()
@@ -148,8 +148,8 @@ def _config_levels(
 
 
 def _enabled_filter_names(
-    host_or_route: VirtualHost | RouteOrWeightedCluster, inherited_filter_names: _JwtFilterNames
-) -> _JwtFilterNames:
+    host_or_route: VirtualHost | RouteOrWeightedCluster, inherited_filter_names: _EnabledJwtFilterNames
+) -> _EnabledJwtFilterNames:
     disabled = {
         name: PerRouteConfig.FromString(config.value).disabled
         for name, config in host_or_route.typed_per_filter_config.items()
@@ -161,7 +161,7 @@ def _enabled_filter_names(
 def _configure_host(
     host: VirtualHost,
     original_configs_by_filter: _JwtAuthnConfigsByFilter,
-    requirements_by_filter: Mapping[str, set[_JwtFilterNames]],
+    requirements_by_filter: Mapping[str, set[_EnabledJwtFilterNames]],
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
@@ -200,7 +200,7 @@ def _configure_host(
         host.typed_per_filter_config[_HEADERS_FILTER].CopyFrom(pack(_move_claims_to_headers(sorted(headers))))
 
 
-def _requirement_name(filter_names: _JwtFilterNames) -> str:
+def _requirement_name(filter_names: _EnabledJwtFilterNames) -> str:
     """Return a name that contains no other requirement's name, so that a byte search can find it."""
     return f"[{', '.join(name.removeprefix(_SET_PREFIX) for name in sorted(filter_names))}]"
 
@@ -227,7 +227,7 @@ def _move_claims_to_headers(output_header_names: Sequence[str]) -> header_mutati
 
 
 def _merge_filters(
-    required_filter_sets: set[_JwtFilterNames],
+    required_filter_sets: set[_EnabledJwtFilterNames],
     original_configs_by_filter: _JwtAuthnConfigsByFilter,
     *,
     runs_after_reroute: bool,

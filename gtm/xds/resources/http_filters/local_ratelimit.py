@@ -15,10 +15,10 @@ from envoy.extensions.filters.http.local_ratelimit.v3 import local_rate_limit_pb
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
-from gtm.model.rate_limit import ADDRESS, RateLimitListener, RateLimitRule, ServiceLimits
+from gtm.model.rate_limit import ADDRESS, RateLimitListener, RateLimitRule, ServiceRateLimits
 from gtm.model.traffic import HeaderOrQueryMatch
 from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
-from gtm.xds.resources.proto import boolean, pack, seconds, uint32
+from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
 from gtm.xds.resources.route import route_actions
 
 LIMIT_FILTER = "envoy.filters.http.local_ratelimit"
@@ -36,7 +36,9 @@ def build_rate_limit_filter() -> hcm_pb2.HttpFilter:
     return hcm_pb2.HttpFilter(name=LIMIT_FILTER, typed_config=pack(config))
 
 
-def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: RateLimitListener) -> None:
+def apply_rate_limits(
+    host: parts.VirtualHost, limits: ServiceRateLimits, listener: RateLimitListener
+) -> None:
     applicable = [limit for limit in limits.limits if listener in limit.listeners]
     if not applicable:
         return
@@ -65,7 +67,9 @@ def apply_rate_limits(host: parts.VirtualHost, limits: ServiceLimits, listener: 
 
 def _bucket(max_tokens: int, tokens_per_fill: int, fill_interval_s: float) -> token_bucket_pb2.TokenBucket:
     return token_bucket_pb2.TokenBucket(
-        max_tokens=max_tokens, tokens_per_fill=uint32(tokens_per_fill), fill_interval=seconds(fill_interval_s)
+        max_tokens=max_tokens,
+        tokens_per_fill=uint32(tokens_per_fill),
+        fill_interval=proto_duration(fill_interval_s),
     )
 
 

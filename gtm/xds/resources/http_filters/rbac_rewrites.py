@@ -21,10 +21,10 @@ from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
 from gtm.model.security import (
     ALWAYS,
     NEVER,
+    AccessCondition,
     AccessPolicy,
     All,
     AttributeMatch,
-    Condition,
     Not,
     RequestAttribute,
     ServiceSecurity,
@@ -108,7 +108,7 @@ class RequestRewrite:
             deny = (_DENY_UNSAFE_PATH, *deny)
         return replace(security, deny=deny, allow=allow, audit=translate(security.audit))
 
-    def _translate_condition(self, condition: Condition) -> Condition:
+    def _translate_condition(self, condition: AccessCondition) -> AccessCondition:
         if isinstance(condition, AttributeMatch):
             return self._translate_match(condition)
         if isinstance(condition, Not):
@@ -116,7 +116,7 @@ class RequestRewrite:
         operands = [self._translate_condition(operand) for operand in condition.conditions]
         return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
-    def _translate_match(self, check: AttributeMatch) -> Condition:
+    def _translate_match(self, check: AttributeMatch) -> AccessCondition:
         if check.attribute is RequestAttribute.PATH and self.constant_path is not None:
             return _evaluate_check(check, self.constant_path)
         if check.attribute is RequestAttribute.PATH and self.path_regex_rewrite is not None:
@@ -149,7 +149,7 @@ _DENY_UNSAFE_PATH = AccessPolicy(
 UNCHANGED = RequestRewrite()
 
 
-def _evaluate_check(check: AttributeMatch, constant_value: str | None) -> Condition:
+def _evaluate_check(check: AttributeMatch, constant_value: str | None) -> AccessCondition:
     """Evaluate a check against a constant value. None means that the header is absent."""
     if constant_value is None:
         return NEVER

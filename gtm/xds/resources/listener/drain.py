@@ -14,7 +14,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.proto import pack, seconds
+from gtm.xds.resources.proto import pack, proto_duration
 
 CONNECTION_S = 30.0
 """How long a connection opened during a drain lasts before Envoy asks the client to close it."""
@@ -34,8 +34,10 @@ def drained_listener(listener: Resource) -> Resource:
         chain.name = _with_drain_prefix(chain.name)
         manager = hcm_pb2.HttpConnectionManager()
         if listener.name != ListenerName.EGRESS and chain.filters[-1].typed_config.Unpack(manager):
-            manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(CONNECTION_S))
-            manager.common_http_protocol_options.max_stream_duration.CopyFrom(seconds(STREAM_S))
+            manager.common_http_protocol_options.max_connection_duration.CopyFrom(
+                proto_duration(CONNECTION_S)
+            )
+            manager.common_http_protocol_options.max_stream_duration.CopyFrom(proto_duration(STREAM_S))
             chain.filters[-1].typed_config.CopyFrom(pack(manager))
     return make_resource(LISTENER, listener.name, message)
 
@@ -44,7 +46,7 @@ def _with_drain_prefix(chain_name: str) -> str:
     return f"{_DRAIN_PREFIX} {chain_name}"
 
 
-def undrained_name(chain_name: str) -> str:
+def without_drain_prefix(chain_name: str) -> str:
     return chain_name.removeprefix(_with_drain_prefix(""))
 
 

@@ -23,7 +23,7 @@ from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import build_local_reply_config
 from gtm.xds.resources.names import ADDRESS_METADATA
-from gtm.xds.resources.proto import boolean, pack, seconds, uint32
+from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
 from gtm.xds.resources.tls import transport_socket
 
 _INTERNAL = "@internal"
@@ -34,7 +34,7 @@ _CLEANUP_INTERVAL_S = 3600.0
 
 def route_to(envoy_cluster_name: str) -> route_components_pb2.Route:
     """Build the route of an internal listener. The outer route has all the timeouts."""
-    action = route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=seconds(0))
+    action = route_components_pb2.RouteAction(cluster=envoy_cluster_name, timeout=proto_duration(0))
     # A stream that crosses the upstream's GOAWAY was not processed; it is sent again on a new connection.
     action.retry_policy.retry_on = "refused-stream"
     action.retry_policy.num_retries.CopyFrom(uint32(2))
@@ -59,8 +59,8 @@ def listener(
         ],
         http2_protocol_options=protocol_pb2.Http2ProtocolOptions(allow_connect=True),
         proxy_100_continue=True,
-        stream_idle_timeout=seconds(0),
-        common_http_protocol_options=protocol_pb2.HttpProtocolOptions(idle_timeout=seconds(0)),
+        stream_idle_timeout=proto_duration(0),
+        common_http_protocol_options=protocol_pb2.HttpProtocolOptions(idle_timeout=proto_duration(0)),
         internal_address_config=http_limits.no_internal_addresses(),
         local_reply_config=build_local_reply_config(with_details=True),
     )
@@ -83,7 +83,7 @@ def original_destination(envoy_cluster_name: str) -> cluster_pb2.Cluster:
         name=envoy_cluster_name,
         type=cluster_pb2.Cluster.ORIGINAL_DST,
         lb_policy=cluster_pb2.Cluster.CLUSTER_PROVIDED,
-        cleanup_interval=seconds(_CLEANUP_INTERVAL_S),
+        cleanup_interval=proto_duration(_CLEANUP_INTERVAL_S),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
     )
     cluster.original_dst_lb_config.metadata_key.key = ADDRESS_METADATA

@@ -36,7 +36,7 @@ from gtm.xds.resources.names import (
     gateway_host,
     partner_caller_trust_secret,
 )
-from gtm.xds.resources.proto import ads_config_source, pack, seconds, uint32
+from gtm.xds.resources.proto import ads_config_source, pack, proto_duration, uint32
 from gtm.xds.resources.route import client_locality
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.resources.tls import transport_socket
@@ -123,7 +123,9 @@ def _peer_manager(
     manager.forward_client_cert_details = hcm_pb2.HttpConnectionManager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
     # Certificates are verified only in handshakes, so every connection must eventually be replaced.
-    manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(max_connection_duration_s))
+    manager.common_http_protocol_options.max_connection_duration.CopyFrom(
+        proto_duration(max_connection_duration_s)
+    )
     manager.http1_safe_max_connection_duration = True
     manager.local_reply_config.CopyFrom(build_local_reply_config())
     http_limits.accept_forwarded_requests(manager)
@@ -170,7 +172,7 @@ def build_egress_listener(
 def _listener(
     name: str, connection_manager: hcm_pb2.HttpConnectionManager, socket: base_pb2.TransportSocket | None
 ) -> listener_pb2.Listener:
-    chain = listener_components_pb2.FilterChain(transport_socket_connect_timeout=seconds(5.0))
+    chain = listener_components_pb2.FilterChain(transport_socket_connect_timeout=proto_duration(5.0))
     chain.filters.add(
         name="envoy.filters.network.http_connection_manager", typed_config=pack(connection_manager)
     )

@@ -31,7 +31,7 @@ from gtm.xds.resources.cluster.clusters import local_cluster_name
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.proto import pack, seconds, uint32
+from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls import transport_socket
 
@@ -265,7 +265,7 @@ def _peer_gateway_chain(
         name=server_name,
         filter_chain_match=FilterChainMatch(server_names=[server_name]),
         transport_socket=transport_socket.tcp_ingress_downstream_socket(),
-        transport_socket_connect_timeout=seconds(5.0),
+        transport_socket_connect_timeout=proto_duration(5.0),
         filters=[_gtm_network_filter("rbac", access), *filters_after_rbac],
     )
 
@@ -339,9 +339,9 @@ def _proxy_to_destinations(
     pool = port.backend.endpoint_policy().connection_pool
     tcp = pool.tcp if pool is not None else None
     if tcp is not None and tcp.idle_timeout is not None:
-        proxy.idle_timeout.CopyFrom(seconds(tcp.idle_timeout))
+        proxy.idle_timeout.CopyFrom(proto_duration(tcp.idle_timeout))
     if tcp is not None and tcp.max_connection_duration:
-        proxy.max_downstream_connection_duration.CopyFrom(seconds(tcp.max_connection_duration))
+        proxy.max_downstream_connection_duration.CopyFrom(proto_duration(tcp.max_connection_duration))
     if port.backend.consistent_hash() is not None:
         source = hash_policy_pb2.HashPolicy.SourceIp()
         proxy.hash_policy.append(hash_policy_pb2.HashPolicy(source_ip=source))
@@ -360,7 +360,9 @@ def _tcp_proxy_config(stat_prefix: str, envoy_cluster_name: str) -> tcp_proxy_pb
         cluster=envoy_cluster_name,
         max_connect_attempts=uint32(CONNECT_ATTEMPTS),
         # The backoff gives an ejection time to take effect before the next attempt.
-        backoff_options=backoff_pb2.BackoffStrategy(base_interval=seconds(0.01), max_interval=seconds(0.1)),
+        backoff_options=backoff_pb2.BackoffStrategy(
+            base_interval=proto_duration(0.01), max_interval=proto_duration(0.1)
+        ),
     )
 
 

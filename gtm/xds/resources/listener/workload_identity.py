@@ -28,7 +28,7 @@ from gtm.xds.resource import LISTENER, ROUTE, Resource, make_resource, resource_
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
 from gtm.xds.resources.names import CALLER_METADATA, SOURCE_HEADER, WORKLOAD_HEADER, ListenerName
-from gtm.xds.resources.proto import pack, seconds
+from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.resources.tls import transport_socket
 
@@ -93,14 +93,16 @@ def _mutual_tls_chain(
     hcm_filter_name: str, connection_manager: hcm_pb2.HttpConnectionManager
 ) -> listener_components_pb2.FilterChain:
     """Build the chain for TLS connections whose SNI names no TLS service."""
-    connection_manager.common_http_protocol_options.max_connection_duration.CopyFrom(seconds(_CONNECTION_S))
+    connection_manager.common_http_protocol_options.max_connection_duration.CopyFrom(
+        proto_duration(_CONNECTION_S)
+    )
     connection_manager.http1_safe_max_connection_duration = True
     access = build_network_rbac(ServiceSecurity(allow=(AccessPolicy("workload", _ONE_WORKLOAD_ID),)))
     access.stat_prefix = "workloads."
     chain = listener_components_pb2.FilterChain(
         name="workloads",
         transport_socket=transport_socket.workload_downstream_socket(),
-        transport_socket_connect_timeout=seconds(5.0),
+        transport_socket_connect_timeout=proto_duration(5.0),
     )
     chain.filter_chain_match.transport_protocol = "tls"
     chain.filters.add(name="gtm.rbac", typed_config=pack(access))

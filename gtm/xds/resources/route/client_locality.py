@@ -38,7 +38,7 @@ NetworksByLocality = tuple[tuple[str, tuple[Network, ...]], ...]
 
 LocalityRange = tuple[int, int, str]
 """The first and last address of a range, and its locality."""
-LocalityRanges = Mapping[int, Sequence[LocalityRange]]
+LocalityRangesByIpVersion = Mapping[int, Sequence[LocalityRange]]
 """Sorted, disjoint ranges for each IP version (4 or 6)."""
 
 
@@ -46,7 +46,7 @@ LocalityRanges = Mapping[int, Sequence[LocalityRange]]
 class ClientAddressRanges:
     """The address ranges of all localities in a ClientMap, including those from its MaxMind file."""
 
-    by_ip_version: LocalityRanges
+    by_ip_version: LocalityRangesByIpVersion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,7 +98,7 @@ def read_client_localities(
     )
 
 
-def _fit_prefix_limit(address_ranges: LocalityRanges) -> NetworksByLocality:
+def _fit_prefix_limit(address_ranges: LocalityRangesByIpVersion) -> NetworksByLocality:
     """Convert ranges to prefixes by locality, rounding their boundaries until they fit the limit."""
     for coarseness in range(_COARSEST):
         # Try exact boundaries, then IPv4 /24 and IPv6 /56, and then double the block size each time.
@@ -206,7 +206,7 @@ def _cidr_range(network: Network) -> address_pb2.CidrRange:
     )
 
 
-def _ranges_by_longest_prefix(spec: ClientMapSpec) -> LocalityRanges:
+def _ranges_by_longest_prefix(spec: ClientMapSpec) -> LocalityRangesByIpVersion:
     """Return disjoint ranges by longest prefix. Envoy would tag an address with every matching prefix."""
     ranges: dict[int, list[LocalityRange]] = {4: [], 6: []}
     for locality in spec.localities:

@@ -21,7 +21,7 @@ from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.traffic import HeaderOrQueryMatch, HttpRoutingRule, Match, Retry
 from gtm.xds.ir.port import ServiceTimeouts
 from gtm.xds.resources.names import HEDGED_METADATA, RESET_HEADER, UNSERVED_HEADER
-from gtm.xds.resources.proto import pack, seconds, set_seconds, uint32
+from gtm.xds.resources.proto import pack, proto_duration, set_seconds, uint32
 
 IDEMPOTENT = ("DELETE", "GET", "HEAD", "OPTIONS", "PUT", "TRACE")
 """The idempotent methods (RFC 9110, 9.2.2). Only these may be named in `timeouts.hedgeMethods`."""
@@ -157,10 +157,10 @@ def _hedged_route(retry: Retry | None, hedge_delay_s: float) -> Route:
     if retry is None:
         policy.num_retries.value = _HEDGES
     if retry is None or retry.backoff_s is None:
-        jitter = seconds(max(_MIN_BACKOFF_S, min(hedge_delay_s / 3, _MAX_HEDGE_JITTER_S)))
+        jitter = proto_duration(max(_MIN_BACKOFF_S, min(hedge_delay_s / 3, _MAX_HEDGE_JITTER_S)))
         policy.retry_back_off.base_interval.CopyFrom(jitter)
         policy.retry_back_off.max_interval.CopyFrom(jitter)
-    policy.per_try_timeout.CopyFrom(seconds(hedge_delay_s))
+    policy.per_try_timeout.CopyFrom(proto_duration(hedge_delay_s))
     route.route.hedge_policy.hedge_on_per_try_timeout = True
     route.route.priority = base_pb2.HIGH
     route.stat_prefix = HEDGED_STATS
@@ -206,7 +206,7 @@ def _retry_policy(
         retry_on=",".join(dict.fromkeys(retry_on)),
         num_retries=uint32(num_retries),
         retry_back_off=RetryPolicy.RetryBackOff(
-            base_interval=seconds(backoff_s), max_interval=seconds(backoff_s * 10)
+            base_interval=proto_duration(backoff_s), max_interval=proto_duration(backoff_s * 10)
         ),
         host_selection_retry_max_attempts=5,
     )
@@ -215,5 +215,5 @@ def _retry_policy(
         name="envoy.retry_host_predicates.previous_hosts", typed_config=previous_hosts
     )
     if per_try_timeout_s is not None:
-        policy.per_try_timeout.CopyFrom(seconds(per_try_timeout_s))
+        policy.per_try_timeout.CopyFrom(proto_duration(per_try_timeout_s))
     return policy

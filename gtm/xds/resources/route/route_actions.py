@@ -198,7 +198,7 @@ def _apply_rewrite(action: parts.RouteAction, rewrite: Rewrite) -> None:
         action.host_rewrite_literal = rewrite.authority
 
 
-def redirects(redirect: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
+def redirect_actions(redirect: Redirect) -> Iterator[tuple[list[parts.HeaderMatcher], parts.RedirectAction]]:
     """Yield each redirect action with the header matchers that select it.
 
     Unless a port is set, Envoy keeps the request's port when the scheme changes, and drops it when the host

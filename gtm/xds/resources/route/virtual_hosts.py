@@ -14,7 +14,7 @@ from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.ids import ClusterName
-from gtm.model.rate_limit import ServiceLimits
+from gtm.model.rate_limit import ServiceRateLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
 from gtm.model.traffic import (
@@ -153,7 +153,7 @@ def _without_own_policies(context: HostContext, host: route_components_pb2.Virtu
     service = replace(
         service,
         destinations=replace(service.destinations, security=destination_security),
-        rate_limits=service.rate_limits if routes_to_service else ServiceLimits(),
+        rate_limits=service.rate_limits if routes_to_service else ServiceRateLimits(),
         telemetry=ServiceTelemetry(),
     )
     port = replace(port, security=replace(port.security, requests=ServiceSecurity()))
@@ -377,7 +377,7 @@ def _add_rule_routes(
     hooks = table.ROUTE_HOOKS[context.listener]
     rule = rule.for_caller_port(port.id) if port.is_additional else rule
     if rule.redirect is not None:
-        for matchers, redirect in route_actions.redirects(rule.redirect):
+        for matchers, redirect in route_actions.redirect_actions(rule.redirect):
             _apply_rule(host.routes.add(redirect=redirect), rule, match, hooks).match.headers.extend(matchers)
         return
     if rule.direct_response is not None:

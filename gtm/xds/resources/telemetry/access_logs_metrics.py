@@ -48,7 +48,7 @@ from gtm.xds.resources.names import (
     ListenerName,
     collector_cluster,
 )
-from gtm.xds.resources.proto import boolean, pack, seconds, set_endpoints, uint32
+from gtm.xds.resources.proto import boolean, pack, proto_duration, set_endpoints, uint32
 from gtm.xds.resources.telemetry import istio_metrics, tracing
 
 TELEMETRY_METADATA = "gtm.telemetry"
@@ -360,7 +360,7 @@ def _build_collector_cluster(collector: Collector, *, http2: bool) -> Resource:
         name=name,
         type=cluster_pb2.Cluster.STATIC if is_address(collector.host) else cluster_pb2.Cluster.STRICT_DNS,
         dns_lookup_family=cluster_pb2.Cluster.ALL,
-        connect_timeout=seconds(1.0),
+        connect_timeout=proto_duration(1.0),
         # The gateway must start even if the collector's name does not resolve.
         wait_for_warm_on_init=boolean(False),
     )

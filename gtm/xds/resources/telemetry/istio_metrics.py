@@ -75,10 +75,10 @@ def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
     return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
 
 
-def _destination_label_format(metadata_key: str) -> str:
+def _destination_label_format(virtual_host_metadata_key: str) -> str:
     return (
         f"%CEL(has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
-        f" ? {_DESTINATIONS}[xds.cluster_name]['{metadata_key}'] : '{_UNKNOWN}')%"
+        f" ? {_DESTINATIONS}[xds.cluster_name]['{virtual_host_metadata_key}'] : '{_UNKNOWN}')%"
     )
 
 

@@ -17,7 +17,7 @@ from gtm.model.telemetry import Collector, Sampling, SpanTag, Tracer
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import REASON_METADATA, collector_cluster
-from gtm.xds.resources.proto import boolean, pack, seconds, uint32
+from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
 
 _MILLION = 1_000_000
 _Tag = custom_tag_pb2.CustomTag
@@ -71,7 +71,7 @@ def set_route_sampling(host: route_components_pb2.VirtualHost, sampling: Samplin
 def collector_grpc_service(collector: Collector) -> grpc_service_pb2.GrpcService:
     """Build the gRPC service for a collector. Exports are dropped after a second and never block requests."""
     target = grpc_service_pb2.GrpcService.EnvoyGrpc(cluster_name=collector_cluster(collector, http2=True))
-    return grpc_service_pb2.GrpcService(envoy_grpc=target, timeout=seconds(1.0))
+    return grpc_service_pb2.GrpcService(envoy_grpc=target, timeout=proto_duration(1.0))
 
 
 def _opentelemetry(tracer: Tracer, gateway_cluster_name: str) -> opentelemetry_pb2.OpenTelemetryConfig:
@@ -84,7 +84,7 @@ def _opentelemetry(tracer: Tracer, gateway_cluster_name: str) -> opentelemetry_p
     address = http_uri_pb2.HttpUri(
         uri=f"http://{host}:{collector.port}{tracer.path}",
         cluster=collector_cluster(collector, http2=False),
-        timeout=seconds(tracer.timeout_s),
+        timeout=proto_duration(tracer.timeout_s),
     )
     # Envoy parses header values as format strings, and rejects the listener for an unescaped percent sign.
     headers = [

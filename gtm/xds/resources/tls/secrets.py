@@ -18,7 +18,7 @@ from envoy.extensions.transport_sockets.tls.v3 import (
 
 from gtm.xds.resource import SECRET, Resource, make_resource
 from gtm.xds.resources.names import PUBLIC_CERTIFICATE, PUBLIC_SDS
-from gtm.xds.resources.proto import pack, pack_into, seconds
+from gtm.xds.resources.proto import pack, pack_into, proto_duration
 
 
 def validator(
@@ -84,6 +84,6 @@ def _external_sds_config(secret_name: str) -> secret_pb2.SdsSecretConfig:
     source = config_source_pb2.ConfigSource(
         api_config_source=server,
         resource_api_version=version,
-        initial_fetch_timeout=seconds(SDS_FETCH_TIMEOUT_S),
+        initial_fetch_timeout=proto_duration(SDS_FETCH_TIMEOUT_S),
     )
     return secret_pb2.SdsSecretConfig(name=secret_name, sds_config=source)

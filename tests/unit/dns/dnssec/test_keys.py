@@ -19,10 +19,10 @@ from gtm.dns.dnssec.key_rollover import (
     start_rollover,
 )
 from gtm.dns.dnssec.key_timing import (
-    DnssecKeySets,
     KeyPhase,
     KeyTimes,
     ZoneKey,
+    ZonePublicKeySets,
     key_expiry_warning,
     key_sets,
     next_change,
@@ -125,7 +125,7 @@ def successor(times: KeyTimes, *, entry: bool, algorithm: Algorithm = Algorithm.
     return generate_key_pair("a.test", algorithm, times, is_ksk=entry).key
 
 
-def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[int, DnssecKeySets]]:
+def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[int, ZonePublicKeySets]]:
     """The published sets whenever they change."""
     at: int | None = since
     while at is not None and at <= until:
@@ -133,7 +133,9 @@ def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[in
         at = next_change(keys, at)
 
 
-def always_validates(history: Sequence[tuple[int, DnssecKeySets]], ds: Sequence[tuple[int, bytes]]) -> None:
+def always_validates(
+    history: Sequence[tuple[int, ZonePublicKeySets]], ds: Sequence[tuple[int, bytes]]
+) -> None:
     """Whatever a validator holds in its caches, of whichever age up to the TTLs, fits together.
 
     `ds`: from when on the parent has which DS.
@@ -143,10 +145,12 @@ def always_validates(history: Sequence[tuple[int, DnssecKeySets]], ds: Sequence[
         cached_data = [sets for when, sets in _within(history, at, DAY)]
         for sets in cached_sets:
             for served in (now, *cached_data):
-                tags = {key.dnskey for key in served.signing_keys if key.data}
+                tags = {key.dnskey for key in served.active_public_keys if key.data}
                 assert tags & set(sets.dnskey_rdatas), f"{at}: no key for signatures in the DNSKEY set"
             for _, trusted in _within(ds, at, DAY):
-                entries = {ds_rdata(b"\1a\4test\0", key.dnskey) for key in sets.signing_keys if key.entry}
+                entries = {
+                    ds_rdata(b"\1a\4test\0", key.dnskey) for key in sets.active_public_keys if key.entry
+                }
                 assert trusted in entries, f"{at}: the DS leads to no signature of the DNSKEY set"
 
 
@@ -164,7 +168,7 @@ def test_a_zone_key_is_published_before_it_signs() -> None:
     history = list(states(keys, NOW - 20 * DAY, NOW + 20 * DAY))
     always_validates(history, [(0, keys[0].ds)])
     assert [len(sets.dnskey_rdatas) for _, sets in history] == [2, 3, 3, 2]
-    assert [sum(key.data for key in sets.signing_keys) for _, sets in history] == [1] * 4
+    assert [sum(key.data for key in sets.active_public_keys) for _, sets in history] == [1] * 4
     assert history[-1][1].dnskey_rdatas[1] == new.dnskey
     seen = [rollover_state(keys, at, is_ksk=False).stage for at, _ in history]
     assert seen == [
@@ -238,7 +242,7 @@ def test_a_zone_gets_a_zone_key_of_its_own_later() -> None:
     keys.append(successor(times, entry=False))
     history = list(states(keys, NOW - 20 * DAY, NOW + 20 * DAY))
     always_validates(history, [(0, keys[0].ds)])
-    assert [key.tag for key in history[-1][1].signing_keys if key.data] == [keys[1].tag]
+    assert [key.tag for key in history[-1][1].active_public_keys if key.data] == [keys[1].tag]
 
 
 def test_keys_that_have_ended_are_replaced_as_well() -> None:
@@ -261,13 +265,13 @@ def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
     assert "this node has no key" in key_expiry_warning("a.test", [], NOW)
     late = key_sets([key], NOW + 60 * DAY)
     assert late.dnskey_rdatas == (key.dnskey,)
-    assert (late.signing_keys[0].entry, late.signing_keys[0].data) == (True, True)
+    assert (late.active_public_keys[0].entry, late.active_public_keys[0].data) == (True, True)
 
 
 def test_keys_of_two_algorithms_both_sign_everything() -> None:
     pairs: list[ZoneKeyPair] = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519)]
     sets = key_sets([with_times(pair, pair.key.times).key for pair in pairs], NOW)
-    assert [(key.entry, key.data) for key in sets.signing_keys] == [(True, True)] * 2
+    assert [(key.entry, key.data) for key in sets.active_public_keys] == [(True, True)] * 2
 
 
 def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> None:

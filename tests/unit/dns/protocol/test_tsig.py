@@ -9,7 +9,7 @@ import dns.tsig
 import pytest
 
 from gtm.dns.answer import ResponderSettings, answer
-from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_keys
+from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_tsig_keys
 from gtm.model.errors import ConfigError
 from tests.support.dns import CLIENT, table
 
@@ -135,18 +135,18 @@ def test_keys_are_read_as_their_generator_writes_them() -> None:
     """What tsig-keygen prints, and what stands in named.conf; a fault names the key and never the secret."""
     text = 'key "ns2.test" {\n\talgorithm hmac-sha256;\n\tsecret "c2VjcmV0"; // mine\n};\n'
     text += 'key b { secret "YQ=="; algorithm HMAC-SHA512; };'
-    assert [(key.name, key.algorithm, key.secret) for key in parse_keys(text, "f")] == [
+    assert [(key.name, key.algorithm, key.secret) for key in parse_tsig_keys(text, "f")] == [
         (b"\3ns2\4test\0", "hmac-sha256", b"secret"),
         (b"\1b\0", "hmac-sha512", b"a"),
     ]
     with pytest.raises(ConfigError) as fault:
-        parse_keys('key k { algorithm hmac-md5; secret "c2VjcmV0"; };', "keys.conf")
+        parse_tsig_keys('key k { algorithm hmac-md5; secret "c2VjcmV0"; };', "keys.conf")
     assert "keys.conf: key k: algorithm hmac-md5" in str(fault.value)
     assert "c2VjcmV0" not in str(fault.value)
     with pytest.raises(ConfigError, match="contains no key"):
-        parse_keys("c2VjcmV0", "keys.conf")
+        parse_tsig_keys("c2VjcmV0", "keys.conf")
 
 
 def test_slashes_in_a_quoted_secret_do_not_start_a_comment() -> None:
     text = '# a "comment\nkey "k" { /* "x" */ algorithm hmac-sha256; // secret "AAAA";\nsecret "////"; };'
-    assert [key.secret for key in parse_keys(text, "keys.conf")] == [b"\xff\xff\xff"]
+    assert [key.secret for key in parse_tsig_keys(text, "keys.conf")] == [b"\xff\xff\xff"]

@@ -141,7 +141,7 @@ def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
     want = {NAMES[0]: wanted(), NAMES[1]: wanted(2), NAMES[2]: wanted(1)} | {NAMES[7]: wanted(1)}
     found = differ(want, contents)
     assert [change.name for change in found.changes] == [NAMES[1]]
-    assert len(found.pending_deletions) == 5
+    assert len(found.unconfirmed_deletions) == 5
     assert found.owned_count == 8
     assert len(differ(want, contents, allow_mass_deletion=True).changes) == 6
     few = {name: wanted(1) for name in NAMES[3:]}

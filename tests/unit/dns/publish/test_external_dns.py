@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gtm.dns.publish.desired import PublicationInputs
-from gtm.dns.publish.external_dns import EndpointObject, endpoint_objects, object_name, record_lines_of
+from gtm.dns.publish.external_dns import DesiredDnsEndpoint, endpoint_objects, object_name, record_lines_of
 from gtm.dns.publish.external_dns_dir import DirectoryPublication
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.model.document import DnsPublicationSpec
@@ -26,7 +26,7 @@ def spec(folder: str = "/nowhere", weights: str = "aws", **more: object) -> DnsP
     return DnsPublicationSpec.model_validate(body | more)
 
 
-def objects(inputs: PublicationInputs = INPUTS, **more: object) -> dict[str, EndpointObject]:
+def objects(inputs: PublicationInputs = INPUTS, **more: object) -> dict[str, DesiredDnsEndpoint]:
     made = spec(**more)  # type: ignore[arg-type]
     assert made.dns_endpoint
     return endpoint_objects("corp", made, made.dns_endpoint, inputs)[0]

@@ -5,7 +5,7 @@ from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import RRType
 from gtm.dns.publish.desired import WeightedClusterRecords, WeightedRecords
 from gtm.dns.publish.diff import NameChange, NameChangeKind
-from gtm.dns.publish.route53_records import parse_name, render_change, render_name, render_record_sets
+from gtm.dns.publish.route53_records import parse_name, render_change, render_record_sets, to_route53_name
 from gtm.dns.publish.txt_registry import OwnerClaim
 
 WEB, OWNER_RECORD, ADDRESS = b"\3web\4test\0", b"\4_gtm\3web\4test\0", b"\xc0\0\2\1"
@@ -51,4 +51,4 @@ def test_a_new_ttl_replaces_all_weighted_sets():
 
 def test_names_are_escaped_in_octal():
     assert parse_name(r"\052.A\100b.test.") == b"\1*\3a@b\4test\0"
-    assert render_name(b"\1*\3a@b\4test\0") == r"*.a\100b.test."
+    assert to_route53_name(b"\1*\3a@b\4test\0") == r"*.a\100b.test."

@@ -17,8 +17,8 @@ from gtm.dns.protocol.cookies import CookieSecrets, make_cookie
 from gtm.dns.responder.response_rate_limit import (
     RateLimitAction,
     RateLimiter,
-    RateLimits,
     ResponseKind,
+    ResponseRateLimits,
     classify_response,
     client_prefix,
     slip_response,
@@ -27,7 +27,7 @@ from tests.support.dns import CLIENT, table
 
 TABLE = table()
 P, Q = b"\x0a\0\0\0", b"\x0b\0\0\0"
-TEN = RateLimits(answers_per_s=10)
+TEN = ResponseRateLimits(answers_per_s=10)
 
 
 def spend(
@@ -48,7 +48,7 @@ def test_the_rate_is_sent_and_every_second_of_the_rest_slips() -> None:
 @pytest.mark.parametrize(("slip", "slipped"), [(0, 0), (1, 20), (2, 10), (3, 6), (10, 2)])
 def test_slip(slip: int, slipped: int) -> None:
     """RFC 2181 section 9: what slips is truncated, so that a true client asks over TCP."""
-    limiter = RateLimiter(RateLimits(answers_per_s=10, slip=slip))
+    limiter = RateLimiter(ResponseRateLimits(answers_per_s=10, slip=slip))
     assert spend(limiter, 30, 0.0)[RateLimitAction.SLIP] == slipped
 
 
@@ -69,7 +69,7 @@ def test_debt_is_bounded_by_the_window() -> None:
 
 def test_prefixes_names_and_kinds_have_accounts_of_their_own() -> None:
     """ISC RRL: a victim's neighbours and other names are answered."""
-    limiter = RateLimiter(RateLimits(answers_per_s=1, nxdomain_per_s=1))
+    limiter = RateLimiter(ResponseRateLimits(answers_per_s=1, nxdomain_per_s=1))
     assert spend(limiter, 1, 0.0)[RateLimitAction.SEND] == 1
     assert spend(limiter, 1, 0.0)[RateLimitAction.SEND] == 0
     assert spend(limiter, 1, 0.0, prefix=Q)[RateLimitAction.SEND] == 1
@@ -80,7 +80,7 @@ def test_prefixes_names_and_kinds_have_accounts_of_their_own() -> None:
 
 def test_the_rate_of_all_kinds_together() -> None:
     """ISC RRL: many kinds of responses add up at the victim."""
-    limiter = RateLimiter(RateLimits(all_per_s=5))
+    limiter = RateLimiter(ResponseRateLimits(all_per_s=5))
     verdicts = [limiter.charge(P, kind, bytes((n,)), 0.0) for n in range(3) for kind in ResponseKind]
     assert verdicts.count(RateLimitAction.SEND) == 5
     assert limiter.counts[ResponseKind.ALL, RateLimitAction.SLIP] == 6
@@ -98,7 +98,7 @@ def test_a_victim_stays_limited_through_a_flood_of_other_prefixes_and_memory_is_
 
 @given(st.lists(st.tuples(st.integers(1, 40), st.floats(0, 3)), max_size=20), st.integers(1, 20))
 def test_never_more_than_the_rate_and_one_burst(bursts: list[tuple[int, float]], rate: int) -> None:
-    limiter, now, sent = RateLimiter(RateLimits(answers_per_s=rate)), 0.0, 0
+    limiter, now, sent = RateLimiter(ResponseRateLimits(answers_per_s=rate)), 0.0, 0
     for count, pause in bursts:
         now += pause
         sent += spend(limiter, count, now)[RateLimitAction.SEND]
@@ -112,7 +112,7 @@ def test_never_more_than_the_rate_and_one_burst(bursts: list[tuple[int, float]],
 )  # fmt: skip
 def test_prefixes(client: str, prefix: str) -> None:
     """ISC RRL: a victim is a network; /24 and /56 as elsewhere."""
-    assert client_prefix(ip_address(client), RateLimits()).hex() == prefix
+    assert client_prefix(ip_address(client), ResponseRateLimits()).hex() == prefix
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_what_slips_is_the_question_with_tc(edns: int) -> None:
     assert slipped.edns == edns
 
 
-def limited(limits: RateLimits, nocookie_size=0) -> tuple[RateLimitedResponder, CookieSecrets]:
+def limited(limits: ResponseRateLimits, nocookie_size=0) -> tuple[RateLimitedResponder, CookieSecrets]:
     known = CookieSecrets((bytes(16),))
     hot = ResponseCache(TABLE, ResponderSettings(cookies=known, nocookie_size=nocookie_size), lambda _: 0)
     hot.now = 1000.0
@@ -163,7 +163,7 @@ def limited(limits: RateLimits, nocookie_size=0) -> tuple[RateLimitedResponder, 
 @pytest.mark.parametrize("nocookie_size", [0, 512])
 def test_a_valid_cookie_is_exempt_and_a_bad_one_is_not(nocookie_size) -> None:
     """RFC 7873 section 5.2.3: a valid cookie proves the address."""
-    server, known = limited(RateLimits(answers_per_s=5, slip=0), nocookie_size)
+    server, known = limited(ResponseRateLimits(answers_per_s=5, slip=0), nocookie_size)
     client, host = bytes(range(8)), "198.51.100.7"
     good = client + make_cookie(client, ip_address(host).packed, 1000.0, known)
     for cookie, least, most in ((good, 50, 50), (client + bytes(16), 5, 5), (client, 0, 0)):
@@ -176,7 +176,7 @@ def test_a_valid_cookie_is_exempt_and_a_bad_one_is_not(nocookie_size) -> None:
 
 def test_spellings_and_sources_of_one_prefix_share_the_account() -> None:
     """RFC 4343 section 2: case makes no other name; one prefix is one account."""
-    server, _ = limited(RateLimits(answers_per_s=5, slip=0))
+    server, _ = limited(ResponseRateLimits(answers_per_s=5, slip=0))
     sent = 0
     for number in range(50):
         name = "www.example.com" if number % 2 else "wWw.example.com"

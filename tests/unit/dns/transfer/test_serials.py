@@ -11,7 +11,7 @@ from gtm.dns.table import compile_table
 from gtm.dns.transfer.journal import ZoneJournals, serial_of
 from gtm.dns.transfer.notify import Notifier
 from gtm.dns.transfer.secondary_state import GRACE_S, SecondaryPollResult, SecondaryState
-from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneVersion, is_after, next_serial
+from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneSerialState, is_after, next_serial
 from gtm.model.ids import Position
 from tests.support.dns import CLIENT_MAP, ZONE, plan, route, service
 from tests.support.dns_transfer import content, fresh, transfer_into, zone_of
@@ -93,7 +93,7 @@ def test_a_node_without_etcd_renews_signatures_but_stays_behind_the_others():
     cut_off, connected = ZoneSerialAssigner(), ZoneSerialAssigner()
     last = assign(cut_off, table(zone=zone), NOW)
     for now in range(NOW + 3600, NOW + 5 * 3600, 3600):
-        before, last = last, assign(cut_off, table(zone=zone), now, is_local_state_outdated=True)
+        before, last = last, assign(cut_off, table(zone=zone), now, is_routing_data_stale=True)
         assert before < last < assign(connected, table(zone=zone), now)
 
 
@@ -112,7 +112,7 @@ def test_ixfr_never_builds_on_a_version_from_another_node():
 
 
 def version(serial, changes=0):
-    return ZoneVersion(serial, HOUR, changes)
+    return ZoneSerialState(serial, HOUR, changes)
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_a_node_without_etcd_reports_a_secondary_that_is_ahead_but_does_not_over
     for now in (0, GRACE_S):
         assert (
             state.observe(
-                SecondaryPollResult(20, differing_name="www."), version(10), now, is_local_state_outdated=True
+                SecondaryPollResult(20, differing_name="www."), version(10), now, is_routing_data_stale=True
             )
             is None
         )

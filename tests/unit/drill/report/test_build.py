@@ -10,9 +10,9 @@ from gtm.drill.records import State
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import markdown
-from gtm.drill.report.measurements import GatewayCounts, RequestSample
+from gtm.drill.report.measurements import GatewayCounts, SampledRequest
 from gtm.drill.report.result import Outcome, Times
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 
 LABEL = "shop/web from cluster:eu"
 FAULT, HELD, ENDED = 100.0, 120.0, 130.0
@@ -24,12 +24,14 @@ def course(
     fault: str, forecast: dict[str, int], served: dict[float, str], noticed: Times
 ) -> DrillRunObservations:
     """Ten calls a second; `served` says by whom, from when on. Before the drill eu served all."""
-    spec = read_scenario(f"title: T\nmethod: [{{name: it, provider: {fault}}}]\nphases: [{{hold: 20s}}]").spec
+    spec = read_drill_scenario(
+        f"title: T\nmethod: [{{name: it, provider: {fault}}}]\nphases: [{{hold: 20s}}]"
+    ).spec
     samples = []
     for tenth in range(900, 1300):
         at = tenth / 10
         cluster = next(name for since, name in sorted(served.items(), reverse=True) if at >= since)
-        samples.append(RequestSample(at=at, kind="call", label=LABEL, ok=True, clusters=(cluster,)))
+        samples.append(SampledRequest(at=at, kind="call", label=LABEL, ok=True, clusters=(cluster,)))
     return DrillRunObservations(
         state=State(
             id="drill-1",

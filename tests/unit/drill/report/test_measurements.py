@@ -17,21 +17,21 @@ from gtm.drill.report import measurements
 from gtm.drill.report.compare import ComparisonRow, compare
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import junit, markdown
-from gtm.drill.report.measurements import Counts, RequestSample
+from gtm.drill.report.measurements import Counts, SampledRequest
 from gtm.drill.report.result import EXIT_CODES, Expectation, Outcome, Report, Times, evaluate_expectations
 from gtm.model.document.drill_plan import ExpectPart
 
 SCHEMA = Path(__file__).parents[4] / "docs" / "reference" / "drill-report.schema.json"
 
 
-def call(at: float, cluster: str, *, ok: bool = True, kind: str = "call") -> RequestSample:
+def call(at: float, cluster: str, *, ok: bool = True, kind: str = "call") -> SampledRequest:
     clusters = (cluster,) if cluster else ()
-    return RequestSample(
+    return SampledRequest(
         at=at, kind=kind, label="shop/web from cluster:eu", ok=ok, took_ms=5, clusters=clusters
     )
 
 
-def moving(gone_at: float, *, left: int = 0) -> list[RequestSample]:
+def moving(gone_at: float, *, left: int = 0) -> list[SampledRequest]:
     """100 calls a second to eu and us in turn; from `gone_at` on to us, but for `left` stragglers."""
     before = [call(n / 100, "eu" if n % 2 else "us") for n in range(int(gone_at * 100))]
     after = [call(gone_at + n / 100, "eu" if n < left else "us") for n in range(500)]

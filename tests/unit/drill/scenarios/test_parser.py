@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.drill.scenarios.chaos_toolkit import write_experiment
-from gtm.drill.scenarios.parser import check_schedule_dates, read_scenario
+from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault
 from gtm.model.errors import ConfigError
@@ -34,7 +34,7 @@ schedule: {dates: ['2026-01-05'], earliest: '10:00', latest: '12:00'}
 
 @pytest.mark.parametrize("path", SHIPPED, ids=lambda path: path.stem)
 def test_every_shipped_scenario_is_whole(path: Path) -> None:
-    read = read_scenario(path.read_text(), path.name)
+    read = read_drill_scenario(path.read_text(), path.name)
     assert read.spec.title
     assert read.ignored_parts == ()
 
@@ -47,7 +47,7 @@ def test_a_document_and_its_spec_alone_say_the_same() -> None:
         "metadata": {"name": "d"},
         "spec": spec,
     }
-    assert read_scenario(yaml.safe_dump(document)) == read_scenario(DRAIN)
+    assert read_drill_scenario(yaml.safe_dump(document)) == read_drill_scenario(DRAIN)
 
 
 @pytest.mark.parametrize(
@@ -78,18 +78,18 @@ def test_a_document_and_its_spec_alone_say_the_same() -> None:
 )
 def test_what_is_wrong_is_told(text: str, told: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        read_scenario(text)
+        read_drill_scenario(text)
     assert told in str(caught.value)
 
 
 def test_faults_name_the_line() -> None:
     with pytest.raises(ConfigError, match=r"drill\.yaml:3: method") as caught:
-        read_scenario("title: t\ngaurds: {}\nmethod: [{name: d}]", "drill.yaml")
+        read_drill_scenario("title: t\ngaurds: {}\nmethod: [{name: d}]", "drill.yaml")
     assert len(caught.value.faults) == 2
 
 
 def test_a_schedule_that_is_past_is_no_schedule() -> None:
-    spec = read_scenario(SCHEDULED).spec
+    spec = read_drill_scenario(SCHEDULED).spec
     assert check_schedule_dates(spec, dt.date(2026, 1, 5)) == []
     assert "all of them are past" in check_schedule_dates(spec, dt.date(2026, 1, 6))[0]
 
@@ -124,7 +124,7 @@ SCENARIOS = st.fixed_dictionaries(
 def test_what_is_exported_comes_back_whole(value: dict[str, object]) -> None:
     spec = DrillPlanSpec.model_validate(value)
     experiment = json.dumps(write_experiment(spec))
-    read = read_scenario(experiment)
+    read = read_drill_scenario(experiment)
     assert read.spec == spec
     assert read.ignored_parts == ()
 
@@ -134,7 +134,7 @@ def test_chaos_toolkit_runs_any_drill_through_gtm(path: Path, tmp_path: Path) ->
     gtm = tmp_path / "gtm"
     gtm.write_text('#!/bin/sh\ncat > scenario.json\nprintf "%s|" "$@"\nexit 4\n')
     gtm.chmod(0o755)
-    spec = read_scenario(path.read_text()).spec
+    spec = read_drill_scenario(path.read_text()).spec
     (action,) = json.loads(json.dumps(write_experiment(spec)))["method"]
     provider = action["provider"]
     ran = subprocess.run(
@@ -147,7 +147,7 @@ def test_chaos_toolkit_runs_any_drill_through_gtm(path: Path, tmp_path: Path) ->
     )
     assert ran.returncode == 4
     assert ran.stdout == f"drill|run|-|--reason|Chaos Toolkit: {spec.title}|--yes|"
-    assert read_scenario((tmp_path / "scenario.json").read_text()).spec == spec
+    assert read_drill_scenario((tmp_path / "scenario.json").read_text()).spec == spec
 
 
 def test_where_nothing_is_left_of_an_experiment_it_is_told_why() -> None:
@@ -158,7 +158,7 @@ def test_where_nothing_is_left_of_an_experiment_it_is_told_why() -> None:
         {"name": "look", "provider": {**process, "arguments": ["drain", "eu", "--dry-run"]}},
     ]
     with pytest.raises(ConfigError) as caught:
-        read_scenario(json.dumps({"title": "t", "secrets": {}, "method": method}))
+        read_drill_scenario(json.dumps({"title": "t", "secrets": {}, "method": method}))
     told = str(caught.value)
     assert "method" in caught.value.faults[0]
     assert "pods: only `gtm drain`" in told
@@ -214,7 +214,7 @@ def test_of_others_experiments_what_isnt_taken_over_is_named() -> None:
             }
         ],
     }
-    read = read_scenario(json.dumps(experiment))
+    read = read_drill_scenario(json.dumps(experiment))
     (drain,) = read.spec.method
     assert drain.provider == DrainFault(fault="drain", cluster="eu", service="shop/web")
     assert drain.pauses.after == 5

@@ -20,7 +20,7 @@ from spiffe._proto import workload_pb2, workload_pb2_grpc
 
 from gtm.federation.ca.authority import Authority, IssuedSvid
 from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, svid_matcher_for_kinds
+from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
 from gtm.federation.spiffe_id import AGENT, GATEWAY, MANAGER, SpiffeId
 from gtm.federation.svid import load_pem_chain
 from gtm.model.errors import ConfigError
@@ -101,8 +101,8 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     agent, gateway = tmp_path / "cluster", tmp_path / "gateway"
     folders = {
-        agent: svid_matcher_for_kinds(AGENT, required_identity_name="eu"),
-        gateway: svid_matcher_for_kinds(GATEWAY, required_identity_name="eu"),
+        agent: own_svid_selector(AGENT, required_identity_name="eu"),
+        gateway: own_svid_selector(GATEWAY, required_identity_name="eu"),
     }
     api.give(*(issue(authority, *who) for who in ((AGENT, "us"), (AGENT, "eu"), (GATEWAY, "eu"))))
     async with serving(api, socket):
@@ -136,7 +136,7 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
 
 async def test_why_there_is_no_identity_is_said(authority: Authority, tmp_path: Path) -> None:
     api, socket = WorkloadApi(), tmp_path / "api.sock"
-    source = WorkloadSource(socket, {tmp_path / "id": svid_matcher_for_kinds(MANAGER)}, 2)
+    source = WorkloadSource(socket, {tmp_path / "id": own_svid_selector(MANAGER)}, 2)
     with pytest.raises(ConfigError, match=r"api\.sock: no identity within 2 s: UNAVAILABLE"):
         await source.wait_for_svids()
     async with serving(api, socket):

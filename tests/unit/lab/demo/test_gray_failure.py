@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.lab.demo.gray_failure import GrayFailureMeasurement, evaluate_shift, summarize_caller_traffic
+from gtm.lab.demo.gray_failure import GrayFailureDemoResult, evaluate_shift, summarize_caller_traffic
 from gtm.lab.demo.results import StepResult
 from gtm.lab.load import LoggedRequest
 
@@ -37,7 +37,7 @@ def test_each_missed_target_fails_the_step(traffic, shifted_s, faults):
     during, result = summarize_caller_traffic(traffic, "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
         result,
-        GrayFailureMeasurement(
+        GrayFailureDemoResult(
             detected_after_s=10, shifted_after_s=shifted_s, failback_after_s=20, traffic_at_fault_end=during
         ),
     )
@@ -52,7 +52,7 @@ def test_the_return_is_printed_if_it_was_measured(returned_s, notes):
     during, result = summarize_caller_traffic(records(), "ap", ["10.0.0.1"]), StepResult(name="gray")
     evaluate_shift(
         result,
-        GrayFailureMeasurement(
+        GrayFailureDemoResult(
             detected_after_s=10, shifted_after_s=20, failback_after_s=returned_s, traffic_at_fault_end=during
         ),
     )

@@ -17,7 +17,7 @@ from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.process import LabError, ProcessSpec, ProcessTable
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology, make_topology
-from gtm.model.document.drill_plan import ClockFault, DrainFault, FaultPart, ProcessFault
+from gtm.model.document.drill_plan import ClockFault, DrainFault, DrillFault, ProcessFault
 from gtm.model.errors import GuardRefused
 from tests.support.waiting import until
 
@@ -63,7 +63,7 @@ async def sleepers(tmp_path: Path) -> AsyncIterator[Sleepers]:
     await table.kill("a", "b", "c")
 
 
-def fault(kind: str, **parts: object) -> FaultPart:
+def fault(kind: str, **parts: object) -> DrillFault:
     return ProcessFault.model_validate({"fault": kind, **parts})
 
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from gtm.drill.probes import NoLabFaultInjector
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.federation.ca.authority import Authority
 from gtm.lab.backend import BackendBehavior, LabBackendServer
 from gtm.lab.faults.drill_traffic import LabTraffic
@@ -26,7 +26,11 @@ from tests.support.waiting import until, until_answered
 
 
 def fault(fields):
-    return read_scenario(f"title: t\nmethod: [{{name: f, provider: {{{fields}}}}}]").spec.method[0].provider
+    return (
+        read_drill_scenario(f"title: t\nmethod: [{{name: f, provider: {{{fields}}}}}]")
+        .spec.method[0]
+        .provider
+    )
 
 
 @pytest.fixture

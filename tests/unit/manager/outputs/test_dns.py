@@ -17,7 +17,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.fold import fold_batch
-from gtm.store.protocol import Change
+from gtm.store.protocol import StoreKeyChange
 from tests.support.dnssec import active_pair
 from tests.support.waiting import all_threads_taken, until
 
@@ -44,7 +44,7 @@ class Clock:
 def _world(text: str, world: World | None = None, revision: int = 2, **more: object) -> World:
     spec = {"origin": "e.test", "zoneFile": text, **more}
     zone = DnsZone.model_validate({"metadata": {"name": "e"}, "spec": spec})
-    change = Change(keys.document(zone.key), codec.encode(zone), revision)
+    change = StoreKeyChange(keys.document(zone.key), codec.encode(zone), revision)
     return fold_batch(world or World(), [change], revision)
 
 

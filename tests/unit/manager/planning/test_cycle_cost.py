@@ -16,7 +16,7 @@ from gtm.model.report import LoadReport, ServiceLoad, ServicePort
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.inputs.fleet import fleet_inputs_of
-from gtm.routing.shares.ranking import fallback_table, fallbacks_of
+from gtm.routing.shares.ranking import fallback_table, fallback_table_for
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.fleet_records import report
 from tests.support.operations import lines_run
@@ -144,7 +144,7 @@ def test_the_fallback_table_grows_with_the_clusters_and_not_with_their_square() 
     def lines(clusters: int) -> int:
         scene = fleet_inputs_of(large_world(Size(services=0, clusters=clusters)))
         fallback_table.cache_clear()
-        return lines_run(partial(fallbacks_of, ["c000", "c001", "c002"], scene))
+        return lines_run(partial(fallback_table_for, ["c000", "c001", "c002"], scene))
 
     lines(40)  # fills the cache of single fallbacks
     assert lines(40) <= 4 * lines(10)

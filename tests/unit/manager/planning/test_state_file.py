@@ -18,7 +18,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Change, Entry, Listing, Put
+from gtm.store.protocol import Entry, Listing, Put, StoreKeyChange
 from gtm.store.state_file import without_signals
 from tests.support.following import Seen
 from tests.support.records import cluster, examples, heartbeat
@@ -113,7 +113,9 @@ def test_time_and_beats_are_no_substance() -> None:
     world = _world()
     beat = codec.encode(heartbeat(2))
     later = fold_batch(
-        world, [Change(keys.CLOCK, b"99.0", 101), Change(keys.heartbeat("eu-1"), beat, 101)], 101
+        world,
+        [StoreKeyChange(keys.CLOCK, b"99.0", 101), StoreKeyChange(keys.heartbeat("eu-1"), beat, 101)],
+        101,
     )
     assert later != world
     assert same_content(world, later)
@@ -122,12 +124,12 @@ def test_time_and_beats_are_no_substance() -> None:
 @pytest.mark.parametrize("key", sorted(examples().keys() - NO_SUBSTANCE))
 def test_everything_else_is(key: str) -> None:
     world = _world()
-    assert not same_content(world, fold_batch(world, [Change(key, None, 101)], 101))
+    assert not same_content(world, fold_batch(world, [StoreKeyChange(key, None, 101)], 101))
 
 
 def test_a_value_that_cant_be_read_is_substance() -> None:
     world = _world()
-    assert not same_content(world, fold_batch(world, [Change(keys.CLOCK, b"{", 101)], 101))
+    assert not same_content(world, fold_batch(world, [StoreKeyChange(keys.CLOCK, b"{", 101)], 101))
 
 
 async def _until_saved(path: Path, was: int) -> None:

@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.model.document import GlobalService
-from gtm.model.rate_limit import RateLimitRule, ServiceLimits
+from gtm.model.rate_limit import RateLimitRule, ServiceRateLimits
 from gtm.model.syntax.mixer_expression import (
     AttributeComparison,
     MixerAttribute,
@@ -36,7 +36,7 @@ def test_the_fleets_limit_is_divided_between_its_gateways() -> None:
 
 
 def test_without_limits_there_are_none() -> None:
-    assert translate_rate_limits(load_service(), 3) == ServiceLimits()
+    assert translate_rate_limits(load_service(), 3) == ServiceRateLimits()
 
 
 def load_service() -> GlobalService:

@@ -8,7 +8,7 @@ from immutables import Map
 
 from gtm.drill.forecast import forecast
 from gtm.drill.safety_checks import check_drill
-from gtm.drill.scenarios.parser import read_scenario
+from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.document import Routing
 from gtm.model.override import Action, ClearedOverrides, Override
 from gtm.model.world import World
@@ -88,7 +88,7 @@ def test_what_moves_nothing_needs_no_wait() -> None:
 
 @pytest.mark.parametrize(("since", "waits"), [(60, True), (400, False)])
 def test_no_drill_begins_meanwhile_and_drills_hold_nobody_up(since: float, waits: bool) -> None:
-    spec = read_scenario("title: t\nmethod: [{name: f, provider: {fault: drain, cluster: us}}]").spec
+    spec = read_drill_scenario("title: t\nmethod: [{name: f, provider: {fault: drain, cluster: us}}]").spec
     now = world(ROUTING, cleared=Map({"eu": ClearedOverrides(at={"": NOW - since})}))
     assert any("wait 4 min more" in each for each in check_drill(now, spec, forecast(now, spec))) is waits
     rehearsed = world(ROUTING, overrides=Map({"drill-1-1": drain("eu", NOW - since)}))

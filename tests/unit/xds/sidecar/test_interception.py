@@ -10,26 +10,26 @@ from envoy.config.route.v3.route_pb2 import RouteConfiguration
 
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import INJECTED_LABEL, ClusterService
+from gtm.model.interception import INJECTED_LABEL, ExportedKubernetesService
 from gtm.policy.load import load_documents
 from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints
 from gtm.xds.resource import LISTENER
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import SIDECAR_LABEL
 from gtm.xds.sidecar.interception import build_interception, intercepted_services
-from gtm.xds.sidecar.node import SidecarOptions
+from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.snapshot import build_snapshot
 from tests.support.gateway_world import Fleet, service_document
 from tests.support.pki import cluster_trust_domain, make_pki
 
 CLUSTERS = ("eu", "us", "ap")
-WEB = ClusterService(
+WEB = ExportedKubernetesService(
     key=ServiceKey("shop", "web"),
     intercepted_cluster_ips=("10.96.0.1",),
     selector=frozenset({("app", "web")}),
     target_ports=((80, "http"),),
 )
-POD = SidecarOptions(intercept="ipv4", labels="app=web,version=v1", named_ports="http=8080")
+POD = SidecarNodeMetadata(intercept="ipv4", labels="app=web,version=v1", named_ports="http=8080")
 IDENTITY = """
 apiVersion: gtm.internal/v1alpha1
 kind: WorkloadIdentity
@@ -165,4 +165,4 @@ def test_a_new_authorization_policy_replaces_no_listener(build):
 )
 def test_invalid_node_metadata_is_rejected(metadata):
     with pytest.raises(WireError):
-        SidecarOptions.from_metadata(metadata)
+        SidecarNodeMetadata.from_metadata(metadata)

@@ -8,7 +8,14 @@ import pytest
 from envoy.config.route.v3 import route_components_pb2
 
 from gtm.model.document import AuthorizationPolicy
-from gtm.model.security import ALWAYS, NEVER, AttributeMatch, Condition, RequestAttribute, ServiceSecurity
+from gtm.model.security import (
+    ALWAYS,
+    NEVER,
+    AccessCondition,
+    AttributeMatch,
+    RequestAttribute,
+    ServiceSecurity,
+)
 from gtm.model.traffic import HeaderChange
 from gtm.policy.translate.authorization import security_of
 from gtm.xds.resources.http_filters.rbac_rewrites import request_rewrite_of
@@ -29,7 +36,7 @@ spec: {{action: {action}, rules: {rules}}}
     return security_of(service_document("shop/web"), [policy], ())
 
 
-def condition(security: ServiceSecurity) -> Condition:
+def condition(security: ServiceSecurity) -> AccessCondition:
     assert security.allow is not None
     return security.allow[0].condition
 
