@@ -204,6 +204,23 @@ SCENARIOS = {
         bake_s=60,
         seed=460001750,
     ),
+    "old timeouts are matched with the slow successes of a naturally slow cluster": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=2000, ipv6=True),
+            Site(name="c2", region="us", latency_ms=400, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="hang", start_s=74, duration_s=300, cluster="c1", fraction=0.5),
+            Incident(kind="slow", start_s=214, duration_s=12, cluster="c1"),
+        ),
+        rate=71.0,
+        public_share=0.5,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        bake_s=60,
+        seed=490001586,
+    ),
 }
 
 

@@ -359,14 +359,16 @@ def _errors_between(
     """Return the errors and the attempts between two running totals.
 
     An error can arrive in a later report than its attempt, so errors are capped. A timeout comes long after
-    its attempt, and counts only if the span has an unanswered attempt to match it.
+    its attempt, and counts only if the span has an unanswered attempt that did not succeed in the end.
     """
     attempts, errors = (
         end_totals[_ATTEMPTS] - start_totals[_ATTEMPTS],
         end_totals[error_column] - start_totals[error_column],
     )
     if error_column == _ERRORS and (late := end_totals[_LATE_ERRORS] - start_totals[_LATE_ERRORS]):
-        errors -= max(0, late - _unanswered_between(start_totals, end_totals))
+        late_successes = end_totals[_ANSWERED_LATE] - start_totals[_ANSWERED_LATE]
+        may_time_out = max(0, _unanswered_between(start_totals, end_totals) - late_successes)
+        errors -= max(0, late - may_time_out)
     return min(attempts, errors), attempts
 
 
