@@ -10,7 +10,7 @@ MIN_TRICKLE_RATE, MAX_TRICKLE = 0.5, 50
 """The trickle is raised to this many requests/s, but not above this percentage."""
 USEFUL_TRICKLE_RATE = 1.0
 """Up to this many requests/s, gtm makes up for routes that reduce a trickle further."""
-TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.2
+TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.33
 """The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
 raised to this many errors/s, but not above both this fraction and `USEFUL_TRICKLE_RATE`."""
 EXCESS_FACTOR = 4.0

@@ -221,6 +221,27 @@ SCENARIOS = {
         bake_s=60,
         seed=490001586,
     ),
+    "a background error follows the end of a mild failure in a quiet cluster": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10),
+            Site(name="c2", region="us", latency_ms=10),
+            Site(name="c3", region="ap", latency_ms=10),
+        ),
+        incidents=(
+            Incident(kind="one-url", start_s=70, duration_s=300, cluster="c3", fraction=0.1),
+            Incident(kind="drain", start_s=269, duration_s=6, cluster="c2"),
+        ),
+        strategy="spray",
+        rate=18.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        bake_s=60,
+        seed=500000849,
+    ),
 }
 
 

@@ -109,5 +109,5 @@ def test_a_mild_failure_of_a_primary_shifts_to_an_idle_standby(rate, fraction):
         gray_action="shift",
     )
     run = simulate(scenario)
-    assert max(tick.gtm.load["c1"] for tick in run.ticks[260:380]) < rate / 4
+    assert max(tick.gtm.load["c1"] for tick in run.ticks[260:380]) < rate / 3
     assert violations(run) == []
