@@ -129,6 +129,18 @@ class ShiftReview:
             and local_callers_fail_too(receivers)
         )
 
+    def is_overload_verdict_outdated(self) -> bool:
+        """Return whether a cluster that was missing when this shift overloaded its receivers is back."""
+        impairment, context = self._impairment, self._context
+        is_waiting = impairment.retry_at is not None and context.now < impairment.retry_at
+        if impairment.blocker is not ShiftBlocker.NO_CAPACITY or not is_waiting:
+            return False
+        return any(
+            context.last_return_of(name) > impairment.stepped_at
+            for name in context.clusters_in_rotation
+            if name != self._cluster
+        )
+
     def is_queueing(self) -> bool:
         """Return whether this cluster has become far slower than usual, as an overloaded one does."""
         return self._is_queueing(self._cluster, self._impairment)

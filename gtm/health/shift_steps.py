@@ -378,12 +378,13 @@ class _ImpairmentTransitions:
                 and not self._review(impairment).are_too_many_impaired()
             )
             return self._step_down(impairment) if may_step else impairment
-        if self._review(impairment).is_follow_verdict_outdated():
+        review = self._review(impairment)
+        if review.is_follow_verdict_outdated() or review.is_overload_verdict_outdated():
             retry_at = impairment.stepped_at + retry_wait_s(impairment.undos - 1)
             return replace(impairment, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)
         if impairment.retry_at is not None and self._now < impairment.retry_at:
             return impairment
-        blocker = self._review(impairment).reason_not_to_start()
+        blocker = review.reason_not_to_start()
         if blocker is not None:
             is_new = blocker is not impairment.blocker
             return replace(impairment, blocker=blocker, stepped_at=self._now) if is_new else impairment

@@ -242,6 +242,23 @@ SCENARIOS = {
         bake_s=60,
         seed=500000849,
     ),
+    "another cluster's outage overloads the receiver just after a shift": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=1.067, weight=4, ipv6=True),
+            Site(name="c2", region="us", capacity=0.267, ipv6=True),
+            Site(name="c3", region="ap", capacity=0.267, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="5xx", start_s=94, duration_s=300, cluster="c3"),
+            Incident(kind="dead", start_s=117, duration_s=20, cluster="c1"),
+        ),
+        strategy="weighted",
+        rate=150.0,
+        background_errors=0.005,
+        gray_action="shift",
+        bake_s=60,
+        seed=510000180,
+    ),
 }
 
 
