@@ -8,7 +8,6 @@ time without one, its lock and overrides expire, so a crashed drill cleans up af
 
 import asyncio
 import time
-import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
@@ -442,8 +441,9 @@ async def _retry_on_conflict(write: Callable[[], Awaitable[T]]) -> T:
 
 
 def _new_id(now: float) -> str:
-    """Return a new drill id. Ids sort in time order."""
-    return f"{DRILL_PREFIX}{time.strftime('%Y%m%d-%H%M%S', time.gmtime(now))}-{uuid.uuid4().hex[:4]}"
+    """Return a new drill id. The suffix is the fraction of the second, so that ids sort in time order."""
+    fraction = int(now % 1 * 0x10000)
+    return f"{DRILL_PREFIX}{time.strftime('%Y%m%d-%H%M%S', time.gmtime(now))}-{fraction:04x}"
 
 
 def _sets_overrides(state: State) -> bool:

@@ -11,7 +11,7 @@ import signal
 import sys
 import termios
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiDrillControl
+from gtm.control.drills.repository import DrillRepository
+from gtm.control.writes.transactions import Actor
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import DRILL_TTL_S, STOP
 from gtm.drill.report.result import EXIT_CODES, Outcome, Report
@@ -380,27 +382,28 @@ async def test_killed_in_any_phase_it_heals_and_lets_the_next_begin(drills: Dril
         "restoring": f"{SHORT}\nrollbacks: [{{name: tell, {slow}}}]",
     }
 
-    async def is_in(phase: str) -> bool:
+    async def is_in(phase: str, process: asyncio.subprocess.Process) -> bool:
+        assert process.returncode is None, await process.communicate()
         overview = await drills.client.get("drills")
         return bool(overview["running"] and overview["drills"][0]["phase"] == phase)
 
     async def is_free() -> bool:
         return not (await drills.client.get("drills"))["running"]
 
-    for phase, more in scenarios.items():
-        path = drills.stage.root / "scenario.yaml"
-        path.write_text(f"title: in {phase}\nmethod: [{DRAIN}]\n{more}\n")
-        words = ["drill", "run", str(path), "--reason", "test", "--yes"]
-        process = await gtm.start(*words, *(["--require-approval"] if phase == "approval" else []))
-        await until_answered(partial(is_in, phase))
-        process.kill()
-        await process.communicate()
-        await drills.go_silent()
-        await until_answered(is_free)
-        await drills.restored()
+    with closing(deaf):
+        for phase, more in scenarios.items():
+            path = drills.stage.root / "scenario.yaml"
+            path.write_text(f"title: in {phase}\nmethod: [{DRAIN}]\n{more}\n")
+            words = ["drill", "run", str(path), "--reason", "test", "--yes"]
+            process = await gtm.start(*words, *(["--require-approval"] if phase == "approval" else []))
+            await until_answered(partial(is_in, phase, process))
+            process.kill()
+            await process.communicate()
+            await drills.go_silent()
+            await until_answered(is_free)
+            await drills.restored()
     rows = (await drills.client.get("drills"))["drills"]
     assert [row["outcome"] for row in rows] == ["lost"] * len(scenarios)
-    deaf.close()
 
 
 @pytest.mark.faults
@@ -471,3 +474,13 @@ async def test_what_is_scheduled_and_refused_is_kept_once_and_tried_again(drills
     rows = (await drills.client.get("drills"))["drills"]
     assert sorted(row["outcome"] for row in rows) == ["passed", "refused"]
     assert (await drills.client.get("drills"))["faults"] == []
+
+
+async def test_drills_that_start_within_one_second_are_listed_in_order(drills: Drills) -> None:
+    repository = DrillRepository(drills.app)
+    titles = [f"refused {number}" for number in range(12)]
+    for title in titles:
+        spec = read_drill_scenario(f"title: {title}\nmethod: [{DRAIN}]\n{SHORT}\n").spec
+        await repository.record_rejection(spec, "weekly", Actor(name="ann", reason="test"), "no room")
+    rows = (await drills.client.get("drills"))["drills"]
+    assert [row["title"] for row in reversed(rows)] == titles
