@@ -52,6 +52,13 @@ def error_follow_window_s(impairment: Impairment) -> float:
     return max(MIN_FOLLOW_S, min(FOLLOW_S - MIN_FOLLOW_S, seconds))
 
 
+def _may_have_been_undone_for_overload(impairment: Impairment) -> bool:
+    """Return False if the receivers had carried the shift's traffic for minutes before they became worse."""
+    was_brief = impairment.stepped_at - impairment.since < FOLLOW_S
+    is_suspicious = impairment.blocker is ShiftBlocker.PEERS_DEGRADED and was_brief
+    return impairment.undos > 0 and (impairment.blocker is ShiftBlocker.NO_CAPACITY or is_suspicious)
+
+
 class ShiftReview:
     """The reasons against one cluster's shift. `peer_impairments` holds the other clusters' records."""
 
@@ -152,8 +159,7 @@ class ShiftReview:
         """
         lasts_s = BACKLOG_S if symptom is Symptom.LATENCY else MIN_FOLLOW_S
         return self.is_queueing() and any(
-            record.undos > 0
-            and record.blocker in (ShiftBlocker.NO_CAPACITY, ShiftBlocker.PEERS_DEGRADED)
+            _may_have_been_undone_for_overload(record)
             and self._impairment.since <= record.stepped_at
             and self._context.now - record.stepped_at < lasts_s
             for record in self._peer_impairments.values()

@@ -259,6 +259,25 @@ SCENARIOS = {
         bake_s=60,
         seed=510000180,
     ),
+    "a receiver that carried a shift for minutes becomes slow by itself": Scenario(
+        sites=(
+            Site(name="c1", region="eu"),
+            Site(name="c2", region="us", ipv6=True),
+            Site(name="c3", region="ap"),
+            Site(name="c4", region="sa", ipv6=True),
+            Site(name="c5", region="eu", ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="slow", start_s=84, duration_s=300, cluster="c5"),
+            Incident(kind="slow", start_s=265, duration_s=180, cluster="c1"),
+        ),
+        rate=420.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        bake_s=60,
+        seed=520000078,
+    ),
 }
 
 
