@@ -189,7 +189,9 @@ class GrayFailureDetector:
             error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
         else:
             # A trickle gives small samples, and one of many will have no errors by chance.
-            upper_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[1]
+            # An agent that reports a recovery has already ruled out chance.
+            z_score = LENIENT_Z if signal.after_recovery else STRICT_Z
+            upper_bound = wilson_interval(signal.errors, signal.attempts, z_score)[1]
             earlier_lower_bound = wilson_interval(
                 evidence.error_ratio * evidence.attempts, evidence.attempts, 1.0
             )[0]

@@ -58,7 +58,9 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
     ):
         return ChangeUrgency.URGENT
     # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
-    growth = 1.5 if stored.window_s < _FIRST_INTERVAL_S else 2
+    # So is a larger sample of a failure, because a shift may be waiting for it.
+    is_awaited = stored.window_s < _FIRST_INTERVAL_S or is_failing(current.errors, current.attempts)
+    growth = 1.5 if is_awaited else 2
     grew = (
         stored.attempts < _MANY_ATTEMPTS
         and current.attempts >= growth * stored.attempts
@@ -78,6 +80,7 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
         or _failure_began(stored, current)
         or _failure_became_clear(stored, current)
         or _failure_faded(stored, current)
+        or _errors_halved(stored, current)
         or _recovery_progressed(stored, current)
         or _hang_became_clear(stored, current)
         or stored.by_outcome != current.by_outcome
@@ -112,6 +115,12 @@ def _failure_faded(stored: Signal, current: Signal) -> bool:
     """
     is_shown = is_failing(stored.errors, stored.attempts) and not stored.errors_subsided
     return is_shown and (current.errors_subsided or not is_failing(current.errors, current.attempts))
+
+
+def _errors_halved(stored: Signal, current: Signal) -> bool:
+    """Return whether errors that can delay a return have fallen. A mild failure may leave a window slowly."""
+    may_delay_return = is_failing(2 * stored.errors, stored.attempts)
+    return may_delay_return and current.error_ratio <= stored.error_ratio / 2
 
 
 def _recovery_progressed(stored: Signal, current: Signal) -> bool:

@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from gtm.model.signals import latency_quantile_ms
 
 _QUANTILE = 0.9
-_MIN_ATTEMPTS = 20
+_MIN_ATTEMPTS, _RELIABLE_ATTEMPTS = 20, 100
+"""The first figure can come from a few attempts, so the first sample of the larger size may lower it."""
 _CHANGE_FACTOR = 2.0
 ADOPT_S = 1800.0
 """A higher latency becomes the usual one after this long."""
@@ -18,11 +19,12 @@ ADOPT_S = 1800.0
 class UsualLatency:
     """The 90th percentile of latency. It follows a clear fall at once, and a clear rise only if it lasts."""
 
-    __slots__ = ("_slower_for_s", "latency_ms")
+    __slots__ = ("_is_reliable", "_slower_for_s", "latency_ms")
 
     def __init__(self) -> None:
         self.latency_ms: float | None = None
         self._slower_for_s = 0.0
+        self._is_reliable = False
 
     def update(self, window_histogram: Sequence[int], interval_s: float) -> None:
         """Take the window's latency histogram, `interval_s` after the previous one."""
@@ -33,4 +35,6 @@ class UsualLatency:
         is_slower = current_ms > _CHANGE_FACTOR * usual_ms
         self._slower_for_s = self._slower_for_s + interval_s if is_slower else 0.0
         is_faster = _CHANGE_FACTOR * current_ms < usual_ms
+        if not self._is_reliable and sum(window_histogram) >= _RELIABLE_ATTEMPTS:
+            self._is_reliable, is_faster = True, current_ms < usual_ms
         self.latency_ms = current_ms if is_faster or self._slower_for_s >= ADOPT_S else usual_ms

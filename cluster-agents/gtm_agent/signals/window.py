@@ -25,6 +25,8 @@ _CERTAIN_SCORE = 20.0
 """The score that restarts a window. Chance reaches it in about one test of 100,000."""
 _LIKELY_SCORE = 8.0
 """The score that moves the start of a recovery. It is lower, because the recovery itself is certain."""
+_SCORE_TOLERANCE = 6.0
+"""Splits whose scores are this close to the best one are all plausible ends of a failure."""
 _ERROR_STEP, _LATENCY_STEP, _RATE_FACTOR = 0.02, 0.1, 3.0
 _CLIENT_ERROR_STEP = 0.1
 """Larger than the step for errors, because a single caller can cause a burst of 4xx responses."""
@@ -174,7 +176,7 @@ class SignalWindow:
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
-        elif not self._may_end_later(split := self._end_of_recovery(split)):
+        elif not self._may_end_later(split := self._end_of_recovery(self._cleanest_split_near(split))):
             self._restart_after_change(split, has_improved=True)
 
     def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
@@ -184,6 +186,22 @@ class SignalWindow:
         self._starts_in_failure = has_improved and failures > 0
         self._baseline_totals = totals[split_index]
         del totals[:split_index]
+
+    def _cleanest_split_near(self, best_split_index: int) -> int:
+        """Return the plausible end of a failure that leaves the lowest failure ratio after it.
+
+        An end that is placed too late loses a few good attempts. One that is too early keeps old errors.
+        """
+        totals = self._running_totals
+        min_score = self._error_score(best_split_index) - _SCORE_TOLERANCE
+        later_splits = range(best_split_index + 1, len(totals) - 1)
+        plausible = [split for split in later_splits if self._error_score(split) > min_score > 0]
+
+        def failure_ratio(split_index: int) -> float:
+            failures, attempts = self._failures_between(totals[split_index], totals[-1])
+            return failures / max(1, attempts)
+
+        return min([best_split_index, *plausible], key=failure_ratio)
 
     def _end_of_recovery(self, estimated_recovery_index: int) -> int:
         """Return the split where failures fell again after the estimated recovery, or that estimate.

@@ -126,7 +126,7 @@ def test_a_bad_subset_shows_beside_a_healthy_one():
     signal = run(agent, rng, 5, stable, Traffic(4, errors=0.5, subset="v2"))
     assert signal.subsets["v1"].errors == 0
     assert signal.subsets["v2"].error_ratio > 0.2
-    assert signal.error_ratio < 0.02
+    assert signal.error_ratio < 0.025
 
 
 def test_gateways_are_summed_and_one_can_stop():
@@ -163,3 +163,19 @@ def test_an_error_that_arrives_without_its_attempt_keeps_the_record_valid():
             )
         )
     assert agent.stored(WEB).error_ratio == 1
+
+
+def stored_after_errors(errors_by_report, attempts_per_report):
+    agent = SimulatedAgent()
+    for errors in errors_by_report:
+        agent.take(report([LocalAttemptCounts(WEB, "", "local", errors, [attempts_per_report])]))
+    return agent.stored(WEB)
+
+
+def test_the_last_errors_of_a_mild_failure_do_not_stay_in_the_stored_signal():
+    signal = stored_after_errors([1] * 14 + [0] * 12, 15)
+    assert signal.error_ratio < 0.025
+
+
+def test_a_failing_sample_is_written_when_it_has_grown_by_half():
+    assert stored_after_errors([10] * 4, 100).attempts == 300
