@@ -318,9 +318,7 @@ class _ImpairmentTransitions:
             # An idle standby soon has no signal, so only a wait prevents the next comparison.
             undos = impairment.undos + 1
             return replace(confirmed, undos=undos, retry_at=self._now + retry_wait_s(undos))
-        peers = with_all_failures(self._detector, self._peer_signal, signal)
-        peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
-        is_useless = peers_fail and (symptom is None or fails_more(self._detector, self._peer_signal, signal))
+        is_useless = self._is_comparison_useless(impairment, signal, symptom)
         is_needed = not is_useless and not self._have_errors_ended(signal, impairment.evidence)
         has_time = waited_s < self._comparison_limit_s(signal, symptom)
         if has_time and is_needed and self._review(impairment).reason_to_stop() is None:
@@ -336,6 +334,16 @@ class _ImpairmentTransitions:
         has_retry = 0 <= impairment.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[impairment.undos] if has_retry else None
         return replace(ended, undos=impairment.undos + 1, retry_at=retry_at)
+
+    def _is_comparison_useless(self, impairment: Impairment, signal: Signal, symptom: Symptom | None) -> bool:
+        """Return whether the idle clusters are worse than this one, or fail and are no better."""
+        peers = with_all_failures(self._detector, self._peer_signal, signal)
+        # A small sample is enough if it would still fail with only successes added.
+        peers = replace(peers, attempts=max(MIN_SAMPLE, peers.attempts))
+        peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
+        if symptom is None:
+            return peers_fail or self._review(impairment).reason_to_undo() is not None
+        return peers_fail and fails_more(self._detector, self._peer_signal, signal)
 
     def _comparison_limit_s(self, signal: Signal, symptom: Symptom | None) -> float:
         """Return how long a comparison may last. A mild failure needs larger samples than a severe one."""
