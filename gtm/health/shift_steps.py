@@ -43,7 +43,7 @@ from gtm.health.shift_timing import (
     retry_wait_s,
 )
 from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle, percent_kept_in_retry
-from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState, ShiftBlocker, Symptom
+from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
 
 _State = ImpairmentState
@@ -319,7 +319,7 @@ class _ImpairmentTransitions:
             undos = impairment.undos + 1
             return replace(confirmed, undos=undos, retry_at=self._now + retry_wait_s(undos))
         is_useless = self._is_comparison_useless(impairment, signal, symptom)
-        is_needed = not is_useless and not self._have_errors_ended(signal, impairment.evidence)
+        is_needed = not is_useless and not self._have_errors_ended(signal, impairment)
         has_time = waited_s < self._comparison_limit_s(signal, symptom)
         if has_time and is_needed and self._review(impairment).reason_to_stop() is None:
             # A failing standby reports at once, but a healthy one can take long to report a few requests.
@@ -366,12 +366,12 @@ class _ImpairmentTransitions:
             if name != self._cluster
         )
 
-    def _have_errors_ended(self, signal: Signal, evidence: ImpairmentEvidence) -> bool:
+    def _have_errors_ended(self, signal: Signal, comparison: Impairment) -> bool:
         """Return whether more errors have gone than the comparison's own relief of an overload explains."""
         is_clean = (
             signal.attempts >= self._settings.min_requests and signal.error_ratio < self._settings.error_rate
         )
-        return is_clean and evidence.error_ratio > 1 - COMPARE_PERCENT / 100
+        return is_clean and comparison.evidence.error_ratio > 1 - comparison.percent / 100
 
     def _shift(self, impairment: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""

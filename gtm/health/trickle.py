@@ -3,6 +3,9 @@
 
 import math
 
+from msgspec.structs import replace
+
+from gtm.health.gray_failure import STRICT_Z, wilson_interval
 from gtm.health.shift_context import ShiftContext
 from gtm.model.impairment import Impairment, ImpairmentEvidence, Symptom
 
@@ -13,8 +16,9 @@ USEFUL_TRICKLE_RATE = 1.0
 TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.33
 """The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
 raised to this many errors/s, but not above both this fraction and `USEFUL_TRICKLE_RATE`."""
-EXCESS_FACTOR = 4.0
-"""A trickle is lowered once it carries this many times the requests that it needs."""
+EXCESS_FACTOR, WORSENED_EXCESS_FACTOR = 4.0, 1.5
+"""A trickle is lowered once it carries this many times the requests that it needs. The second factor applies
+once the error ratio has doubled, because a mild failure's large trickle then loses many requests."""
 RETRY_COMPARISON_RATE = 2.0
 """A repeated comparison first sends this many requests/s to the idle clusters, which may still be worse."""
 
@@ -40,14 +44,18 @@ def corrected_trickle(
         return trickle
     signal = context.signal_by_cluster.get(cluster_name)
     measured_rps = signal.requests_per_second if signal is not None else 0.0
-    needed_rps = _needed_rps(context, impairment.evidence)
+    evidence, excess_factor = impairment.evidence, EXCESS_FACTOR
+    min_error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0] if signal else 0.0
+    if evidence.symptom is Symptom.ERRORS and min_error_ratio > 2 * evidence.error_ratio:
+        evidence, excess_factor = replace(evidence, error_ratio=min_error_ratio), WORSENED_EXCESS_FACTOR
+    needed_rps = _needed_rps(context, evidence)
     useful_rps = min(needed_rps, USEFUL_TRICKLE_RATE)
     if round(max(planned_rps, measured_rps) / useful_rps, 2) < 1:
         raised = math.ceil(trickle * min(2.0, math.sqrt(useful_rps / planned_rps)))
         return max(trickle, min(MAX_TRICKLE, raised))
     # While all other clusters are out or ramping, the excess is their traffic, and no percentage moves it.
     may_lower = is_still_impaired and context.has_ready_receiver(cluster_name)
-    if may_lower and min(planned_rps, measured_rps) > EXCESS_FACTOR * needed_rps:
+    if may_lower and min(planned_rps, measured_rps) > excess_factor * needed_rps:
         lowered = math.ceil(trickle * math.sqrt(needed_rps / planned_rps))
         return min(trickle, max(_configured_percent(context), lowered))
     return trickle

@@ -396,3 +396,33 @@ def test_a_shift_starts_again_ten_minutes_after_its_receiver_seemed_overloaded()
     assert run.ticks[600].gtm.load["c1"] == pytest.approx(50)
     assert run.ticks[740].gtm.load["c1"] < 5
     assert violations(run) == []
+
+
+def test_the_large_trickle_of_a_mild_failure_shrinks_when_the_failure_becomes_total():
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("one-url", 80, 220, "c1", fraction=0.1), Incident("5xx", 300, 200, "c1")),
+        rate=16,
+        gray_action="shift",
+        seed=1,
+    )
+    run = simulate(scenario)
+    assert run.ticks[290].gtm.load["c1"] > 2
+    assert 0.5 <= run.ticks[400].gtm.load["c1"] < 1
+    assert violations(run) == []
+
+
+def test_a_repeated_comparison_ends_soon_after_a_shared_failure():
+    scenario = Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=10), Site(name="c2", region="us")),
+        incidents=(Incident(kind="dependency", start_s=90, duration_s=60),),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=27.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        bake_s=60,
+        seed=570000558,
+    )
+    assert simulate(scenario).normal_since_s() < scenario.last_incident_end_s + 30

@@ -173,7 +173,7 @@ def stored_after_errors(errors_by_report, attempts_per_report):
 
 
 def test_the_last_errors_of_a_mild_failure_do_not_stay_in_the_stored_signal():
-    signal = stored_after_errors([1] * 14 + [0] * 12, 15)
+    signal = stored_after_errors([1] * 14 + [0, 0, 1] * 3 + [0] * 8, 15)
     assert signal.error_ratio < 0.025
 
 
