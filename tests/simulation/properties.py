@@ -205,7 +205,7 @@ def _retry_s(run, faults, now_s):
 def _receiver_seemed_overloaded(run, fault, now_s):
     """Return whether all receivers of this fault's shift turned both slow and failing just after a step."""
     scenario = run.scenario
-    for at_s in {other.start_s for other in scenario.incidents_of(GRAY_FAILURES)}:
+    for at_s in {other.start_s for other in scenario.incidents_of(GRAY_FAILURES | {"dependency"})}:
         if fault.kind not in GRAY_FAILURES or not fault.start_s < at_s <= now_s:
             continue
         tick = run.ticks[at_s]
@@ -225,11 +225,12 @@ def _receiver_seemed_overloaded(run, fault, now_s):
 
 def _is_slow_and_failing(scenario, cluster, now_s):
     """A hang is both, if its requests time out."""
-    faults = [fault for fault in faults_of(scenario, cluster) if fault.is_active(now_s)]
-    kinds = {fault.kind for fault in faults if fault.fraction >= limits.MEASURABLE_FRACTION}
+    faults = [*faults_of(scenario, cluster), *scenario.incidents_of({"dependency"})]
+    active = [fault for fault in faults if fault.is_active(now_s)]
+    kinds = {fault.kind for fault in active if fault.fraction >= limits.MEASURABLE_FRACTION}
     is_slow = not kinds.isdisjoint({"slow", "cold-cache", "hang"})
     times_out = "hang" in kinds and scenario.request_timeout_s is not None
-    return is_slow and (times_out or not kinds.isdisjoint({"5xx", "fast-5xx", "one-url"}))
+    return is_slow and (times_out or not kinds.isdisjoint({"5xx", "fast-5xx", "one-url", "dependency"}))
 
 
 def _faults_to_avoid(run, now_s):
