@@ -26,7 +26,8 @@ _ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down", "
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
 _RECOVERY_PROOF_S, _RECOVERY_PROOF_ATTEMPTS = 45.0, 200
-"""After a recovery, a sample with either this age or this size closes an incident, even if it is unclear."""
+"""After a restart, a sample with either this age or this size closes an incident, even if it is unclear."""
+_MIN_GROWING_RATE = 0.5
 _SAMPLE_LIFETIME_S = 330.0
 """The longest window of a signal, and the time until its successor is written."""
 _START_AT, _END_AT = 0.8, 0.5
@@ -172,7 +173,7 @@ def error_incidents(
         if _shows_service_failure(signals.values(), settings, is_ongoing=is_ongoing):
             yield _error_incident(world, plan, key, signals, floor)
         elif open_incident is not None and _is_service_recovery_unproven(
-            signals.values(), settings.error_rate
+            signals, open_incident.clusters, settings.error_rate
         ):
             yield open_incident
 
@@ -196,17 +197,25 @@ def _shows_service_failure(
     return has_sample and ratio > _START_AT * settings.error_rate and lower_bound > floor
 
 
-def _is_service_recovery_unproven(signals: Collection[Signal], error_ratio_limit: float) -> bool:
-    """Return whether a restarted sample is still too small to tell a recovery from a milder failure."""
+def _is_service_recovery_unproven(
+    signal_by_cluster: Mapping[str, Signal], failing_clusters: Collection[str], error_ratio_limit: float
+) -> bool:
+    """Return whether a failing cluster's sample has restarted, and is still too small to show a recovery."""
     has_restarted = any(
-        signal.after_recovery
+        (signal.after_recovery or (cluster in failing_clusters and _will_grow(signal)))
         and signal.window_s <= _RECOVERY_PROOF_S
         and signal.attempts < _RECOVERY_PROOF_ATTEMPTS
-        for signal in signals
+        for cluster, signal in signal_by_cluster.items()
     )
+    signals = signal_by_cluster.values()
     attempts = sum(signal.attempts for signal in signals)
     upper_bound = wilson_interval(_error_ratio(signals) * attempts, attempts, LENIENT_Z)[1]
     return has_restarted and upper_bound > error_ratio_limit
+
+
+def _will_grow(signal: Signal) -> bool:
+    """Return False for a Prometheus query, whose window is fixed, and for a rarely written quiet sample."""
+    return signal.by_outcome and signal.requests_per_second >= _MIN_GROWING_RATE
 
 
 def _error_incident(

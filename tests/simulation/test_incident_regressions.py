@@ -186,6 +186,38 @@ SCENARIOS = {
         bake_s=60,
         seed=470000665,
     ),
+    "a slowdown restarts the small sample of a lasting failure": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=150, capacity=1.6, weight=2),),
+        incidents=(
+            Incident(kind="5xx", start_s=78, duration_s=180, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=210, duration_s=6, cluster="c1"),
+            Incident(kind="slow", start_s=211, duration_s=20, cluster="c1"),
+        ),
+        strategy="weighted",
+        rate=2.2,
+        public_share=0.5,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        partial_family="answer",
+        seed=570003424,
+    ),
+    "a busy cluster's first sample understates a mild failure": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10),
+            Site(name="c2", region="us", latency_ms=10),
+            Site(name="c3", region="ap", latency_ms=10),
+        ),
+        incidents=(Incident(kind="one-url", start_s=74, duration_s=300, cluster="c1", fraction=0.1),),
+        strategy="spray",
+        rate=390.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        request_timeout_s=15,
+        partial_family="answer",
+        residency=(("us", ("eu",)),),
+        seed=570003973,
+    ),
 }
 
 

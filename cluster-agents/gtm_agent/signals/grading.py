@@ -14,7 +14,7 @@ from gtm_agent.signals.window import ENOUGH_ATTEMPTS, is_failing
 _SIGNIFICANT_SCORE = 12.0
 """The score at which a difference counts. Chance reaches it in about one test of 2,000."""
 _FEW_ATTEMPTS, _MANY_ATTEMPTS = 20, 1000
-"""Below the first, a sample supports no decision. Above the second, a larger sample adds nothing."""
+"""Below the first, a sample supports no decision. Above the second, a healthy sample is large enough."""
 _SMALLEST_USABLE_SAMPLE = 10
 """The planner's MIN_SAMPLE, from which a receiver's failures stop a shift."""
 _FIRST_INTERVAL_S, _LOW_RATE = 7.5, 0.5
@@ -57,15 +57,7 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
         min_fraction_changing_latency=0.2,
     ):
         return ChangeUrgency.URGENT
-    # The first interval after a change also has attempts from before it, so its successor is wanted sooner.
-    # So is a larger sample of a failure, because a shift may be waiting for it.
-    is_awaited = stored.window_s < _FIRST_INTERVAL_S or is_failing(current.errors, current.attempts)
-    growth = 1.5 if is_awaited else 2
-    grew = (
-        stored.attempts < _MANY_ATTEMPTS
-        and current.attempts >= growth * stored.attempts
-        and current.window_s > stored.window_s
-    )
+    grew = _sample_grew(stored, current)
     if (
         _health_changed(
             stored,
@@ -92,6 +84,19 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
     # Errors that resume wait for drift, so a service that always has a few cannot use up the write budget.
     resumed = stored.errors_subsided and not current.errors_subsided
     return ChangeUrgency.DRIFT if drifted or resumed else ChangeUrgency.SAME
+
+
+def _sample_grew(stored: Signal, current: Signal) -> bool:
+    """Return whether a longer window has enough new attempts to replace the stored one.
+
+    The first interval after a change also has attempts from before it, so it understates a failure, however
+    large it is. Its successor is wanted sooner, and so is each larger sample of a failure.
+    """
+    if current.window_s <= stored.window_s:
+        return False
+    if stored.window_s < _FIRST_INTERVAL_S or is_failing(current.errors, current.attempts):
+        return current.attempts >= 1.5 * stored.attempts
+    return stored.attempts < _MANY_ATTEMPTS and current.attempts >= 2 * stored.attempts
 
 
 def _failure_began(stored: Signal, current: Signal) -> bool:
