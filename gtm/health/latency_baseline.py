@@ -2,8 +2,8 @@
 """Keeps a cluster's usual latency in its `baseline` record. Pure.
 
 A cluster is slow only if it is also slower than its own past. The record is written when the cluster first
-has a sample, and is corrected if that sample read too high. Later it is written only when the latency halves
-or doubles, so a healthy fleet causes almost no writes.
+has a sample, and again if the agent corrects that first figure. Later it is written only when the latency
+halves or doubles, so a healthy fleet causes almost no writes.
 """
 
 from collections.abc import Mapping
@@ -17,9 +17,7 @@ from gtm.model.signals import Signal
 
 ADOPT_S = 1800.0
 """A higher latency becomes the usual one after this long, unless the cluster is impaired by then."""
-_DRIFT, _DRIFT_ENDS = 2.0, 1.5
-_CORRECTION, _CORRECTION_SAMPLE = 1.2, 100
-"""A new baseline may come from a few requests. It follows a fall by this factor in a sample of this size."""
+_DRIFT, _DRIFT_ENDS, _MIN_CORRECTION = 2.0, 1.5, 1.2
 
 
 def baseline_record(cluster_p90_ms: float | None, now: float) -> Impairment:
@@ -72,9 +70,12 @@ def next_baseline(
         return impairment
     if _DRIFT * latency_ms < max(usual_ms, evidence.latency_ms or 0.0):
         return _with_new_baseline(impairment, min(usual_ms, latency_ms), now)
-    may_correct = now - impairment.since < ADOPT_S and sum(signal.latency) >= _CORRECTION_SAMPLE
-    if may_correct and _CORRECTION * latency_ms < usual_ms:
-        return _with_new_baseline(impairment, latency_ms, now)
+    agent_ms = signal.usual_latency_ms or usual_ms
+    is_correction = not _are_within(_MIN_CORRECTION, agent_ms, usual_ms) and _are_within(
+        _DRIFT, agent_ms, usual_ms, latency_ms
+    )
+    if is_correction and now - impairment.since < ADOPT_S:
+        return _with_new_baseline(impairment, agent_ms, now)
     if impairment.unsure_since is None:
         return replace(impairment, unsure_since=now) if latency_ms > _DRIFT * usual_ms else impairment
     if latency_ms < _DRIFT_ENDS * usual_ms:
@@ -84,6 +85,10 @@ def next_baseline(
         if now - impairment.unsure_since >= ADOPT_S
         else impairment
     )
+
+
+def _are_within(factor: float, *latencies_ms: float) -> bool:
+    return max(latencies_ms) <= factor * min(latencies_ms)
 
 
 def _with_new_baseline(impairment: Impairment, cluster_p90_ms: float, now: float) -> Impairment:
