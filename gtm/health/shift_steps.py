@@ -10,7 +10,6 @@ Every step is a ledger record, and needs current signals: without them the recor
 import dataclasses
 from collections.abc import Mapping
 from functools import cached_property
-from statistics import median_low
 
 from msgspec.structs import replace
 
@@ -23,13 +22,11 @@ from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     COMPARE_RETRY_S,
     COMPARE_S,
-    CONFIRM_REQUESTS,
     CONFIRM_S,
     HARMFUL_RETRY_S,
     HEALTHY_S,
     IMPROVING_CONFIRM_S,
     MARGINAL_CONFIRM_S,
-    MAX_CONFIRM_S,
     MIN_COMPARE_RATE,
     REMEMBER_S,
     REPORT_ROUND_S,
@@ -39,6 +36,7 @@ from gtm.health.shift_timing import (
     STEPS,
     UNBLOCK_S,
     UNSURE_S,
+    confirm_wait_s,
     damped_wait_s,
     retry_wait_s,
 )
@@ -222,8 +220,7 @@ class _ImpairmentTransitions:
         if unshifted:
             peers = {name: peers[name] for name in unshifted}
         rates = [signal.requests_per_second for signal in peers.values()]
-        slowest = max(1e-9, min(cluster_signal.requests_per_second, median_low(rates)))
-        return max(CONFIRM_S, min(MAX_CONFIRM_S, CONFIRM_REQUESTS / slowest))
+        return confirm_wait_s(cluster_signal.requests_per_second, rates)
 
     def _is_convincing(self, signal: Signal, symptom: Symptom, waited_s: float) -> bool:
         """Return whether a bad sample may move traffic: its failure continues, and is no outlier."""
@@ -371,7 +368,8 @@ class _ImpairmentTransitions:
         is_clean = (
             signal.attempts >= self._settings.min_requests and signal.error_ratio < self._settings.error_rate
         )
-        return is_clean and comparison.evidence.error_ratio > 1 - comparison.percent / 100
+        evidence, relief = comparison.evidence, 1 - comparison.percent / 100
+        return is_clean and evidence.symptom is Symptom.ERRORS and evidence.error_ratio > relief
 
     def _shift(self, impairment: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""

@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The waits and steps of the gray failure state machine, and when one of its waits can end. Pure."""
 
+from collections.abc import Collection
+from statistics import median_low
+
 from gtm.health.latency_baseline import ADOPT_S
 from gtm.health.shift_review import FOLLOW_S
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker
@@ -37,6 +40,12 @@ MAX_DOUBLINGS = 5
 """Each relapse doubles `HEALTHY_S` and `UNSURE_S`, up to this many times."""
 COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 2.0
 """The share that a cluster keeps during a comparison, its longest duration, and the requests/s it needs."""
+
+
+def confirm_wait_s(cluster_rps: float, peer_rates: Collection[float]) -> float:
+    """Return how long a cluster stays a suspect, at these requests/s in it and in its peers."""
+    slowest_rps = max(1e-9, min(cluster_rps, median_low(peer_rates or [cluster_rps])))
+    return max(CONFIRM_S, min(MAX_CONFIRM_S, CONFIRM_REQUESTS / slowest_rps))
 
 
 def damped_wait_s(impairment: Impairment, base_wait_s: float) -> float:

@@ -371,6 +371,31 @@ SCENARIOS = {
         bake_s=60,
         seed=540002379,
     ),
+    "background errors do not end a repeated comparison of latency": Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("cold-cache", 55, 70, "c2"), Incident("slow", 60, 500, "c1", slowdown=10)),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=500,
+        background_errors=0.012,
+        gray_action="shift",
+    ),
+    "the first sample of a peer's usual latency reads too low": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=400), Site(name="c2", region="us", latency_ms=400)),
+        incidents=(
+            Incident(kind="slow", start_s=74, duration_s=180, cluster="c1", slowdown=6),
+            Incident(kind="slow", start_s=200, duration_s=20, cluster="c1"),
+            Incident(kind="slow", start_s=213, duration_s=180, cluster="c2", slowdown=6),
+        ),
+        order=("c1", "c2"),
+        rate=68.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        partial_family="answer",
+        seed=560005775,
+    ),
 }
 
 
