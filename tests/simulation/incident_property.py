@@ -69,12 +69,13 @@ def _slow_to_show_after_a_fault(scenario, now_s):
 
 
 def _has_cached_empty_answers(run, now_s):
-    """Return whether an edit has just ended an empty answer. Clients that cached it reach no gateway."""
-    scenario = run.scenario
+    """Return whether an operator's empty answer has just ended. Clients that cached it reach no gateway."""
+    scenario, answers = run.scenario, run.ticks[now_s].routes.answers
+    cached_since_s = now_s - limits.cache_s(scenario)
     return any(
-        not run.ticks[edit.end_s - 1].normal.answers[region, 4].shares
-        for edit in scenario.incidents_of({"forbid"})
-        if edit.end_s <= now_s < edit.end_s + limits.cache_s(scenario)
+        answers[region, 4].shares and not past.routes.answers[region, 4].shares
+        for operation in scenario.incidents_of({"forbid", "drain"})
+        for past in run.ticks[max(operation.start_s, cached_since_s) : min(operation.end_s, now_s)]
         for region in scenario.regions
     )
 

@@ -203,7 +203,7 @@ def _retry_s(run, faults, now_s):
 
 
 def _receiver_seemed_overloaded(run, fault, now_s):
-    """Return whether all receivers of this fault's shift turned both slow and failing just after a step."""
+    """Return whether all receivers of this fault's shift turned slow and failing, and so undid it."""
     scenario = run.scenario
     for at_s in {other.start_s for other in scenario.incidents_of(GRAY_FAILURES | {"dependency"})}:
         if fault.kind not in GRAY_FAILURES or not fault.start_s < at_s <= now_s:
@@ -214,8 +214,13 @@ def _receiver_seemed_overloaded(run, fault, now_s):
             past.gtm.load[fault.cluster] > 1.1 * tick.gtm.load[fault.cluster] for past in recent
         )
         receivers = [name for name in scenario.names if tick.gtm.load[name] > 1.1 * tick.frozen.load[name]]
+        following = run.ticks[at_s : at_s + limits.OVERLOAD_WINDOW_S]
+        was_undone = any(
+            later.gtm.load[fault.cluster] > 1.1 * tick.gtm.load[fault.cluster] for later in following
+        )
         if (
             has_stepped
+            and was_undone
             and receivers
             and all(_is_slow_and_failing(scenario, name, at_s) for name in receivers)
         ):
