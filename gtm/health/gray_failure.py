@@ -156,7 +156,7 @@ class GrayFailureDetector:
 
     def is_marginal(self, signal: Signal, peer_signal: Signal) -> bool:
         """Return whether a sample fails to show twice the allowed errors or slow requests with confidence."""
-        error_lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
+        error_lower_bound = wilson_interval(max(signal.errors, signal.hung), signal.attempts, STRICT_Z)[0]
         slow_lower_bound = _slow_fraction_interval(
             signal, self.latency_limit_ms(peer_signal.latency_ms(QUANTILE)), STRICT_Z
         )[0]

@@ -151,10 +151,15 @@ def for_moved_traffic(receiver_signal: Signal) -> Signal:
 
 def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
     """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
-    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in shift_receiver_signals]
-    attempts, errors = sum(counts[0] for counts in local), sum(counts[1] for counts in local)
+    attempts, errors = local_caller_counts(shift_receiver_signals)
     remote_attempts, remote_errors = _remote_caller_counts(shift_receiver_signals)
     return attempts >= MIN_SAMPLE and 3 * errors * remote_attempts >= remote_errors * attempts
+
+
+def local_caller_counts(shift_receiver_signals: Collection[Signal]) -> tuple[int, int]:
+    """Return the attempts and the errors of the receivers' own callers."""
+    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in shift_receiver_signals]
+    return sum(attempts for attempts, _ in local), sum(errors for _, errors in local)
 
 
 def _remote_caller_counts(shift_receiver_signals: Collection[Signal]) -> tuple[int, int]:

@@ -28,6 +28,7 @@ from gtm.health.shift_harm import (
     fails_more_than_slow_source,
     for_moved_traffic,
     is_no_faster,
+    local_caller_counts,
     local_callers_fail_too,
     with_all_failures,
 )
@@ -118,6 +119,16 @@ class ShiftReview:
             if adds_errors:
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
+
+    def may_be_coincidence(self) -> bool:
+        """Return whether errors that seem to follow a first shift could be the receivers' own failure.
+
+        Only their local callers can show the difference. Without those, a second shift must show it.
+        """
+        receivers = self._receivers_that_were_healthy
+        knows_callers = any(signal.callers for signal in receivers)
+        local_attempts, _ = local_caller_counts(receivers)
+        return not self._impairment.undos and knows_callers and local_attempts < MIN_SAMPLE
 
     def is_follow_verdict_outdated(self) -> bool:
         """Return whether the errors that seemed to follow a shift have ended, or turn out to be shared."""

@@ -28,6 +28,7 @@ from gtm.health.shift_timing import (
     IMPROVING_CONFIRM_S,
     MARGINAL_CONFIRM_S,
     MIN_COMPARE_RATE,
+    PEER_RESTART_S,
     REMEMBER_S,
     REPORT_ROUND_S,
     SETTLE_S,
@@ -161,7 +162,9 @@ class _ImpairmentTransitions:
         if (blocker := review.reason_to_undo()) is None:
             return None
         wait_s = retry_wait_s(impairment.undos)
-        if blocker is not ShiftBlocker.PEERS_DEGRADED:
+        if blocker is ShiftBlocker.FOLLOWED and review.may_be_coincidence():
+            wait_s = retry_wait_s(1)
+        elif blocker is not ShiftBlocker.PEERS_DEGRADED:
             wait_s = max(wait_s, HARMFUL_RETRY_S)
         undone = replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
         return replace(undone, undos=impairment.undos + 1, retry_at=self._now + wait_s)
@@ -189,6 +192,8 @@ class _ImpairmentTransitions:
             )
             return self._confirm(replace(impairment, evidence=evidence)) if is_confirmed else impairment
         if impairment is not None and impairment.state is _State.SUSPECT:
+            if signal is not None and self._awaits_peer_sample(signal):
+                return impairment
             awaits_comparison = impairment.retry_at is not None and self._now < impairment.retry_at
             return self._enter(impairment, _State.BASELINE) if awaits_comparison else self._finish(impairment)
         if (
@@ -200,6 +205,12 @@ class _ImpairmentTransitions:
         if impairment is None or impairment.state is _State.BASELINE:
             return impairment if self._keeps_baseline else None
         return impairment if self._now - impairment.since < REMEMBER_S else self._forget(impairment)
+
+    def _awaits_peer_sample(self, signal: Signal) -> bool:
+        """Return whether a suspect looks normal only because its peers' sample has just restarted."""
+        peers = self._peer_signal
+        is_young = peers.attempts > 0 and peers.window_s < PEER_RESTART_S
+        return is_young and self._detector.exceeds(signal, peers.error_ratio, None, STRICT_Z) is not None
 
     def _finish(self, impairment: Impairment) -> Impairment | None:
         """Forget an impairment, unless the cluster has been shifted."""

@@ -10,6 +10,8 @@ from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker
 
 CONFIRM_S, CONFIRM_REQUESTS, MAX_CONFIRM_S = 10.0, 150, 600.0
 """A suspect must stay one until its peers have had the time and the requests to report the same problem."""
+PEER_RESTART_S = 30.0
+"""A peer's sample of less than this time may be too small for a comparison, and clears no suspect by that."""
 REPORT_ROUND_S = 6.0
 """Every busy cluster reports a change within this time. Until then, a difference may be an old report."""
 IMPROVING_CONFIRM_S = CONFIRM_S + 2 * REPORT_ROUND_S
@@ -38,7 +40,7 @@ REMEMBER_S = 1800.0
 """How long a healthy cluster's relapses are remembered."""
 MAX_DOUBLINGS = 5
 """Each relapse doubles `HEALTHY_S` and `UNSURE_S`, up to this many times."""
-COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 2.0
+COMPARE_PERCENT, COMPARE_S, MIN_COMPARE_RATE = 80, 60.0, 1.5
 """The share that a cluster keeps during a comparison, its longest duration, and the requests/s it needs."""
 
 

@@ -49,9 +49,8 @@ def corrected_trickle(
     if evidence.symptom is Symptom.ERRORS and min_error_ratio > 2 * evidence.error_ratio:
         evidence, excess_factor = replace(evidence, error_ratio=min_error_ratio), WORSENED_EXCESS_FACTOR
     needed_rps = _needed_rps(context, evidence)
-    useful_rps = min(needed_rps, USEFUL_TRICKLE_RATE)
-    if round(max(planned_rps, measured_rps) / useful_rps, 2) < 1:
-        raised = math.ceil(trickle * min(2.0, math.sqrt(useful_rps / planned_rps)))
+    if round(max(planned_rps, measured_rps) / needed_rps, 2) < 1:
+        raised = math.ceil(trickle * min(2.0, math.sqrt(needed_rps / planned_rps)))
         return max(trickle, min(MAX_TRICKLE, raised))
     # While all other clusters are out or ramping, the excess is their traffic, and no percentage moves it.
     may_lower = is_still_impaired and context.has_ready_receiver(cluster_name)

@@ -94,17 +94,18 @@ def _sample_grew(stored: Signal, current: Signal) -> bool:
     """
     if current.window_s <= stored.window_s:
         return False
-    if stored.window_s < _FIRST_INTERVAL_S or is_failing(current.errors, current.attempts):
+    if stored.window_s < _FIRST_INTERVAL_S or _fails_or_hangs(current):
         return current.attempts >= 1.5 * stored.attempts
     return stored.attempts < _MANY_ATTEMPTS and current.attempts >= 2 * stored.attempts
 
 
 def _failure_began(stored: Signal, current: Signal) -> bool:
     """Return whether failures have passed the alert level. At a low rate, significance comes much later."""
-    was_failing, fails = (
-        is_failing(max(signal.errors, signal.hung), signal.attempts) for signal in (stored, current)
-    )
-    return fails and not was_failing
+    return _fails_or_hangs(current) and not _fails_or_hangs(stored)
+
+
+def _fails_or_hangs(signal: Signal) -> bool:
+    return is_failing(max(signal.errors, signal.hung), signal.attempts)
 
 
 def _failure_became_clear(stored: Signal, current: Signal) -> bool:

@@ -1,0 +1,107 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Gray failures that the simulator once handled wrongly, because few requests gave small samples."""
+
+import pytest
+
+from tests.simulation.properties import violations
+from tests.simulation.run import simulate
+from tests.simulation.scenario import Incident, Scenario, Site
+
+SCENARIOS = {
+    "the only other cluster fails briefly just after a shift, and all callers are public": Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("5xx", 80, 300, "c1"), Incident("5xx", 96, 6, "c2")),
+        public_share=1.0,
+        gray_action="shift",
+    ),
+    "an outage of the receiver leaves a mild failure with too small a trickle": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=10), Site(name="c2", region="us", latency_ms=10)),
+        incidents=(
+            Incident(kind="one-url", start_s=99, duration_s=300, cluster="c1", fraction=0.1),
+            Incident(kind="fast-4xx", start_s=226, duration_s=6, cluster="c2", fraction=0.33),
+            Incident(kind="dead", start_s=230, duration_s=20, cluster="c2"),
+        ),
+        strategy="istioLocality",
+        rate=99.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        declares_capacity=True,
+        partial_family="answer",
+        bake_s=60,
+        seed=600006272,
+    ),
+    "a primary's measured rate is just below 2 requests per second": Scenario(
+        sites=(Site(name="c1", region="eu"), Site(name="c2", region="us")),
+        incidents=(
+            Incident(kind="5xx", start_s=90, duration_s=300, cluster="c1"),
+            Incident(kind="all-down", start_s=147, duration_s=20),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=2.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        declares_capacity=True,
+        bake_s=60,
+        seed=610003630,
+    ),
+    "a peer's sample restarts while a suspect waits": Scenario(
+        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="eu", ipv6=True)),
+        incidents=(
+            Incident(kind="5xx", start_s=75, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=128, duration_s=180, cluster="c2"),
+        ),
+        rate=10.0,
+        public_share=0.5,
+        gray_action="shift",
+        failback="manual",
+        ttl_s=(5, 10),
+        partial_family="answer",
+        bake_s=60,
+        seed=610007117,
+    ),
+    "a standby fails briefly just after a shift": Scenario(
+        sites=(
+            Site(name="c1", region="eu", ipv6=True),
+            Site(name="c2", region="eu", ipv6=True),
+            Site(name="c3", region="eu", ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="5xx", start_s=96, duration_s=300, cluster="c1"),
+            Incident(kind="5xx", start_s=108, duration_s=6, cluster="c2"),
+        ),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=12.0,
+        public_share=1.0,
+        gray_action="shift",
+        failback="manual",
+        ramp=(0.25, 2),
+        declares_capacity=True,
+        partial_family="answer",
+        seed=610011214,
+    ),
+    "a third of the requests hang in a quiet cluster": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=400, ipv6=True),
+            Site(name="c2", region="eu", latency_ms=400),
+        ),
+        incidents=(
+            Incident(kind="hang", start_s=70, duration_s=180, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=183, duration_s=180, cluster="c2", slowdown=6),
+        ),
+        rate=12.0,
+        background_errors=0.001,
+        gray_action="shift",
+        seed=610014098,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_no_property_is_violated(name):
+    assert violations(simulate(SCENARIOS[name])) == []
