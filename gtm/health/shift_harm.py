@@ -38,16 +38,19 @@ def client_error_outliers(
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
     A cluster in `ongoing_4xx_outliers` needs no new proof, because any change of the traffic briefly shortens
-    the samples.
+    the samples. It remains one until its sample has no 4xx, or clearly too few.
     """
     for name, cluster_signal in signal_by_cluster.items():
-        if cluster_signal.client_error_ratio <= FAR_MORE:
+        ratio = cluster_signal.client_error_ratio
+        if name in ongoing_4xx_outliers and ratio:
+            ratio = wilson_interval(cluster_signal.client_errors, cluster_signal.attempts, LENIENT_Z)[1]
+        if ratio <= FAR_MORE:
             continue
         peer_signal = pool_signals(
             signal for cluster, signal in signal_by_cluster.items() if cluster != name and signal.by_outcome
         )
         if name in ongoing_4xx_outliers:
-            is_outlier = cluster_signal.client_error_ratio > peer_signal.client_error_ratio + FAR_MORE / 2
+            is_outlier = ratio > peer_signal.client_error_ratio + FAR_MORE / 2
         else:
             has_sample = cluster_signal.attempts >= detector.settings.min_requests
             is_outlier = has_sample and _has_far_more_client_errors(detector, cluster_signal, peer_signal)

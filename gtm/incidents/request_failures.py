@@ -100,16 +100,19 @@ def _loses_requests(world: World, service_name: str, cluster: str, impairment: I
 
 def client_error_incidents(world: World, previous_incidents: Collection[Incident] = ()) -> Iterator[Incident]:
     """Yield an incident for each service and cluster that answers far more 4xx than the other clusters."""
-    ongoing = {incident.id for incident in previous_incidents}
+    ongoing = {incident.id for incident in previous_incidents if incident.kind == "client-errors"}
     for key, service in world.global_services().items():
-        samples = world.signals.get(key, {}).values()
-        if not any(sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples):
+        samples = world.signals.get(key, {})
+        known = [cluster for cluster in samples if ongoing and f"client-errors/{key}/{cluster}" in ongoing]
+        has_many = any(
+            sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples.values()
+        )
+        if not (has_many or known):
             continue
         detector = detector_of(service.spec)
         if detector.settings.action == "ignore":
             continue
         signals = world.current_signals(key)
-        known = [cluster for cluster in signals if f"client-errors/{key}/{cluster}" in ongoing]
         for cluster, peers in client_error_outliers(detector, signals, known):
             signal = signals[cluster]
             yield Incident(

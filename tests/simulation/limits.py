@@ -21,6 +21,8 @@ LASTING_S = 10
 """A late reaction is a violation once it has lasted this long."""
 STANDBY_TRIAL_S = 5
 """Never worse: the time for one report from an idle cluster that has just got its first requests."""
+UNANSWERED_S = 4
+"""A gateway counts a hung request after this time."""
 SECOND_UNDO_WAIT_S = 40
 OVERLOAD_WINDOW_S, OVERLOAD_WAIT_S = 60, 600
 """Helps: a receiver that turns slow and failing this soon after a shift may delay the next one this long."""

@@ -40,7 +40,7 @@ def never_worse(run):
                 continue
             if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s) or _only_obeys(tick):
                 continue
-            if _only_caches_differ(scenario, tick, now_s):
+            if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, now_s):
                 continue
             worse_s.append(now_s)
         excess += difference
@@ -60,6 +60,15 @@ def _only_caches_differ(scenario, tick, now_s):
         edit.end_s <= now_s < edit.end_s + limits.cache_s(scenario)
         for edit in scenario.incidents_of({"forbid"})
     )
+
+
+def _only_alerts(scenario, now_s):
+    """Return whether an outage moves traffic while the settings let gtm only report a gray failure."""
+    outages, gray_failures = (
+        {fault.cluster for fault in scenario.incidents_of(kinds) if fault.is_active(now_s)}
+        for kinds in (OUTAGES, GRAY_FAILURES)
+    )
+    return scenario.gray_action == "alert" and bool(outages) and bool(gray_failures - outages)
 
 
 def _only_forwards(scenario, tick):
@@ -97,7 +106,8 @@ def _standby_trials(run):
             continue
         for now_s, tick in enumerate(run.ticks[fault.start_s : fault.end_s], start=fault.start_s):
             if tick.gtm.load[fault.cluster] and tick.gtm.failed > tick.frozen.failed + 1e-6:
-                yield from range(now_s, now_s + limits.STANDBY_TRIAL_S)
+                hidden_s = limits.UNANSWERED_S if fault.kind == "hang" else 0
+                yield from range(now_s, now_s + hidden_s + limits.STANDBY_TRIAL_S)
                 break
 
 

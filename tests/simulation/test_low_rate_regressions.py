@@ -99,6 +99,25 @@ SCENARIOS = {
         gray_action="shift",
         seed=610014098,
     ),
+    "a slowdown restarts the small sample of a cluster that answers 4xx": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=0.533, weight=2),
+            Site(name="c2", region="us", capacity=1.067, weight=4),
+        ),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=72, duration_s=180, cluster="c1", fraction=0.5),
+            Incident(kind="managers-lost", start_s=129, duration_s=12),
+            Incident(kind="slow", start_s=224, duration_s=12, cluster="c1"),
+        ),
+        strategy="weighted",
+        rate=10.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        failback=60,
+        ramp=(0.25, 2),
+        seed=610025524,
+    ),
 }
 
 
