@@ -102,7 +102,7 @@ def client_error_incidents(world: World, previous_incidents: Collection[Incident
     """Yield an incident for each service and cluster that answers far more 4xx than the other clusters."""
     ongoing = {incident.id for incident in previous_incidents if incident.kind == "client-errors"}
     for key, service in world.global_services().items():
-        samples = world.signals.get(key, {})
+        samples: Mapping[str, Signal] = world.signals.get(key, {})
         known = [cluster for cluster in samples if ongoing and f"client-errors/{key}/{cluster}" in ongoing]
         has_many = any(
             sum(sample.statuses.values()) > FAR_MORE * sample.attempts for sample in samples.values()
