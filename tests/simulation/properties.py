@@ -176,8 +176,8 @@ def helps(run):
         return
     for now_s, tick in enumerate(run.ticks):
         faults = _faults_to_avoid(run, now_s)
-        # A cluster that an operator has taken out gets no requests, so gtm must see its fault again.
-        removed = tick.conditions.drained | tick.conditions.forbidden
+        # A cluster that has been taken out gets no requests, so gtm must see its fault again.
+        removed = tick.conditions.drained | tick.conditions.forbidden | _out_after_outage(run, faults, now_s)
         situation = faults, removed.intersection(fault.cluster for fault in faults)
         if situation != previous:
             previous, since_s, late_s = situation, now_s, 0
@@ -194,6 +194,14 @@ def helps(run):
         if late_s >= limits.LASTING_S:
             rates = f"{remaining:.1f} {what} requests/s (frozen {avoidable:.1f}, margin {margin:.1f})"
             yield now_s, f"{rates}, {now_s - since_s} s after a move became possible"
+
+
+def _out_after_outage(run, faults, now_s):
+    """Return the clusters with a gray failure that have had no requests since an outage of their own."""
+    impaired = {fault.cluster for fault in faults if fault.kind in GRAY_FAILURES}
+    outages = run.scenario.incidents_of(OUTAGES) if impaired else ()
+    failed = impaired.intersection(outage.cluster for outage in outages if outage.start_s <= now_s)
+    return {cluster for cluster in failed if not run.ticks[now_s].gtm.load[cluster]}
 
 
 def _retry_s(run, faults, now_s):
