@@ -2,7 +2,7 @@
 """Keeps a cluster's usual latency in its `baseline` record. Pure.
 
 A cluster is slow only if it is also slower than its own past. The record is written when the cluster first
-has a sample, and again if the agent corrects that first figure. Later it is written only when the latency
+has a sample, and again if the agent lowers that first figure. Later it is written only when the latency
 halves or doubles, so a healthy fleet causes almost no writes.
 """
 
@@ -71,9 +71,7 @@ def next_baseline(
     if _DRIFT * latency_ms < max(usual_ms, evidence.latency_ms or 0.0):
         return _with_new_baseline(impairment, min(usual_ms, latency_ms), now)
     agent_ms = signal.usual_latency_ms or usual_ms
-    is_correction = not _are_within(_MIN_CORRECTION, agent_ms, usual_ms) and _are_within(
-        _DRIFT, agent_ms, usual_ms, latency_ms
-    )
+    is_correction = _MIN_CORRECTION * agent_ms < usual_ms and latency_ms < _DRIFT * agent_ms
     if is_correction and now - impairment.since < ADOPT_S:
         return _with_new_baseline(impairment, agent_ms, now)
     if impairment.unsure_since is None:
@@ -85,10 +83,6 @@ def next_baseline(
         if now - impairment.unsure_since >= ADOPT_S
         else impairment
     )
-
-
-def _are_within(factor: float, *latencies_ms: float) -> bool:
-    return max(latencies_ms) <= factor * min(latencies_ms)
 
 
 def _with_new_baseline(impairment: Impairment, cluster_p90_ms: float, now: float) -> Impairment:

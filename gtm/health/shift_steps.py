@@ -13,7 +13,15 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import MIN_SAMPLE, NO_TRAFFIC, QUANTILE, STRICT_Z, TrafficHealth, evidence_of
+from gtm.health.gray_failure import (
+    CLEAR_BELOW,
+    MIN_SAMPLE,
+    NO_TRAFFIC,
+    QUANTILE,
+    STRICT_Z,
+    TrafficHealth,
+    evidence_of,
+)
 from gtm.health.latency_baseline import baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
@@ -106,8 +114,9 @@ class _ImpairmentTransitions:
     def _symptom(self, signal: Signal) -> Symptom | None:
         """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
         detector = self._detector
-        if detector.cluster_baseline_p90_ms is not None:
-            slowdown = shared_slowdown(self._context.signal_by_cluster, self._peer_impairments)
+        slowdown = shared_slowdown(self._context.signal_by_cluster, self._peer_impairments)
+        # A smaller slowdown takes no cluster to its limit, and may be an error in a peer's baseline.
+        if detector.cluster_baseline_p90_ms is not None and slowdown > CLEAR_BELOW * self._settings.factor:
             detector = dataclasses.replace(
                 detector, cluster_baseline_p90_ms=detector.cluster_baseline_p90_ms * slowdown
             )
@@ -209,7 +218,7 @@ class _ImpairmentTransitions:
     def _awaits_peer_sample(self, signal: Signal) -> bool:
         """Return whether a suspect looks normal only because its peers' sample has just restarted."""
         peers = self._peer_signal
-        is_young = peers.attempts > 0 and peers.window_s < PEER_RESTART_S
+        is_young = peers.by_outcome and peers.window_s < PEER_RESTART_S
         return is_young and self._detector.exceeds(signal, peers.error_ratio, None, STRICT_Z) is not None
 
     def _finish(self, impairment: Impairment) -> Impairment | None:

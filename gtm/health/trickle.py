@@ -12,7 +12,7 @@ from gtm.model.impairment import Impairment, ImpairmentEvidence, Symptom
 MIN_TRICKLE_RATE, MAX_TRICKLE = 0.5, 50
 """The trickle is raised to this many requests/s, but not above this percentage."""
 USEFUL_TRICKLE_RATE = 1.0
-"""Up to this many requests/s, gtm makes up for routes that reduce a trickle further."""
+"""A trickle needs no more requests/s than this, unless the failure is mild."""
 TRICKLE_ERROR_RATE, MAX_MILD_TRICKLE = 0.27, 0.33
 """The end of a failure shows once about 10 errors are missing. The trickle of a mild failure is therefore
 raised to this many errors/s, but not above both this fraction and `USEFUL_TRICKLE_RATE`."""
@@ -51,7 +51,8 @@ def corrected_trickle(
     needed_rps = _needed_rps(context, evidence)
     if round(max(planned_rps, measured_rps) / needed_rps, 2) < 1:
         raised = math.ceil(trickle * min(2.0, math.sqrt(needed_rps / planned_rps)))
-        return max(trickle, min(MAX_TRICKLE, raised))
+        is_useful = max(planned_rps, measured_rps) >= USEFUL_TRICKLE_RATE
+        return max(trickle, min(round(100 * MAX_MILD_TRICKLE) if is_useful else MAX_TRICKLE, raised))
     # While all other clusters are out or ramping, the excess is their traffic, and no percentage moves it.
     may_lower = is_still_impaired and context.has_ready_receiver(cluster_name)
     if may_lower and min(planned_rps, measured_rps) > excess_factor * needed_rps:

@@ -40,7 +40,7 @@ def never_worse(run):
                 continue
             if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s) or _only_obeys(tick):
                 continue
-            if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, now_s):
+            if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, tick, now_s):
                 continue
             worse_s.append(now_s)
         excess += difference
@@ -62,13 +62,14 @@ def _only_caches_differ(scenario, tick, now_s):
     )
 
 
-def _only_alerts(scenario, now_s):
-    """Return whether an outage moves traffic while the settings let gtm only report a gray failure."""
+def _only_alerts(scenario, tick, now_s):
+    """Return whether an outage moves traffic to a cluster whose gray failure gtm may only report."""
     outages, gray_failures = (
         {fault.cluster for fault in scenario.incidents_of(kinds) if fault.is_active(now_s)}
         for kinds in (OUTAGES, GRAY_FAILURES)
     )
-    return scenario.gray_action == "alert" and bool(outages) and bool(gray_failures - outages)
+    has_moved = any(tick.gtm.load[name] > tick.frozen.load[name] for name in gray_failures - outages)
+    return scenario.gray_action == "alert" and bool(outages) and has_moved
 
 
 def _only_forwards(scenario, tick):

@@ -10,7 +10,7 @@ from gtm.model.signals import latency_quantile_ms
 
 _QUANTILE = 0.9
 _MIN_ATTEMPTS, _RELIABLE_ATTEMPTS = 20, 100
-"""The first figure can come from a few attempts, so the first sample of the larger size corrects it."""
+"""The first figure can come from a few attempts, so the first sample of the larger size may lower it."""
 _CHANGE_FACTOR = 2.0
 ADOPT_S = 1800.0
 """A higher latency becomes the usual one after this long."""
@@ -35,7 +35,7 @@ class UsualLatency:
         is_slower = current_ms > _CHANGE_FACTOR * usual_ms
         self._slower_for_s = self._slower_for_s + interval_s if is_slower else 0.0
         is_faster = _CHANGE_FACTOR * current_ms < usual_ms
-        is_correction = not (self._is_reliable or is_slower)
+        is_correction = not self._is_reliable and current_ms < usual_ms
         self._is_reliable |= sum(window_histogram) >= _RELIABLE_ATTEMPTS
         is_adopted = is_faster or (is_correction and self._is_reliable) or self._slower_for_s >= ADOPT_S
         self.latency_ms = current_ms if is_adopted else usual_ms
