@@ -124,3 +124,18 @@ SCENARIOS = {
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_property_is_violated(name):
     assert violations(simulate(SCENARIOS[name])) == []
+
+
+def test_a_mild_slowdown_just_after_the_start_does_not_hide_a_severe_one():
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(
+            Incident("slow", 35, 265, "c1", slowdown=1.7),
+            Incident("slow", 300, 300, "c1", slowdown=5),
+        ),
+        strategy="weighted",
+        rate=2.5,
+        gray_action="shift",
+        seed=7,
+    )
+    assert simulate(scenario).ticks[590].gtm.load["c1"] < 0.7
