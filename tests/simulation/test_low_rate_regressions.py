@@ -118,6 +118,20 @@ SCENARIOS = {
         ramp=(0.25, 2),
         seed=610025524,
     ),
+    "a small sample misses the requests that hang": Scenario(
+        sites=(Site(name="c1", region="eu", latency_ms=150), Site(name="c2", region="eu", latency_ms=150)),
+        incidents=(
+            Incident(kind="hang", start_s=88, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="dead", start_s=190, duration_s=20, cluster="c2"),
+        ),
+        rate=44.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        bake_s=60,
+        seed=660002245,
+    ),
 }
 
 
