@@ -36,6 +36,7 @@ from gtm.cli.output import (
     resolve_identity_dir,
     show,
 )
+from gtm.cli.prompt import ask
 from gtm.cli.terminal import TextConsole
 from gtm.cli.watch import Row
 from gtm.drill.probes import NoLabFaultInjector, RunnerFaultInjector, TrafficGenerator
@@ -136,15 +137,14 @@ def _confirm_drill(forecast: Row) -> None:
     if not sys.stdin.isatty():
         raise ConfigError(["--yes: is required when standard input is not a terminal"])
     expected_text = ", ".join(forecast["clusters"]) or "yes"
-    # asyncio would handle Ctrl-C only after the prompt is answered.
-    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    answer = ""
     try:
-        if typer.prompt(f"Type {expected_text} to begin", err=True).strip() != expected_text:
-            fail(EXIT_REFUSED, "the drill was not started")
+        while not answer:
+            answer = ask(f"Type {expected_text} to begin", err=True)
     except typer.Abort:
         fail(EXIT_INTERRUPTED, "the drill was not started")
-    finally:
-        signal.signal(signal.SIGINT, previous_handler)
+    if answer != expected_text:
+        fail(EXIT_REFUSED, "the drill was not started")
 
 
 async def _lab_faults_and_traffic(

@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import emit
+from gtm.cli.prompt import ask_yes_or_no
 from gtm.model.errors import ConfigError, GtmError
 
 DEFAULT_FLEET_FILE = Path("fleet.yaml")
@@ -25,5 +26,5 @@ def confirm(question: str, assume_yes: bool) -> None:
         return
     if not sys.stdin.isatty():
         raise ConfigError([f"{question} Pass --yes to confirm. Nothing was changed."])
-    if not typer.confirm(question):
+    if not ask_yes_or_no(question):
         raise GtmError("Nothing was changed.")
