@@ -28,6 +28,7 @@ class AddressState:
     failure_streak_started_at: MonotonicTime = 0.0
     """When the current streak of failures began."""
     last_failed_at: MonotonicTime = float("-inf")
+    passes_since_failure: int = 0
 
     def confirm(self, *, healthy: bool) -> None:
         self.confirmed_healthy = healthy
@@ -64,7 +65,9 @@ def apply_group_result(
     if state.health.local_error:
         state.health = state.health._replace(local_error="")
     if failure_reason is None:
+        state.passes_since_failure += 1
         return _apply_pass(state, thresholds.rise, failure_group_states)
+    state.passes_since_failure = 0
     state.latest_failure_reason, state.last_failed_at = failure_reason, now
     if state.confirmed_healthy is False:
         state.confirm(healthy=False)
@@ -83,13 +86,15 @@ def apply_group_result(
         for address in (state, *others):
             address.confirm(healthy=False)
         return others
-    all_are_failing = all(
-        other.contrary_streak or other.last_failed_at >= state.failure_streak_started_at for other in others
-    )
-    # One more check shows whether the others fail too, or whether a shared failure has already ended.
-    if not all_are_failing or state.contrary_streak > thresholds.fall:
+    fails_alone = any(_has_kept_passing(other, state.failure_streak_started_at) for other in others)
+    if fails_alone or state.contrary_streak >= 2 * thresholds.fall:
         state.confirm(healthy=False)
     return []
+
+
+def _has_kept_passing(state: AddressState, since: MonotonicTime) -> bool:
+    """A single pass after a failure may only have fallen between two bursts of a shared failure."""
+    return not state.contrary_streak and (state.last_failed_at < since or state.passes_since_failure > 1)
 
 
 def _apply_pass(

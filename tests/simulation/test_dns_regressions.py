@@ -45,6 +45,29 @@ SCENARIOS = {
         ramp=(0.25, 2),
         seed=100939,
     ),
+    "the checker's network fails in two short bursts": Scenario(
+        sites=(
+            Site(name="c1", region="eu"),
+            Site(name="c2", region="eu"),
+            Site(name="c3", region="eu"),
+            Site(name="c4", region="eu"),
+        ),
+        incidents=(
+            Incident(kind="checker-network", start_s=74, duration_s=6),
+            Incident(kind="checker-network", start_s=81, duration_s=6),
+        ),
+        mode="standalone",
+        strategy="failover",
+        order=("c1", "c2", "c3", "c4"),
+        rate=300.0,
+        public_share=1.0,
+        background_errors=0.005,
+        failback="manual",
+        check_interval_s=2,
+        partial_family="answer",
+        residency=(("eu", ("eu",)),),
+        seed=660001537,
+    ),
 }
 
 

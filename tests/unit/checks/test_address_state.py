@@ -31,8 +31,16 @@ def test_an_outage_that_reaches_fall_for_only_one_address_changes_nothing():
     assert set(history("ABABAba")) == set(history("ABAbAba")) == {"ab"}
 
 
-def test_another_failing_address_delays_a_removal_by_one_check_at_most():
-    assert history("ABAbABA")[-3:] == ["ab", "ab", "b"]
+def test_a_single_pass_between_two_bursts_of_failures_removes_no_address():
+    assert set(history("ABAbABABab")) == {"ab"}
+
+
+def test_an_address_leaves_once_another_has_passed_twice_again():
+    assert history("ABAbAbA")[-3:] == ["ab", "ab", "b"]
+
+
+def test_an_unreliable_address_at_most_doubles_the_checks_until_a_removal():
+    assert history("ABAbABAbABA")[-3:] == ["ab", "ab", "b"]
 
 
 def test_an_address_that_has_not_passed_stays_down():
