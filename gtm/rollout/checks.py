@@ -111,7 +111,7 @@ def _check_client_errors(
     if new_ratio - old_ratio <= limits.max_success_rate_drop + 1e-9:
         return None
     message = (
-        f"{new_ratio * 100:.1f} % of {new_version_sample.requests} requests got a 4xx or failed, "
+        f"a 4xx or an error for {new_ratio * 100:.1f} % of {new_version_sample.requests} requests, "
         f"against {old_ratio * 100:.1f} %"
     )
     return _regression(message, new_bad, new_version_sample.requests, old_bad, old_version_sample.requests)
