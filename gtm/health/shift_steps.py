@@ -17,7 +17,6 @@ from gtm.health.gray_failure import (
     CLEAR_BELOW,
     MIN_SAMPLE,
     NO_TRAFFIC,
-    QUANTILE,
     STRICT_Z,
     TrafficHealth,
     evidence_of,
@@ -29,13 +28,11 @@ from gtm.health.shift_review import ShiftReview
 from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     COMPARE_RETRY_S,
-    COMPARE_S,
     CONFIRM_S,
     HARMFUL_RETRY_S,
     HEALTHY_S,
     IMPROVING_CONFIRM_S,
     MARGINAL_CONFIRM_S,
-    MIN_COMPARE_RATE,
     PEER_RESTART_S,
     REMEMBER_S,
     REPORT_ROUND_S,
@@ -49,6 +46,7 @@ from gtm.health.shift_timing import (
     damped_wait_s,
     retry_wait_s,
 )
+from gtm.health.standby_comparison import StandbyComparison
 from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle, percent_kept_in_retry
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
@@ -110,6 +108,10 @@ class _ImpairmentTransitions:
     @cached_property
     def _peer_signal(self) -> Signal:
         return self._context.detector.peers_of(self._cluster, self._context.signal_by_cluster)
+
+    @cached_property
+    def _standbys(self) -> StandbyComparison:
+        return StandbyComparison(self._context, self._cluster, self._detector, self._peer_signal)
 
     def _symptom(self, signal: Signal) -> Symptom | None:
         """Return how the cluster is worse than its peers. A slowdown that they share does not count."""
@@ -207,7 +209,7 @@ class _ImpairmentTransitions:
             return self._enter(impairment, _State.BASELINE) if awaits_comparison else self._finish(impairment)
         if (
             signal is not None
-            and self._are_peers_idle(signal)
+            and self._standbys.are_idle()
             and (comparison := self._start_comparison(impairment, signal))
         ):
             return comparison
@@ -279,20 +281,6 @@ class _ImpairmentTransitions:
         )
         return replace(impairment, percent=trickle, trickle=trickle)
 
-    def _are_peers_idle(self, signal: Signal) -> bool:
-        """Return whether the other clusters get too little traffic for a comparison, as standbys do."""
-        context = self._context
-        if self._settings.action != "shift" or self._cluster != context.busiest:
-            return False
-        others = [name for name in context.clusters_in_rotation if name != self._cluster]
-        return (
-            bool(others)
-            and signal.requests_per_second
-            >= max(MIN_COMPARE_RATE, 100 * self._peer_signal.requests_per_second)
-            and self._peer_signal.attempts < self._settings.min_requests
-            and all(name in context.signal_by_cluster or context.is_idle_by_plan(name) for name in others)
-        )
-
     def _start_comparison(self, impairment: Impairment | None, signal: Signal) -> Impairment | None:
         """Return a record that sends some traffic to idle clusters, if this one is far worse than usual."""
         impairment = impairment or Impairment(state=_State.BASELINE)
@@ -324,8 +312,8 @@ class _ImpairmentTransitions:
         symptom = self._symptom(signal)
         symptom_since = self._now if impairment.unsure_since is None else impairment.unsure_since
         impairment = replace(impairment, unsure_since=None if symptom is None else symptom_since)
-        awaits_report = self._has_recovered_peer() and self._now - symptom_since < REPORT_ROUND_S
-        compared_s = waited_s - self._response_lag_s() if symptom is Symptom.ERRORS else waited_s
+        awaits_report = self._standbys.have_reported_recovery() and self._now - symptom_since < REPORT_ROUND_S
+        compared_s = waited_s - self._standbys.response_lag_s() if symptom is Symptom.ERRORS else waited_s
         if symptom is not None and not awaits_report and self._is_convincing(signal, symptom, compared_s):
             confirmed = self._confirm(
                 replace(impairment, evidence=evidence_of(signal, self._peer_signal, symptom))
@@ -335,9 +323,9 @@ class _ImpairmentTransitions:
             # An idle standby soon has no signal, so only a wait prevents the next comparison.
             undos = impairment.undos + 1
             return replace(confirmed, undos=undos, retry_at=self._now + retry_wait_s(undos))
-        is_useless = self._is_comparison_useless(impairment, signal, symptom)
-        is_needed = not is_useless and not self._have_errors_ended(signal, impairment)
-        has_time = waited_s < self._comparison_limit_s(signal, symptom)
+        is_useless = self._standbys.are_no_better(symptom, self._review(impairment))
+        is_needed = not is_useless and not self._standbys.have_errors_ended(impairment)
+        has_time = waited_s < self._standbys.time_limit_s(symptom)
         if has_time and is_needed and self._review(impairment).reason_to_stop() is None:
             # A failing standby reports at once, but a healthy one can take long to report a few requests.
             has_passed = self._peer_signal.attempts >= MIN_SAMPLE or waited_s >= CONFIRM_S
@@ -351,45 +339,6 @@ class _ImpairmentTransitions:
         has_retry = 0 <= impairment.undos < len(COMPARE_RETRY_S)
         retry_at = self._now + COMPARE_RETRY_S[impairment.undos] if has_retry else None
         return replace(ended, undos=impairment.undos + 1, retry_at=retry_at)
-
-    def _is_comparison_useless(self, impairment: Impairment, signal: Signal, symptom: Symptom | None) -> bool:
-        """Return whether the idle clusters are worse than this one, or fail and are no better."""
-        peers = with_all_failures(self._detector, self._peer_signal, signal)
-        # A small sample is enough if it would still fail with only successes added.
-        peers = replace(peers, attempts=max(MIN_SAMPLE, peers.attempts))
-        peers_fail = self._detector.exceeds(peers, 0.0, None, STRICT_Z) is not None
-        if symptom is None:
-            return peers_fail or self._review(impairment).reason_to_undo() is not None
-        return peers_fail and fails_more(self._detector, self._peer_signal, signal)
-
-    def _comparison_limit_s(self, signal: Signal, symptom: Symptom | None) -> float:
-        """Return how long a comparison may last. A mild failure needs larger samples than a severe one."""
-        peers, error_limit = self._peer_signal, self._settings.error_rate
-        are_peers_healthy = peers.attempts >= MIN_SAMPLE and peers.error_ratio < error_limit / 2
-        fails_alone = are_peers_healthy and signal.error_ratio > error_limit
-        are_peers_better = (symptom is not None or fails_alone) and not signal.errors_subsided
-        return COMPARE_S + MARGINAL_CONFIRM_S if are_peers_better else COMPARE_S
-
-    def _response_lag_s(self) -> float:
-        """Return how long a slow service still responds to requests from before a comparison."""
-        latency_ms = self._peer_signal.latency_ms(QUANTILE) or 0.0
-        return min(COMPARE_S / 2, 2 * (latency_ms // 1000))
-
-    def _has_recovered_peer(self) -> bool:
-        """Return whether a peer has reported a recovery, which this cluster may be about to report too."""
-        return any(
-            peer.after_recovery
-            for name, peer in self._context.signal_by_cluster.items()
-            if name != self._cluster
-        )
-
-    def _have_errors_ended(self, signal: Signal, comparison: Impairment) -> bool:
-        """Return whether more errors have gone than the comparison's own relief of an overload explains."""
-        is_clean = (
-            signal.attempts >= self._settings.min_requests and signal.error_ratio < self._settings.error_rate
-        )
-        evidence, relief = comparison.evidence, 1 - comparison.percent / 100
-        return is_clean and evidence.symptom is Symptom.ERRORS and evidence.error_ratio > relief
 
     def _shift(self, impairment: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""
@@ -424,7 +373,7 @@ class _ImpairmentTransitions:
             evidence = evidence_of(signal, self._peer_signal, symptom)
             trickle = initial_trickle(self._context, self._cluster, evidence)
             return self._step_down(replace(impairment, evidence=evidence, trickle=trickle))
-        if self._are_peers_idle(signal) and not signal.errors_subsided:
+        if self._standbys.are_idle() and not signal.errors_subsided:
             return self._enter_comparison(impairment, signal)
         return impairment
 

@@ -77,6 +77,16 @@ def gray_detection_s(scenario, load, peer_loads):
     return 3 * _REPORT_S + max(10, 150 / slowest) + 15 + trial_s
 
 
+def reaction_s(scenario, usual_load, faults):
+    """Return the time from the start of these faults until their traffic has moved."""
+    times = [detection_s(scenario)]
+    faulty = {fault.cluster for fault in faults}
+    peer_loads = [load for name, load in usual_load.items() if name not in faulty]
+    loads = [usual_load[fault.cluster] for fault in faults if fault.kind in GRAY_FAILURES]
+    times += [gray_detection_s(scenario, load, peer_loads) for load in loads]
+    return max(times) + cache_s(scenario)
+
+
 def gray_return_s(load, *, is_mild=False):
     """The time in which the trickle carries 50 requests, but at least 50 s, and the 30 s hold.
 
