@@ -16,6 +16,7 @@ from gtm.health.gray_failure import (
     MIN_SAMPLE,
     NO_TRAFFIC,
     QUANTILE,
+    STRICT_Z,
     added_error_rate,
     errors_followed,
     pool_signals,
@@ -45,6 +46,8 @@ QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
 BACKLOG_S = 30.0
 """After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
+_FAR_WORSE = 0.5
+"""Once this further share of its requests fails, a cluster may be worse than overloaded receivers."""
 
 
 def error_follow_window_s(impairment: Impairment) -> float:
@@ -58,6 +61,12 @@ def _may_have_been_undone_for_overload(impairment: Impairment) -> bool:
     was_brief = impairment.stepped_at - impairment.since < FOLLOW_S
     is_suspicious = impairment.blocker is ShiftBlocker.PEERS_DEGRADED and was_brief
     return impairment.undos > 0 and (impairment.blocker is ShiftBlocker.NO_CAPACITY or is_suspicious)
+
+
+def waits_after_overload(impairment: Impairment, now: float) -> bool:
+    """Return whether a cluster's last shift overloaded its receivers, and may not be repeated yet."""
+    is_waiting = impairment.retry_at is not None and now < impairment.retry_at
+    return is_waiting and impairment.blocker is ShiftBlocker.NO_CAPACITY
 
 
 class ShiftReview:
@@ -148,12 +157,13 @@ class ShiftReview:
         )
 
     def is_overload_verdict_outdated(self) -> bool:
-        """Return whether a cluster that was missing when this shift overloaded its receivers is back."""
-        impairment, context = self._impairment, self._context
-        is_waiting = impairment.retry_at is not None and context.now < impairment.retry_at
-        if impairment.blocker is not ShiftBlocker.NO_CAPACITY or not is_waiting:
+        """Return whether the failure is now far worse, or a cluster that was then missing is back."""
+        impairment, context, signal = self._impairment, self._context, self._signal
+        if not waits_after_overload(impairment, context.now):
             return False
-        return any(
+        error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
+        has_worsened = error_ratio > impairment.evidence.error_ratio + _FAR_WORSE
+        return has_worsened or any(
             context.last_return_of(name) > impairment.stepped_at
             for name in context.clusters_in_rotation
             if name != self._cluster

@@ -24,7 +24,7 @@ from gtm.health.gray_failure import (
 from gtm.health.latency_baseline import baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
-from gtm.health.shift_review import ShiftReview
+from gtm.health.shift_review import ShiftReview, waits_after_overload
 from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     COMPARE_RETRY_S,
@@ -66,13 +66,9 @@ def next_impairments(
         name: record for name, record in impairment_by_cluster.items() if name in context.clusters_in_rotation
     }
     for name, record in impairment_by_cluster.items():
-        # A cluster that leaves the rotation keeps only its usual latency.
         has_baseline = keeps_baselines and record.usual_latency_ms is not None
         if name not in next_by_cluster and name in context.all_clusters and has_baseline:
-            is_healthy = record.state is _State.BASELINE
-            next_by_cluster[name] = (
-                record if is_healthy else baseline_record(record.usual_latency_ms, context.now)
-            )
+            next_by_cluster[name] = _out_of_rotation(record, context.now)
     for name in sorted(names.intersection(context.clusters_in_rotation)):
         # Each cluster sees the steps of those before it, so two shifts never count on the same capacity.
         advanced = _ImpairmentTransitions(context, name, next_by_cluster).advance()
@@ -81,6 +77,18 @@ def next_impairments(
         else:
             next_by_cluster[name] = advanced
     return dict(sorted(next_by_cluster.items()))
+
+
+def _out_of_rotation(impairment: Impairment, now: float) -> Impairment:
+    """Keep only what an outage or a drain does not change: the usual latency, and the receivers' capacity."""
+    if impairment.state is _State.BASELINE:
+        return impairment
+    baseline = baseline_record(impairment.usual_latency_ms, now)
+    if not waits_after_overload(impairment, now):
+        return baseline
+    return replace(
+        baseline, blocker=impairment.blocker, stepped_at=impairment.stepped_at, retry_at=impairment.retry_at
+    )
 
 
 class _ImpairmentTransitions:
@@ -265,9 +273,13 @@ class _ImpairmentTransitions:
             self._enter(impairment, _State.IMPAIRED),
             trickle=initial_trickle(self._context, self._cluster, impairment.evidence),
             relapses=impairment.relapses + is_relapse,
-            blocker=None,
-            retry_at=None,
         )
+        if (
+            waits_after_overload(impairment, self._now)
+            and impairment.evidence.error_ratio < SEVERE_ERROR_RATIO
+        ):
+            return replace(impairment, percent=100)
+        impairment = replace(impairment, blocker=None, retry_at=None)
         blocker = self._review(impairment).reason_not_to_start()
         if blocker is not None:
             return replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)

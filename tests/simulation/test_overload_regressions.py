@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The wait after a shift has overloaded a cluster whose capacity is not declared."""
+
+import pytest
+
+from tests.simulation.run import simulate
+from tests.simulation.scenario import Incident, Scenario, Site
+
+
+def after_an_overload(later_incident):
+    """c1 turns slow, and c2 cannot carry its traffic. The first shift is undone by second 130."""
+    return simulate(
+        Scenario(
+            sites=(Site("c1", "eu", latency_ms=250, capacity=0.8), Site("c2", "us", capacity=0.8)),
+            incidents=(Incident("slow", 80, 300, "c1", slowdown=20), later_incident),
+            strategy="weighted",
+            rate=46,
+            gray_action="shift",
+        )
+    )
+
+
+@pytest.mark.parametrize("outage", [Incident("all-down", 176, 12), Incident("crash", 176, 6, "c1")])
+def test_an_outage_does_not_end_the_wait(outage):
+    ticks = after_an_overload(outage).ticks
+    assert sum(tick.gtm.failed for tick in ticks[:130]) > 0
+    assert sum(tick.gtm.failed for tick in ticks[215:]) == 0
+
+
+def test_the_wait_ends_when_the_slow_cluster_starts_to_fail_every_request():
+    tick = after_an_overload(Incident("fast-5xx", 180, 200, "c1")).ticks[260]
+    assert tick.gtm.failed < tick.frozen.failed / 2
