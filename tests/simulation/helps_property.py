@@ -20,7 +20,7 @@ def helps(run):
             previous, since_s, late_s = situation, now_s, 0
         if not faults:
             continue
-        reaction_s = limits.reaction_s(scenario, run.usual_load, faults)
+        reaction_s = limits.reaction_s(scenario, run.usual_load, faults) + _hang_s(scenario, faults, now_s)
         if now_s < since_s + reaction_s + _retry_s(run, faults, now_s):
             continue
         if faults[0].kind == "slow":
@@ -34,6 +34,18 @@ def helps(run):
         if late_s >= limits.LASTING_S:
             rates = f"{remaining:.1f} {what} requests/s (frozen {avoidable:.1f}, margin {margin:.1f})"
             yield now_s, f"{rates}, {now_s - since_s} s after a move became possible"
+
+
+def _hang_s(scenario, faults, now_s):
+    """Return how long requests must wait until a hang differs from another cluster's slowdown."""
+    hanging = {fault.cluster for fault in faults if fault.kind == "hang"}
+    latency_ms = {site.name: site.latency_ms for site in scenario.sites}
+    peers_ms = [
+        slow.slowdown * latency_ms[slow.cluster]
+        for slow in scenario.incidents_of({"slow", "cold-cache"})
+        if hanging and slow.is_active(now_s) and slow.cluster not in hanging
+    ]
+    return limits.HANG_FACTOR * max(peers_ms, default=0) / 1000
 
 
 def _out_after_outage(run, faults, now_s):

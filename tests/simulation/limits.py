@@ -34,6 +34,8 @@ MEASURABLE_RATE, MEASURABLE_FRACTION = 2, 0.2
 QUIET_RATE = 5
 HANG_MS = 15_000
 """Helps: responses that typically take this long look like hung requests."""
+HANG_FACTOR = 3
+"""Helps: a request hangs once it has waited this many times as long as a slow peer's typical response."""
 LOAD_GROWTH = 2.7
 """Without a declared capacity, a shift may multiply the load of the other clusters by at most this."""
 ALERT_SHARE, ALERT_S = 0.05, 60

@@ -21,6 +21,8 @@ def never_worse(run):
                 continue
             if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, tick, now_s):
                 continue
+            if _drains_blindly(scenario, now_s):
+                continue
             worse_s.append(now_s)
         excess += difference
     margin = limits.EXCESS_REQUESTS + limits.EXCESS_SHARE * scenario.rate * len(worse_s)
@@ -31,6 +33,19 @@ def never_worse(run):
 def _only_obeys(tick):
     """Return whether the policy forces these failures. Frozen routing may only obey an edit later."""
     return bool(tick.conditions.forbidden) and tick.gtm.failed <= tick.ideal_failed + 1e-6
+
+
+def _drains_blindly(scenario, now_s):
+    """Return whether an operator's drain moves clients to a cluster whose outage no checker could see."""
+    return scenario.mode == "standalone" and any(
+        loss.start_s <= outage.start_s
+        and loss.is_active(now_s)
+        and outage.is_active(now_s)
+        and drain.start_s <= now_s < drain.end_s + limits.cache_s(scenario)
+        for loss in scenario.incidents_of({"checker-network"})
+        for outage in scenario.incidents_of(OUTAGES)
+        for drain in scenario.incidents_of({"drain"})
+    )
 
 
 def _only_caches_differ(scenario, tick, now_s):
