@@ -13,6 +13,9 @@ from gtm.checks.target import AddressHealth
 from gtm.health.hysteresis import ProbeState, RiseFallThresholds, next_probe_state
 from gtm.model.ids import MonotonicTime
 
+_MAX_EXTRA_CHECKS = 2
+"""An address waits at most this many checks beyond `fall`, to see whether the others fail too."""
+
 
 @dataclass(slots=True, eq=False)
 class AddressState:
@@ -87,7 +90,7 @@ def apply_group_result(
             address.confirm(healthy=False)
         return others
     fails_alone = any(_has_kept_passing(other, state.failure_streak_started_at) for other in others)
-    if fails_alone or state.contrary_streak >= 2 * thresholds.fall:
+    if fails_alone or state.contrary_streak >= thresholds.fall + _MAX_EXTRA_CHECKS:
         state.confirm(healthy=False)
     return []
 

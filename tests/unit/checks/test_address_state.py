@@ -39,8 +39,8 @@ def test_an_address_leaves_once_another_has_passed_twice_again():
     assert history("ABAbAbA")[-3:] == ["ab", "ab", "b"]
 
 
-def test_an_unreliable_address_at_most_doubles_the_checks_until_a_removal():
-    assert history("ABAbABAbABA")[-3:] == ["ab", "ab", "b"]
+def test_an_unreliable_address_delays_a_removal_by_two_checks_at_most():
+    assert history("ABAbABAbA")[-3:] == ["ab", "ab", "b"]
 
 
 def test_an_address_that_has_not_passed_stays_down():
