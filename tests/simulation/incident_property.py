@@ -134,7 +134,7 @@ def _is_all_well(run, now_s):
     if failed > limits.ALERT_SHARE / 2 * scenario.rate or tick.rollout_phase not in {"", "succeeded"}:
         return False
     failures = [item for item in scenario.incidents if item.kind not in OPERATIONS and item.start_s <= now_s]
-    if (scenario.rollout and scenario.has_faulty_version) or _quiet_sample_has_overload(run, now_s):
+    if (scenario.rollout and scenario.has_faulty_version) or _sample_has_overload(run, now_s):
         return False
     quiet = run.ticks[max(0, now_s - limits.ALERT_S) : now_s + 1]
     is_quiet = all(
@@ -143,11 +143,12 @@ def _is_all_well(run, now_s):
     return is_quiet and (not failures or now_s >= run.heal_deadline_s() + limits.ALERT_S)
 
 
-def _quiet_sample_has_overload(run, now_s):
-    """Return whether a service has so few requests that its sample still covers an earlier overload."""
+def _sample_has_overload(run, now_s):
+    """Return whether the service's sample covers an overload, which a drain can cause without any fault."""
     scenario = run.scenario
-    return scenario.rate < limits.MEASURABLE_RATE and any(
+    sample_s = limits.LONGEST_SAMPLE_S if scenario.rate < limits.MEASURABLE_RATE else limits.ALERT_S
+    return any(
         tick.gtm.load[site.name] > site.capacity * scenario.rate
-        for tick in run.ticks[max(0, now_s - limits.LONGEST_SAMPLE_S) : now_s]
+        for tick in run.ticks[max(0, now_s - sample_s) : now_s]
         for site in scenario.sites
     )

@@ -101,9 +101,22 @@ def _standby_trials(run):
             continue
         for now_s, tick in enumerate(run.ticks[fault.start_s : fault.end_s], start=fault.start_s):
             if tick.gtm.load[fault.cluster] and tick.gtm.failed > tick.frozen.failed + 1e-6:
-                hidden_s = limits.UNANSWERED_S if fault.kind == "hang" else 0
+                hidden_s = _hidden_s(run.scenario, fault, now_s)
                 yield from range(now_s, now_s + hidden_s + limits.STANDBY_TRIAL_S)
                 break
+
+
+def _hidden_s(scenario, fault, now_s):
+    """Return the time until a gateway can count a failed request. A slow cluster sends its errors late."""
+    if fault.kind == "hang":
+        return limits.UNANSWERED_S
+    slowdowns = [
+        slow.slowdown
+        for slow in scenario.incidents_of({"slow", "slow-dependency"})
+        if slow.is_active(now_s) and slow.cluster in {"", fault.cluster} and fault.kind == "5xx"
+    ]
+    latency_ms = next(site.latency_ms for site in scenario.sites if site.name == fault.cluster)
+    return int(latency_ms * max(slowdowns, default=0) / 1000)
 
 
 def _capacity_trials(run):
