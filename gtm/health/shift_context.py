@@ -36,8 +36,8 @@ class ShiftContext:
     """The requests/s that the current routes send to a cluster's backends. Infinite if demand is unknown."""
     has_ready_receiver: Callable[[str], bool] = lambda _name: True
     """Whether a cluster has a receiver that no ramp or drain limits."""
-    last_return_of: Callable[[str], float] = lambda _name: -math.inf
-    """The plan time at which a cluster finished ramping up after an outage or a drain, if that was recent."""
+    has_whole_share: Callable[[str], bool] = lambda _name: True
+    """Whether a cluster is in rotation, and no ramp, drain or shift limits it."""
     all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 

@@ -163,11 +163,7 @@ class ShiftReview:
             return False
         error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
         has_worsened = error_ratio > impairment.evidence.error_ratio + _FAR_WORSE
-        return has_worsened or any(
-            context.last_return_of(name) > impairment.stepped_at
-            for name in context.clusters_in_rotation
-            if name != self._cluster
-        )
+        return has_worsened or any(map(context.has_whole_share, impairment.missing_receivers))
 
     def is_queueing(self) -> bool:
         """Return whether this cluster has become far slower than usual, as an overloaded one does."""

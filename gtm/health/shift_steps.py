@@ -87,7 +87,11 @@ def _out_of_rotation(impairment: Impairment, now: float) -> Impairment:
     if not waits_after_overload(impairment, now):
         return baseline
     return replace(
-        baseline, blocker=impairment.blocker, stepped_at=impairment.stepped_at, retry_at=impairment.retry_at
+        baseline,
+        blocker=impairment.blocker,
+        stepped_at=impairment.stepped_at,
+        retry_at=impairment.retry_at,
+        missing_receivers=impairment.missing_receivers,
     )
 
 
@@ -186,6 +190,10 @@ class _ImpairmentTransitions:
         elif blocker is not ShiftBlocker.PEERS_DEGRADED:
             wait_s = max(wait_s, HARMFUL_RETRY_S)
         undone = replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
+        if blocker is ShiftBlocker.NO_CAPACITY:
+            others = sorted(set(self._context.all_clusters) - {self._cluster})
+            missing = tuple(name for name in others if not self._context.has_whole_share(name))
+            undone = replace(undone, missing_receivers=missing)
         return replace(undone, undos=impairment.undos + 1, retry_at=self._now + wait_s)
 
     def _enter(self, impairment: Impairment, state: ImpairmentState) -> Impairment:

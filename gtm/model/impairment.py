@@ -120,6 +120,8 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     """Plan time from which an undone shift or comparison may be tried again, or null."""
     usual_latency_ms: float | None = None
     """The cluster's usual 90th percentile of latency, or null if it is unknown."""
+    missing_receivers: tuple[str, ...] = ()
+    """The other clusters that lacked their whole share when a shift last overloaded its receivers."""
 
     @property
     def is_confirmed(self) -> bool:

@@ -23,7 +23,7 @@ from gtm.model.plan import Route, SourceKind
 from gtm.model.signals import CallerClass, Signal
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
-from gtm.routing.eligibility import CandidateClusters, FallbackTier, recovery_ramp
+from gtm.routing.eligibility import CandidateClusters, FallbackTier
 from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import offered_load
 from gtm.routing.inputs.fleet import FleetInputs
@@ -85,7 +85,7 @@ def review_impairments(
         min_percent_for_share=view.min_percent_for_share,
         planned_rps_of=view.planned_rps,
         has_ready_receiver=view.has_ready_receiver,
-        last_return_of=view.last_return,
+        has_whole_share=lambda name: percent_by_cluster.get(name) == 100,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}
@@ -259,11 +259,6 @@ class _ServiceView:
 
     def has_ready_receiver(self, cluster_name: str) -> bool:
         return any(self.in_rotation_percents.get(name) == 100 for name in self.receivers(cluster_name))
-
-    def last_return(self, cluster_name: str) -> float:
-        keys = [key for key in self.service.ledger.returned if key.startswith(f"{cluster_name}/")]
-        ramps = filter(None, (recovery_ramp(self.service, key) for key in keys))
-        return max((ramp.ends_at for ramp in ramps if ramp.ends_at <= self.service.now), default=-math.inf)
 
     def min_percent_for_share(self, cluster_name: str, kept_request_fraction: float) -> int:
         """Return the lowest percentage that leaves a cluster with this fraction of its requests.

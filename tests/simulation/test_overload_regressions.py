@@ -27,6 +27,11 @@ def test_an_outage_does_not_end_the_wait(outage):
     assert sum(tick.gtm.failed for tick in ticks[215:]) == 0
 
 
+def test_the_return_of_a_receiver_that_failed_after_the_overload_does_not_end_the_wait():
+    ticks = after_an_overload(Incident("crash", 150, 6, "c2")).ticks
+    assert {round(tick.gtm.load["c1"]) for tick in ticks[220:380]} == {23}
+
+
 def test_the_wait_ends_when_the_slow_cluster_starts_to_fail_every_request():
     tick = after_an_overload(Incident("fast-5xx", 180, 200, "c1")).ticks[260]
     assert tick.gtm.failed < tick.frozen.failed / 2
