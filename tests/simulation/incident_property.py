@@ -47,7 +47,7 @@ def _is_measurable(run, now_s):
         )
         if rejections and any(outage.end_s == now_s for outage in scenario.incidents_of({"all-down"})):
             return False  # There were no 4xx responses during the outage, so their minute starts again.
-        if _slow_to_show_after_a_fault(scenario, now_s):
+        if _slow_to_show_after_a_fault(scenario, now_s) or _returns_with_a_fault(scenario, now_s):
             return False
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
@@ -65,6 +65,15 @@ def _slow_to_show_after_a_fault(scenario, now_s):
         starts.append((scenario.rollout.new, scenario.rollout.start_s))
     return any(start_s <= now_s < start_s + needed_s.get(kind, 0) for kind, start_s in starts) and any(
         fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES)
+    )
+
+
+def _returns_with_a_fault(scenario, now_s):
+    """Return whether a cluster with a gray failure is allowed again now. Only new requests can show it."""
+    return any(
+        edit.end_s == now_s and fault.cluster == edit.cluster and fault.is_active(now_s)
+        for edit in scenario.incidents_of({"forbid"})
+        for fault in scenario.incidents_of(GRAY_FAILURES)
     )
 
 

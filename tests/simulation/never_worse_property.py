@@ -135,8 +135,19 @@ def _capacity_trials(run):
                 continue
             since_s = since_s or now_s
             if tick.gtm.failed > tick.frozen.failed + 1e-6:
-                yield from range(since_s, since_s + limits.overload_reaction_s(scenario))
-                break
+                end_s = since_s + limits.overload_reaction_s(scenario)
+                blind_until_s = _blind_until_s(scenario, since_s, end_s)
+                if blind_until_s is None:
+                    yield from range(since_s, end_s)
+                    break
+                if now_s < blind_until_s + limits.overload_reaction_s(scenario):
+                    yield now_s
+
+
+def _blind_until_s(scenario, start_s, end_s):
+    """Return the end of the loss of an agent, the managers or etcd that hides this time from gtm, or None."""
+    losses = scenario.incidents_of({"agent-lost", "managers-lost", "etcd-lost"})
+    return max((loss.end_s for loss in losses if loss.start_s < end_s and start_s < loss.end_s), default=None)
 
 
 def _was_unforeseeable(run, now_s):
