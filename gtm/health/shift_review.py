@@ -125,7 +125,7 @@ class ShiftReview:
             may_follow = age_s < error_follow_window_s(impairment) and not local_callers_fail_too(receivers)
             if may_follow and errors_followed(receivers, impairment.evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
-            if adds_errors:
+            if adds_errors or (age_s < OVERLOAD_S and self._risks_unseen_overload()):
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 
@@ -291,6 +291,12 @@ class ShiftReview:
         )
         is_above_floor = pool_signals(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided
+
+    def _risks_unseen_overload(self) -> bool:
+        """Return whether this cluster is only slow, and no receiver can report an overload any more."""
+        receivers = self._context.receivers_of(self._cluster)
+        are_silent = bool(receivers) and all(map(self._context.is_silent, receivers))
+        return are_silent and not self._loses_requests(self._cluster, self._impairment)
 
     def _are_receivers_queueing(self) -> bool:
         latency_ms = pool_signals(self._receivers_that_were_healthy).latency_ms(QUANTILE) or 0.0

@@ -418,7 +418,7 @@ class _ImpairmentTransitions:
         if not self._has_waited(impairment, impairment.unsure_since, UNSURE_S):
             return impairment
         if impairment.percent >= 100:
-            return impairment if self._may_be_masked(impairment) else self._finish(impairment)
+            return self._finish_if_not_masked(impairment)
         if not self._context.may_fail_back(impairment):
             return impairment
         percent = min(100, 2 * impairment.percent)
@@ -427,16 +427,18 @@ class _ImpairmentTransitions:
             impairment, percent=percent, trickle=trickle, stepped_at=self._now, unsure_since=self._now
         )
 
-    def _may_be_masked(self, impairment: Impairment) -> bool:
-        """Return whether a cluster that waits for a retry looks normal only because its peers got worse."""
-        if impairment.retry_at is None or self._now >= impairment.retry_at:
-            return False
-        signal = self._signal or NO_TRAFFIC
-        evidence = impairment.evidence
-        return (
-            self._detector.exceeds(signal, evidence.peer_error_ratio, evidence.peer_latency_ms, STRICT_Z)
-            is not None
+    def _finish_if_not_masked(self, impairment: Impairment) -> Impairment | None:
+        """After an undone shift, a cluster may look normal only because its peers got worse."""
+        signal, evidence = self._signal or NO_TRAFFIC, impairment.evidence
+        symptom = self._detector.exceeds(
+            signal, evidence.peer_error_ratio, evidence.peer_latency_ms, STRICT_Z
         )
+        if impairment.retry_at is None or symptom is None:
+            return self._finish(impairment)
+        if self._now < impairment.retry_at:
+            return impairment
+        # With `retry_at`, the next shift counts as a retry and not as a relapse.
+        return replace(self._enter(impairment, _State.RECOVERED), blocker=None)
 
     def _healthy_since(self) -> float:
         """Return when the wait for the ramp begins. A trickle can take long to give a clear sample."""

@@ -86,6 +86,7 @@ def review_impairments(
         planned_rps_of=view.planned_rps,
         has_ready_receiver=view.has_ready_receiver,
         has_whole_share=lambda name: percent_by_cluster.get(name) == 100,
+        is_silent=lambda name: name not in fleet.world.heartbeats,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}

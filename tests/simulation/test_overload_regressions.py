@@ -35,3 +35,9 @@ def test_the_return_of_a_receiver_that_failed_after_the_overload_does_not_end_th
 def test_the_wait_ends_when_the_slow_cluster_starts_to_fail_every_request():
     tick = after_an_overload(Incident("fast-5xx", 180, 200, "c1")).ticks[260]
     assert tick.gtm.failed < tick.frozen.failed / 2
+
+
+def test_a_new_shift_from_a_slow_cluster_is_undone_when_the_receivers_agent_falls_silent():
+    ticks = after_an_overload(Incident("agent-lost", 100, 200, "c2")).ticks
+    assert ticks[100].gtm.load["c1"] < 23
+    assert sum(tick.gtm.failed for tick in ticks[140:300]) == 0

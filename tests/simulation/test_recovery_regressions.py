@@ -451,3 +451,14 @@ def test_a_repeated_comparison_ends_soon_after_a_shared_failure():
         seed=570000558,
     )
     assert simulate(scenario).normal_since_s() < scenario.last_incident_end_s + 30
+
+
+def test_a_failure_that_the_receivers_own_failure_masked_for_minutes_is_no_relapse():
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("5xx", 85, 300, "c1", 0.5), Incident("5xx", 144, 180, "c2", 0.33)),
+        rate=60,
+        gray_action="shift",
+        ramp=(0.25, 2),
+    )
+    assert simulate(scenario).normal_since_s() < 385 + 65
