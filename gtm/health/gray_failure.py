@@ -292,10 +292,12 @@ def errors_followed(
     )
 
 
-def added_error_rate(receiver_signals: Collection[Signal], evidence: ImpairmentEvidence) -> float:
+def added_error_rate(
+    receiver_signals: Collection[Signal], evidence: ImpairmentEvidence, z_score: float = STRICT_Z
+) -> float:
     """Return the receiving clusters' errors per second beyond their usual ones, or 0 if it may be chance."""
     pooled = pool_signals(receiver_signals)
-    lower_bound = wilson_interval(pooled.errors, pooled.attempts, STRICT_Z)[0]
+    lower_bound = wilson_interval(pooled.errors, pooled.attempts, z_score)[0]
     has_risen = lower_bound > max(2 * evidence.peer_error_ratio, evidence.peer_error_ratio + 0.01)
     return (pooled.error_ratio - evidence.peer_error_ratio) * pooled.requests_per_second if has_risen else 0.0
 

@@ -117,7 +117,9 @@ class ShiftReview:
         if impairment.state is ImpairmentState.IMPAIRED and age_s < FOLLOW_S:
             receivers = self._receivers_that_were_healthy
             adds_errors = age_s < OVERLOAD_S and self._adds_errors(moved_fraction)
-            has_new_errors = age_s < OVERLOAD_S and added_error_rate(receivers, impairment.evidence) > 0
+            has_new_errors = (
+                age_s < OVERLOAD_S and added_error_rate(receivers, impairment.evidence, LENIENT_Z) > 0
+            )
             if (
                 adds_errors or (has_new_errors and self._are_receivers_worse())
             ) and self._are_receivers_queueing():

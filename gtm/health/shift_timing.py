@@ -32,7 +32,7 @@ SEVERE_ERROR_RATIO = 0.2
 """Such errors never count as usual. The wait does not grow either, unless a comparison has done harm."""
 HEALTHY_S = 30.0
 """A cluster must be healthy this long before it ramps up."""
-SETTLE_S = 30.0
+SETTLE_S = 20.0
 """If a recovery takes longer than this to show, the extra time counts towards `HEALTHY_S`."""
 UNSURE_S = 120.0
 """After this long without a clear sample, a cluster gets more traffic."""

@@ -41,3 +41,20 @@ def test_a_new_shift_from_a_slow_cluster_is_undone_when_the_receivers_agent_fall
     ticks = after_an_overload(Incident("agent-lost", 100, 200, "c2")).ticks
     assert ticks[100].gtm.load["c1"] < 23
     assert sum(tick.gtm.failed for tick in ticks[140:300]) == 0
+
+
+def test_the_first_few_errors_of_a_queueing_receiver_show_its_capacity():
+    scenario = Scenario(
+        sites=(
+            Site("c1", "eu", latency_ms=400, capacity=0.8),
+            Site("c2", "us", latency_ms=400, capacity=0.8),
+        ),
+        incidents=(Incident("slow", 100, 180, "c1", slowdown=6),),
+        strategy="spray",
+        rate=79,
+        public_share=0.5,
+        gray_action="shift",
+        request_timeout_s=15,
+        seed=740035353,
+    )
+    assert sum(tick.gtm.failed for tick in simulate(scenario).ticks[140:]) == 0
