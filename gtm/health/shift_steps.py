@@ -33,6 +33,7 @@ from gtm.health.shift_timing import (
     HEALTHY_S,
     IMPROVING_CONFIRM_S,
     MARGINAL_CONFIRM_S,
+    OUTAGE_DETECTION_S,
     PEER_RESTART_S,
     REMEMBER_S,
     REPORT_ROUND_S,
@@ -190,11 +191,19 @@ class _ImpairmentTransitions:
         elif blocker is not ShiftBlocker.PEERS_DEGRADED:
             wait_s = max(wait_s, HARMFUL_RETRY_S)
         undone = replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)
-        if blocker is ShiftBlocker.NO_CAPACITY:
-            others = sorted(set(self._context.all_clusters) - {self._cluster})
-            missing = tuple(name for name in others if not self._context.has_whole_share(name))
-            undone = replace(undone, missing_receivers=missing)
-        return replace(undone, undos=impairment.undos + 1, retry_at=self._now + wait_s)
+        undone = replace(undone, undos=impairment.undos + 1, retry_at=self._now + wait_s)
+        return self._with_missing_receivers(replace(undone, missing_receivers=()))
+
+    def _with_missing_receivers(self, impairment: Impairment) -> Impairment:
+        """Record the clusters whose absence may have caused an overload. An outage takes time to show."""
+        others = set(self._context.all_clusters) - {self._cluster}
+        is_recent = self._now - impairment.stepped_at < OUTAGE_DETECTION_S
+        if len(others) < 2 or not is_recent or not waits_after_overload(impairment, self._now):
+            return impairment
+        missing = {name for name in others if not self._context.has_whole_share(name)}
+        return replace(
+            impairment, missing_receivers=tuple(sorted(missing.union(impairment.missing_receivers)))
+        )
 
     def _enter(self, impairment: Impairment, state: ImpairmentState) -> Impairment:
         return replace(impairment, state=state, since=self._now, unsure_since=None)
@@ -378,7 +387,7 @@ class _ImpairmentTransitions:
             retry_at = impairment.stepped_at + retry_wait_s(impairment.undos - 1)
             return replace(impairment, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)
         if impairment.retry_at is not None and self._now < impairment.retry_at:
-            return impairment
+            return self._with_missing_receivers(impairment)
         blocker = review.reason_not_to_start()
         if blocker is not None:
             is_new = blocker is not impairment.blocker
@@ -398,8 +407,10 @@ class _ImpairmentTransitions:
         return impairment
 
     def _is_relapse(self, impairment: Impairment) -> bool:
-        """Return False if the sample that looked healthy has only grown, and no traffic has returned yet."""
-        signal = self._signal or NO_TRAFFIC
+        """Return False if the sample has only grown at the trickle, or covers a failure that peers shared."""
+        signal, peers = self._signal or NO_TRAFFIC, self._peer_signal
+        if self._standbys.have_reported_recovery() and peers.window_s < min(REPORT_ROUND_S, signal.window_s):
+            return False
         is_same_sample = signal.after_recovery and signal.window_s > self._now - impairment.since
         return impairment.percent < 100 and not (is_same_sample and impairment.percent <= impairment.trickle)
 

@@ -26,6 +26,8 @@ RETRY_S = (0.0, 40.0, 160.0, 640.0, 1800.0)
 """The further wait after the first undo, the second, and so on."""
 HARMFUL_RETRY_S = 600.0
 """The shortest wait after a shift has overloaded the receiving clusters or has taken its errors along."""
+OUTAGE_DETECTION_S = 25.0
+"""A cluster that leaves the rotation this soon after an overload may have been down during it."""
 COMPARE_RETRY_S = (40.0, 160.0, 640.0)
 """The waits after comparisons without a result. After the last, the cluster's numbers count as usual."""
 SEVERE_ERROR_RATIO = 0.2

@@ -85,7 +85,9 @@ def review_impairments(
         min_percent_for_share=view.min_percent_for_share,
         planned_rps_of=view.planned_rps,
         has_ready_receiver=view.has_ready_receiver,
-        has_whole_share=lambda name: percent_by_cluster.get(name) == 100,
+        has_whole_share=lambda name: (
+            name in percent_by_cluster and _has_whole_share(service, candidates, name)
+        ),
         is_silent=lambda name: name not in fleet.world.heartbeats,
         all_clusters=service.cluster_names,
     )
@@ -95,6 +97,16 @@ def review_impairments(
         name: _add_flap_penalty(before.get(name), impairment, service.now)
         for name, impairment in impairments.items()
     }
+
+
+def _has_whole_share(service: ServiceInputs, candidates: CandidateClusters, cluster: str) -> bool:
+    """Only access paths that are in rotation or have left it count. A cluster may lack a public gateway."""
+    return all(
+        candidate.allowed_share_percent == 100
+        for (name, _), candidate in candidates.items()
+        if name == cluster
+        and (candidate.rank is FallbackTier.ABLE or candidate.cluster_access in service.ledger.out)
+    )
 
 
 def describe_traffic(

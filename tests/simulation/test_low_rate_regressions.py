@@ -132,6 +132,23 @@ SCENARIOS = {
         bake_s=60,
         seed=660002245,
     ),
+    "a shared failure ends during a ramp, and the peer reports that first": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="eu", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=94, duration_s=60, cluster="c1", fraction=0.33),
+            Incident(kind="bad-caller", start_s=155, duration_s=180, cluster="c2", fraction=0.5),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=38.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        seed=760000550,
+    ),
 }
 
 

@@ -57,4 +57,4 @@ def test_the_first_few_errors_of_a_queueing_receiver_show_its_capacity():
         request_timeout_s=15,
         seed=740035353,
     )
-    assert sum(tick.gtm.failed for tick in simulate(scenario).ticks[140:]) == 0
+    assert sum(tick.gtm.failed for tick in simulate(scenario).ticks[140:]) == pytest.approx(0)
