@@ -22,12 +22,12 @@ def ask(question: str, *, err: bool = False) -> str:
         typer.echo(f"{question}: ", nl=False, err=err)
         while not select.select([sys.stdin], [], [], _SIGNAL_CHECK_S)[0]:
             pass
-        line = sys.stdin.readline()
+        line = sys.stdin.buffer.readline().decode(sys.stdin.encoding, "replace")
     except KeyboardInterrupt:
         line = ""
     finally:
         signal.signal(signal.SIGINT, previous_handler)
-    if not line:
+    if not line.endswith("\n"):
         raise typer.Abort
     return line.strip()
 

@@ -38,8 +38,6 @@ class ShiftContext:
     """Whether a cluster has a receiver that no ramp or drain limits."""
     has_whole_share: Callable[[str], bool] = lambda _name: True
     """Whether a cluster is in rotation, and no ramp, drain or shift limits it."""
-    is_silent: Callable[[str], bool] = lambda _name: False
-    """Whether a cluster's agent has no heartbeat."""
     all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 

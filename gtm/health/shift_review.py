@@ -46,8 +46,8 @@ QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
 BACKLOG_S = 30.0
 """After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
-_FAR_WORSE = 0.5
-"""Once this further share of its requests fails, a cluster may be worse than overloaded receivers."""
+_FAR_WORSE, _WORSE_FOR_S = 0.2, 15.0
+"""A failure is far worse once its error ratio has doubled and risen by this much, for this long."""
 
 
 def error_follow_window_s(impairment: Impairment) -> float:
@@ -127,7 +127,7 @@ class ShiftReview:
             may_follow = age_s < error_follow_window_s(impairment) and not local_callers_fail_too(receivers)
             if may_follow and errors_followed(receivers, impairment.evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
-            if adds_errors or (age_s < OVERLOAD_S and self._risks_unseen_overload()):
+            if adds_errors:
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 
@@ -160,12 +160,22 @@ class ShiftReview:
 
     def is_overload_verdict_outdated(self) -> bool:
         """Return whether the failure is now far worse, or a cluster that was then missing is back."""
-        impairment, context, signal = self._impairment, self._context, self._signal
+        impairment, context = self._impairment, self._context
         if not waits_after_overload(impairment, context.now):
             return False
-        error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
-        has_worsened = error_ratio > impairment.evidence.error_ratio + _FAR_WORSE
-        return has_worsened or any(map(context.has_whole_share, impairment.missing_receivers))
+        return self._has_worsened() or any(map(context.has_whole_share, impairment.missing_receivers))
+
+    def _has_worsened(self) -> bool:
+        """Errors that the receivers share do not count, so both sides need time to report a change."""
+        signal, receivers = self._signal, list(self._signal_by_receiver.values())
+        if signal.window_s < _WORSE_FOR_S or signal.after_recovery:
+            return False
+        if any(receiver.after_recovery and receiver.window_s < MIN_FOLLOW_S for receiver in receivers):
+            return False
+        lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
+        earlier_ratio = self._impairment.evidence.error_ratio
+        own_ratio = lower_bound - pool_signals(receivers).error_ratio
+        return own_ratio > max(2 * earlier_ratio, earlier_ratio + _FAR_WORSE)
 
     def is_queueing(self) -> bool:
         """Return whether this cluster has become far slower than usual, as an overloaded one does."""
@@ -293,12 +303,6 @@ class ShiftReview:
         )
         is_above_floor = pool_signals(receivers).error_ratio > self._settings.error_rate
         return is_above_floor and added_error_rate(receivers, evidence) > avoided
-
-    def _risks_unseen_overload(self) -> bool:
-        """Return whether this cluster is only slow, and no receiver can report an overload any more."""
-        receivers = self._context.receivers_of(self._cluster)
-        are_silent = bool(receivers) and all(map(self._context.is_silent, receivers))
-        return are_silent and not self._loses_requests(self._cluster, self._impairment)
 
     def _are_receivers_queueing(self) -> bool:
         latency_ms = pool_signals(self._receivers_that_were_healthy).latency_ms(QUANTILE) or 0.0

@@ -64,7 +64,9 @@ def next_impairments(
     if keeps_baselines:
         names.update(context.signal_by_cluster)
     next_by_cluster = {
-        name: record for name, record in impairment_by_cluster.items() if name in context.clusters_in_rotation
+        name: _in_rotation(record, context.now)
+        for name, record in impairment_by_cluster.items()
+        if name in context.clusters_in_rotation
     }
     for name, record in impairment_by_cluster.items():
         has_baseline = keeps_baselines and record.usual_latency_ms is not None
@@ -82,18 +84,16 @@ def next_impairments(
 
 def _out_of_rotation(impairment: Impairment, now: float) -> Impairment:
     """Keep only what an outage or a drain does not change: the usual latency, and the receivers' capacity."""
-    if impairment.state is _State.BASELINE:
-        return impairment
-    baseline = baseline_record(impairment.usual_latency_ms, now)
-    if not waits_after_overload(impairment, now):
-        return baseline
-    return replace(
-        baseline,
-        blocker=impairment.blocker,
-        stepped_at=impairment.stepped_at,
-        retry_at=impairment.retry_at,
-        missing_receivers=impairment.missing_receivers,
-    )
+    if waits_after_overload(impairment, now):
+        return replace(impairment, state=_State.BASELINE)
+    is_plain_baseline = impairment.state is _State.BASELINE and impairment.blocker is None
+    return impairment if is_plain_baseline else baseline_record(impairment.usual_latency_ms, now)
+
+
+def _in_rotation(impairment: Impairment, now: float) -> Impairment:
+    """Resume a wait after an overload, which `_out_of_rotation` has kept."""
+    is_suspended = impairment.state is _State.BASELINE and waits_after_overload(impairment, now)
+    return replace(impairment, state=_State.IMPAIRED) if is_suspended else impairment
 
 
 class _ImpairmentTransitions:
@@ -290,13 +290,9 @@ class _ImpairmentTransitions:
             self._enter(impairment, _State.IMPAIRED),
             trickle=initial_trickle(self._context, self._cluster, impairment.evidence),
             relapses=impairment.relapses + is_relapse,
+            blocker=None,
+            retry_at=None,
         )
-        if (
-            waits_after_overload(impairment, self._now)
-            and impairment.evidence.error_ratio < SEVERE_ERROR_RATIO
-        ):
-            return replace(impairment, percent=100)
-        impairment = replace(impairment, blocker=None, retry_at=None)
         blocker = self._review(impairment).reason_not_to_start()
         if blocker is not None:
             return replace(impairment, percent=100, stepped_at=self._now, blocker=blocker)

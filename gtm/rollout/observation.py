@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import ServicePlan, Source, SourceKind, SubsetSplit
 from gtm.model.reason import Reason
-from gtm.model.rollout import RequestSample, RolloutLimits, RolloutRecord
+from gtm.model.rollout import RequestSample, RolloutRecord
 from gtm.model.signals import Signal
 from gtm.model.world import World
 from gtm.rollout.checks import Regression, add_samples, add_samples_in_proportion, find_regression
@@ -51,15 +51,18 @@ def observe(
 ) -> RolloutObservation:
     """Compare the versions in each cluster in which the new one has traffic, and in the wave as a whole."""
     new_signals, old_signals = _signals_by_version(world, service, record)
-    new_samples_by_cluster = {name: _sample(signal, record.limits) for name, signal in new_signals.items()}
+    ignored_statuses = frozenset(
+        () if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses
+    )
+    new_samples_by_cluster = {name: _sample(signal, ignored_statuses) for name, signal in new_signals.items()}
     # Where the old version gets no traffic any more, its last requests remain the baseline.
     live_baselines = {
-        name: _sample(signal, record.limits)
+        name: _sample(signal, ignored_statuses)
         for name, signal in old_signals.items()
         if _old_has_traffic(record, name)
     }
     baselines = (
-        {name: _sample(signal, record.limits) for name, signal in old_signals.items()}
+        {name: _sample(signal, ignored_statuses) for name, signal in old_signals.items()}
         | record.baselines
         | live_baselines
     )
@@ -134,7 +137,7 @@ def _signals_by_version(
         name: signal
         for name, signal in new.items()
         if not any(
-            _may_hold_shared_failure(signal, old_signal, record.limits)
+            _reaches_before_recovery(signal, old_signal)
             for old_cluster, old_signal in old.items()
             if old_cluster == name or not record.moves_subsets
         )
@@ -142,22 +145,16 @@ def _signals_by_version(
     return comparable, old
 
 
-def _may_hold_shared_failure(new_signal: Signal, old_signal: Signal, limits: RolloutLimits) -> bool:
+def _reaches_before_recovery(new_version_signal: Signal, old_version_signal: Signal) -> bool:
     """Return whether only the new version's window still covers a failure that both versions may have had.
 
-    A window restarts when errors or a slowdown end, and the version with more requests sees the end first.
-    Such a failure explains no 4xx responses, so a sample that they alone condemn still counts.
+    A window restarts when a failure ends, and the version with more requests sees the end first.
     """
-    if not old_signal.after_recovery or new_signal.window_s <= old_signal.window_s:
-        return False
-    only_4xx = replace(_sample(new_signal, limits), errors=0, latency=())
-    regression = find_regression(only_4xx, _sample(old_signal, limits), limits)
-    return regression is None or not regression.is_certain
+    return old_version_signal.after_recovery and new_version_signal.window_s > old_version_signal.window_s
 
 
-def _sample(signal: Signal, limits: RolloutLimits) -> RequestSample:
+def _sample(signal: Signal, ignore_statuses: Collection[int]) -> RequestSample:
     """Return a signal's requests. A response with an ignored status counts as a success without latency."""
-    ignore_statuses = () if limits.ignore_statuses is UNSET else limits.ignore_statuses
     statuses = {status: count for status, count in signal.statuses.items() if status not in ignore_statuses}
     ignored_errors = sum(
         signal.statuses[status] for status in signal.statuses.keys() - statuses if status >= 500

@@ -88,7 +88,6 @@ def review_impairments(
         has_whole_share=lambda name: (
             name in percent_by_cluster and _has_whole_share(service, candidates, name)
         ),
-        is_silent=lambda name: name not in fleet.world.heartbeats,
         all_clusters=service.cluster_names,
     )
     before = service.ledger.impaired or {}

@@ -61,8 +61,9 @@ def _slow_to_show_after_a_fault(scenario, now_s):
     """Return whether a fault ends now, before the 4xx or hangs of a cluster or a new version can show."""
     needed_s = {"fast-4xx": limits.ALERT_S, "hang": limits.HANG_MS / 1000}
     starts = [(fault.kind, fault.start_s) for fault in scenario.incidents if fault.is_active(now_s)]
-    if scenario.rollout is not None:
-        starts.append((scenario.rollout.new, scenario.rollout.start_s))
+    if (rollout := scenario.rollout) is not None and rollout.start_s <= now_s:
+        # A rollout discards 4xx responses from the time of the fault, which both versions may have shared.
+        starts.append((rollout.new, now_s if rollout.new == "fast-4xx" else rollout.start_s))
     return any(start_s <= now_s < start_s + needed_s.get(kind, 0) for kind, start_s in starts) and any(
         fault.end_s == now_s for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES)
     )

@@ -21,7 +21,7 @@ def never_worse(run):
                 continue
             if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, tick, now_s):
                 continue
-            if _drains_blindly(scenario, now_s):
+            if _drains_blindly(scenario, tick, now_s):
                 continue
             worse_s.append(now_s)
         excess += difference
@@ -35,13 +35,15 @@ def _only_obeys(tick):
     return bool(tick.conditions.forbidden) and tick.gtm.failed <= tick.ideal_failed + 1e-6
 
 
-def _drains_blindly(scenario, now_s):
+def _drains_blindly(scenario, tick, now_s):
     """Return whether an operator's drain moves clients to a cluster whose outage no checker could see."""
+    answered = {cluster for answer in tick.normal.answers.values() for cluster, _ in answer.shares}
     return scenario.mode == "standalone" and any(
         loss.start_s <= outage.start_s
         and loss.is_active(now_s)
         and outage.is_active(now_s)
-        and drain.start_s <= now_s < drain.end_s + limits.cache_s(scenario)
+        and drain.is_active(now_s)
+        and outage.cluster in answered - {drain.cluster}
         for loss in scenario.incidents_of({"checker-network"})
         for outage in scenario.incidents_of(OUTAGES)
         for drain in scenario.incidents_of({"drain"})
@@ -136,7 +138,7 @@ def _capacity_trials(run):
             since_s = since_s or now_s
             if tick.gtm.failed > tick.frozen.failed + 1e-6:
                 end_s = since_s + limits.overload_reaction_s(scenario)
-                blind_until_s = _blind_until_s(scenario, since_s, end_s)
+                blind_until_s = _blind_until_s(scenario, tick, since_s, end_s)
                 if blind_until_s is None:
                     yield from range(since_s, end_s)
                     break
@@ -144,9 +146,13 @@ def _capacity_trials(run):
                     yield now_s
 
 
-def _blind_until_s(scenario, start_s, end_s):
-    """Return the end of the loss of an agent, the managers or etcd that hides this time from gtm, or None."""
-    losses = scenario.incidents_of({"agent-lost", "managers-lost", "etcd-lost"})
+def _blind_until_s(scenario, tick, start_s, end_s):
+    """Return the end of a loss that hides an overload: of its cluster's agent, the managers or etcd."""
+    overloaded = {
+        site.name for site in scenario.sites if tick.gtm.load[site.name] > site.capacity * scenario.rate
+    }
+    losses = scenario.incidents_of({"managers-lost", "etcd-lost"})
+    losses += [loss for loss in scenario.incidents_of({"agent-lost"}) if loss.cluster in overloaded]
     return max((loss.end_s for loss in losses if loss.start_s < end_s and start_s < loss.end_s), default=None)
 
 

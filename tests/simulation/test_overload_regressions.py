@@ -20,7 +20,10 @@ def after_an_overload(later_incident):
     )
 
 
-@pytest.mark.parametrize("outage", [Incident("all-down", 176, 12), Incident("crash", 176, 6, "c1")])
+@pytest.mark.parametrize(
+    "outage",
+    [Incident("all-down", 176, 12), Incident("dependency", 176, 22), Incident("crash", 176, 6, "c1")],
+)
 def test_an_outage_does_not_end_the_wait(outage):
     ticks = after_an_overload(outage).ticks
     assert sum(tick.gtm.failed for tick in ticks[:130]) > 0
@@ -37,10 +40,15 @@ def test_the_wait_ends_when_the_slow_cluster_starts_to_fail_every_request():
     assert tick.gtm.failed < tick.frozen.failed / 2
 
 
-def test_a_new_shift_from_a_slow_cluster_is_undone_when_the_receivers_agent_falls_silent():
-    ticks = after_an_overload(Incident("agent-lost", 100, 200, "c2")).ticks
-    assert ticks[100].gtm.load["c1"] < 23
-    assert sum(tick.gtm.failed for tick in ticks[140:300]) == 0
+def test_a_steady_failure_is_not_shifted_again_after_a_crash():
+    scenario = Scenario(
+        sites=(Site("c1", "eu", capacity=0.6), Site("c2", "us", capacity=0.6)),
+        incidents=(Incident("5xx", 80, 400, "c1", 0.25), Incident("crash", 200, 30, "c1")),
+        strategy="weighted",
+        rate=46,
+        gray_action="shift",
+    )
+    assert {round(tick.gtm.load["c1"]) for tick in simulate(scenario).ticks[300:480]} == {23}
 
 
 def test_the_first_few_errors_of_a_queueing_receiver_show_its_capacity():

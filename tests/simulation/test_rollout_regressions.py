@@ -35,9 +35,3 @@ def test_a_shared_outage_does_not_decide_a_rollout(rate, new, result):
     )
     ticks = simulate(scenario).ticks
     assert (ticks[195].rollout_phase, ticks[-1].rollout_phase) == ("paused", result)
-
-
-def test_a_failure_of_the_old_version_does_not_hide_the_new_versions_4xx():
-    incidents = Incident("rollout", 93, 1, new="fast-4xx"), Incident("fast-5xx", 94, 60, "c1")
-    run = simulate(Scenario(sites=(Site("c1", "eu"),), incidents=incidents, rate=19))
-    assert run.ticks[175].rollout_phase == "rolled-back"

@@ -45,7 +45,8 @@ def waiting_for_an_answer():
 
 
 @pytest.mark.parametrize(
-    ("typed", "exit_code"), [(b" Yes\n", 0), (b"maybe\ny\n", 0), (b"n\n", 3), (b"\n", 3), (b"\x04", 130)]
+    ("typed", "exit_code"),
+    [(b" Yes\n", 0), (b"m\xffybe\ny\n", 0), (b"n\n", 3), (b"\n", 3), (b"\x04", 130), (b"y\x04\x04", 130)],
 )
 def test_only_yes_confirms(typed, exit_code):
     with waiting_for_an_answer() as (process, terminal):
