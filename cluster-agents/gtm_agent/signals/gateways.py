@@ -3,7 +3,7 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
@@ -61,11 +61,10 @@ class GatewaySignals:
         interval_s = max(load.attempts_interval_s for load in self._load_by_node.values()) or INTERVAL_S
         self._expected_nodes = frozenset(self._load_by_node)
         self._load_by_node = {}
+        self._add_to_windows(samples, interval_s)
         by_service = defaultdict[ServiceKey, dict[str, Signal]](dict)
-        for series in sorted(samples.keys() | self._windows.keys()):
-            window = self._windows.get(series) or self._windows.setdefault(series, SignalWindow())
-            window.add(samples[series], interval_s)
-            if signal := window.signal():
+        for series in sorted(self._windows):
+            if signal := self._windows[series].signal():
                 by_service[series[0]][series[1]] = signal
             else:
                 del self._windows[series]
@@ -74,3 +73,27 @@ class GatewaySignals:
             for service, by_subset in by_service.items()
             if "" in by_subset
         }
+
+    def _add_to_windows(
+        self, samples: defaultdict[tuple[ServiceKey, str], AttemptSample], interval_s: float
+    ) -> None:
+        subset_windows = defaultdict[ServiceKey, list[SignalWindow]](list)
+        for series in sorted(samples.keys() | self._windows.keys()):
+            window = self._windows.get(series) or self._windows.setdefault(series, SignalWindow())
+            window.add(samples[series], interval_s)
+            service, subset = series
+            if subset:
+                subset_windows[service].append(window)
+        for windows in subset_windows.values():
+            _share_recovery(windows)
+
+
+def _share_recovery(subset_windows: Collection[SignalWindow]) -> None:
+    """Restart the windows of all subsets where one has recovered, because all may have had its failure.
+
+    A canary has too few requests to see the end of a shared failure, and would be blamed for it.
+    """
+    lengths = [length for window in subset_windows if (length := window.intervals_since_new_recovery)]
+    if lengths:
+        for window in subset_windows:
+            window.keep_last(min(lengths))

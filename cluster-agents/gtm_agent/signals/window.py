@@ -102,6 +102,7 @@ class SignalWindow:
         "_after_recovery",
         "_baseline_totals",
         "_counts_unanswered",
+        "_has_just_recovered",
         "_running_totals",
         "_starts_in_failure",
         "_statuses",
@@ -114,6 +115,8 @@ class SignalWindow:
         """The totals at the start of the attempts with which new errors and latency are compared."""
         self._statuses: list[int] = []
         self._after_recovery = False
+        self._has_just_recovered = False
+        """Whether the latest interval moved the start to the end of errors, 4xx responses or a slowdown."""
         self._starts_in_failure = False
         """Whether the first interval has the end of a failure. It is dropped when the next one arrives."""
         self._counts_unanswered = True
@@ -141,6 +144,7 @@ class SignalWindow:
             self._after_recovery = False
             if not is_failing(*self._failures_between(self._baseline_totals, latest)):
                 self._baseline_totals = totals[0]
+        self._has_just_recovered = self._starts_in_failure
         if self._starts_in_failure:
             del totals[0]
             self._baseline_totals = totals[0]
@@ -149,6 +153,18 @@ class SignalWindow:
         if self._after_recovery and (split := self._end_of_recovery(0)):
             self._restart_after_change(split, has_improved=True)
         self._usual_latency.update(_latency_between(totals[0], totals[-1]), interval_s)
+
+    @property
+    def intervals_since_new_recovery(self) -> int | None:
+        """The window's length if the latest interval has shown the end of a failure, and otherwise None."""
+        return len(self._running_totals) - 1 if self._has_just_recovered else None
+
+    def keep_last(self, interval_count: int) -> None:
+        """Restart the window so that it has at most this many intervals."""
+        totals = self._running_totals
+        if len(totals) > interval_count + 1:
+            del totals[: -interval_count - 1]
+            self._baseline_totals = totals[0]
 
     def _failures_between(self, start_totals: Sequence[int], end_totals: Sequence[int]) -> tuple[int, int]:
         """Return the attempts that failed at once or got no prompt response, and all attempts.
@@ -173,6 +189,7 @@ class SignalWindow:
             return
         split = max(splits, key=self._score)
         if self._health_score(split) <= _CERTAIN_SCORE:
+            self._has_just_recovered |= self._have_client_errors_fallen(split)
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
@@ -182,7 +199,7 @@ class SignalWindow:
     def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
         totals = self._running_totals
         failures, _ = self._failures_between(totals[split_index], totals[split_index + 1])
-        self._after_recovery = has_improved
+        self._after_recovery = self._has_just_recovered = has_improved
         self._starts_in_failure = has_improved and failures > 0
         self._baseline_totals = totals[split_index]
         del totals[:split_index]
@@ -293,9 +310,18 @@ class SignalWindow:
         return ratio_change_score(*new, *old, _ERROR_STEP)
 
     def _client_error_score(self, split_index: int) -> float:
-        old = _errors_between(self._running_totals[0], self._running_totals[split_index], _CLIENT_ERRORS)
-        new = _errors_between(self._running_totals[split_index], self._running_totals[-1], _CLIENT_ERRORS)
+        old, new = self._client_errors(split_index)
         return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
+
+    def _have_client_errors_fallen(self, split_index: int) -> bool:
+        (old_errors, old_attempts), (new_errors, new_attempts) = self._client_errors(split_index)
+        has_changed = self._client_error_score(split_index) > _CERTAIN_SCORE
+        return has_changed and new_errors * old_attempts < old_errors * new_attempts
+
+    def _client_errors(self, split_index: int) -> tuple[tuple[int, int], tuple[int, int]]:
+        """Return the 4xx responses and the attempts, before and after `split_index`."""
+        first, middle, last = (self._running_totals[index] for index in (0, split_index, -1))
+        return _errors_between(first, middle, _CLIENT_ERRORS), _errors_between(middle, last, _CLIENT_ERRORS)
 
     def _rate_score(self, split_index: int) -> float:
         if split_index >= len(self._running_totals) - 2:
