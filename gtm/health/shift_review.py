@@ -232,6 +232,11 @@ class ShiftReview:
             if (record.state is ImpairmentState.IMPAIRED and not self._may_have_overloaded(record))
             or (record.state is ImpairmentState.SUSPECT and record.since <= self._impairment.since)
         }
+        if self._impairment.evidence.symptom is Symptom.ERRORS:
+            # A receiver that was only slow can still be overloaded, and its errors are then new.
+            earlier = {
+                name for name in earlier if self._peer_impairments[name].evidence.symptom is Symptom.ERRORS
+            }
         return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
 
     def _may_have_overloaded(self, receiver_impairment: Impairment) -> bool:

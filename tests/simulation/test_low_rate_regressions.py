@@ -149,6 +149,25 @@ SCENARIOS = {
         gray_action="shift",
         seed=760000550,
     ),
+    "a shift overloads a receiver that was already slow": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=1.067, weight=2, ipv6=True),
+            Site(name="c2", region="us", capacity=0.533),
+        ),
+        incidents=(
+            Incident(kind="5xx", start_s=85, duration_s=300, cluster="c1", fraction=0.5),
+            Incident(kind="slow", start_s=108, duration_s=180, cluster="c2", slowdown=6),
+            Incident(kind="hang", start_s=297, duration_s=20, cluster="c2"),
+        ),
+        strategy="weighted",
+        rate=12.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        failback="manual",
+        bake_s=60,
+        seed=790005289,
+    ),
 }
 
 
