@@ -37,25 +37,16 @@ def test_a_shared_outage_does_not_decide_a_rollout(rate, new, result):
     assert (ticks[195].rollout_phase, ticks[-1].rollout_phase) == ("paused", result)
 
 
-SHARED_FAILURES = {
-    "errors": (Incident("dependency", 100, 25, fraction=0.6),),
-    "4xx responses": (Incident("fast-4xx", 100, 25, "c1"), Incident("fast-4xx", 100, 25, "c2")),
-}
-
-
-@pytest.mark.parametrize("name", SHARED_FAILURES)
-def test_a_quiet_canary_is_not_blamed_for_a_shared_failure_that_has_ended(name):
+@pytest.mark.parametrize(("new", "result"), [("ok", "succeeded"), ("fast-5xx", "rolled-back")])
+def test_a_quiet_canary_is_judged_without_a_shared_failure_that_has_ended(new, result):
     scenario = Scenario(
         sites=(Site("c1", "eu"), Site("c2", "us")),
-        incidents=(Incident("rollout", 90, 1), *SHARED_FAILURES[name]),
+        incidents=(
+            Incident("rollout", 90, 1, fraction=0.2, new=new),
+            Incident("dependency", 100, 25, fraction=0.6),
+        ),
         rate=8,
         bake_s=60,
         seed=1,
     )
-    assert simulate(scenario).ticks[-1].rollout_phase == "succeeded"
-
-
-def test_a_failure_of_the_old_version_does_not_hide_the_new_versions_4xx():
-    incidents = Incident("rollout", 93, 1, new="fast-4xx"), Incident("fast-5xx", 94, 60, "c1")
-    run = simulate(Scenario(sites=(Site("c1", "eu"),), incidents=incidents, rate=19))
-    assert run.ticks[175].rollout_phase == "rolled-back"
+    assert simulate(scenario).ticks[-1].rollout_phase == result

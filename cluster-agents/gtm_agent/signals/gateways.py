@@ -85,15 +85,16 @@ class GatewaySignals:
             if subset:
                 subset_windows[service].append(window)
         for windows in subset_windows.values():
-            _share_recovery(windows)
+            _drop_shared_failure(windows)
 
 
-def _share_recovery(subset_windows: Collection[SignalWindow]) -> None:
-    """Restart the windows of all subsets where one has recovered, because all may have had its failure.
+def _drop_shared_failure(subset_windows: Collection[SignalWindow]) -> None:
+    """Restart all subsets' windows at one subset's recovery, once that subset no longer reports it.
 
-    A canary has too few requests to see the end of a shared failure, and would be blamed for it.
+    A rollout ignores a canary's longer window only while the old version reports a recovery. A quiet canary
+    would then be blamed for a failure that both versions had.
     """
-    lengths = [length for window in subset_windows if (length := window.intervals_since_new_recovery)]
+    lengths = [length for window in subset_windows if (length := window.intervals_since_recovery)]
     if lengths:
         for window in subset_windows:
             window.keep_last(min(lengths))

@@ -102,11 +102,11 @@ class SignalWindow:
         "_after_recovery",
         "_baseline_totals",
         "_counts_unanswered",
-        "_has_just_recovered",
         "_running_totals",
         "_starts_in_failure",
         "_statuses",
         "_usual_latency",
+        "intervals_since_recovery",
     )
 
     def __init__(self) -> None:
@@ -115,13 +115,13 @@ class SignalWindow:
         """The totals at the start of the attempts with which new errors and latency are compared."""
         self._statuses: list[int] = []
         self._after_recovery = False
-        self._has_just_recovered = False
-        """Whether the latest interval moved the start to the end of errors, 4xx responses or a slowdown."""
         self._starts_in_failure = False
         """Whether the first interval has the end of a failure. It is dropped when the next one arrives."""
         self._counts_unanswered = True
         """Whether attempts without a prompt response count as failures in the search for a change."""
         self._usual_latency = UsualLatency()
+        self.intervals_since_recovery: int | None = None
+        """Set only for the one interval in which the window moves past a recovery and stops reporting it."""
 
     def add(self, sample: AttemptSample, interval_s: float) -> None:
         """Append one interval, and drop those that are too old or that precede a change."""
@@ -135,16 +135,18 @@ class SignalWindow:
         latest[_MS] += max(1, round(1000 * interval_s))
         totals.append(latest)
         self._counts_unanswered = not _fails_promptly_but_succeeds_slowly(self._baseline_totals, latest)
+        self.intervals_since_recovery = None
         while len(totals) > 2:
             span_s = round((latest[_MS] - totals[1][_MS]) / 1000)
             has_enough = latest[_ATTEMPTS] - totals[1][_ATTEMPTS] >= ENOUGH_ATTEMPTS
             if span_s < (WINDOW_S if has_enough else MAX_WINDOW_S):
                 break
+            if self._after_recovery:
+                self.intervals_since_recovery = len(totals) - 1
             del totals[0]
             self._after_recovery = False
             if not is_failing(*self._failures_between(self._baseline_totals, latest)):
                 self._baseline_totals = totals[0]
-        self._has_just_recovered = self._starts_in_failure
         if self._starts_in_failure:
             del totals[0]
             self._baseline_totals = totals[0]
@@ -153,11 +155,6 @@ class SignalWindow:
         if self._after_recovery and (split := self._end_of_recovery(0)):
             self._restart_after_change(split, has_improved=True)
         self._usual_latency.update(_latency_between(totals[0], totals[-1]), interval_s)
-
-    @property
-    def intervals_since_new_recovery(self) -> int | None:
-        """The window's length if the latest interval has shown the end of a failure, and otherwise None."""
-        return len(self._running_totals) - 1 if self._has_just_recovered else None
 
     def keep_last(self, interval_count: int) -> None:
         """Restart the window so that it has at most this many intervals."""
@@ -189,7 +186,6 @@ class SignalWindow:
             return
         split = max(splits, key=self._score)
         if self._health_score(split) <= _CERTAIN_SCORE:
-            self._has_just_recovered |= self._have_client_errors_fallen(split)
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
@@ -199,7 +195,7 @@ class SignalWindow:
     def _restart_after_change(self, split_index: int, *, has_improved: bool) -> None:
         totals = self._running_totals
         failures, _ = self._failures_between(totals[split_index], totals[split_index + 1])
-        self._after_recovery = self._has_just_recovered = has_improved
+        self._after_recovery = has_improved
         self._starts_in_failure = has_improved and failures > 0
         self._baseline_totals = totals[split_index]
         del totals[:split_index]
@@ -310,18 +306,9 @@ class SignalWindow:
         return ratio_change_score(*new, *old, _ERROR_STEP)
 
     def _client_error_score(self, split_index: int) -> float:
-        old, new = self._client_errors(split_index)
+        old = _errors_between(self._running_totals[0], self._running_totals[split_index], _CLIENT_ERRORS)
+        new = _errors_between(self._running_totals[split_index], self._running_totals[-1], _CLIENT_ERRORS)
         return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
-
-    def _have_client_errors_fallen(self, split_index: int) -> bool:
-        (old_errors, old_attempts), (new_errors, new_attempts) = self._client_errors(split_index)
-        has_changed = self._client_error_score(split_index) > _CERTAIN_SCORE
-        return has_changed and new_errors * old_attempts < old_errors * new_attempts
-
-    def _client_errors(self, split_index: int) -> tuple[tuple[int, int], tuple[int, int]]:
-        """Return the 4xx responses and the attempts, before and after `split_index`."""
-        first, middle, last = (self._running_totals[index] for index in (0, split_index, -1))
-        return _errors_between(first, middle, _CLIENT_ERRORS), _errors_between(middle, last, _CLIENT_ERRORS)
 
     def _rate_score(self, split_index: int) -> float:
         if split_index >= len(self._running_totals) - 2:
