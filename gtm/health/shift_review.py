@@ -47,7 +47,7 @@ QUEUE_SLOWDOWN = 2.0
 BACKLOG_S = 30.0
 """After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
 _FAR_WORSE, _WORSE_FOR_S = 0.2, 15.0
-"""A failure is far worse once its error ratio has doubled and risen by this much, for this long."""
+"""A failure is far worse once its error ratio has risen by this much, for this long."""
 
 
 def error_follow_window_s(impairment: Impairment) -> float:
@@ -168,14 +168,15 @@ class ShiftReview:
     def _has_worsened(self) -> bool:
         """Errors that the receivers share do not count, so both sides need time to report a change."""
         signal, receivers = self._signal, list(self._signal_by_receiver.values())
-        if signal.window_s < _WORSE_FOR_S or signal.after_recovery:
+        if signal.window_s < _WORSE_FOR_S:
             return False
         if any(receiver.after_recovery and receiver.window_s < MIN_FOLLOW_S for receiver in receivers):
             return False
-        lower_bound = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
-        earlier_ratio = self._impairment.evidence.error_ratio
-        own_ratio = lower_bound - pool_signals(receivers).error_ratio
-        return own_ratio > max(2 * earlier_ratio, earlier_ratio + _FAR_WORSE)
+        evidence = self._impairment.evidence
+        # Evidence of latency does not say how many requests were already hanging.
+        failures = max(signal.errors, signal.hung) if evidence.symptom is Symptom.ERRORS else signal.errors
+        lower_bound = wilson_interval(failures, signal.attempts, STRICT_Z)[0]
+        return lower_bound - pool_signals(receivers).error_ratio > evidence.error_ratio + _FAR_WORSE
 
     def is_queueing(self) -> bool:
         """Return whether this cluster has become far slower than usual, as an overloaded one does."""
