@@ -168,7 +168,8 @@ class ShiftReview:
     def _has_worsened(self) -> bool:
         """Errors that the receivers share do not count, so both sides need time to report a change."""
         signal, receivers = self._signal, list(self._signal_by_receiver.values())
-        if signal.window_s < _WORSE_FOR_S:
+        # During a ramp, the sample understates the requests that a shift would save.
+        if signal.window_s < _WORSE_FOR_S or not self._context.has_whole_share(self._cluster):
             return False
         if any(receiver.after_recovery and receiver.window_s < MIN_FOLLOW_S for receiver in receivers):
             return False
