@@ -104,7 +104,9 @@ def _standby_trials(run):
         for now_s, tick in enumerate(run.ticks[fault.start_s : fault.end_s], start=fault.start_s):
             if tick.gtm.load[fault.cluster] and tick.gtm.failed > tick.frozen.failed + 1e-6:
                 hidden_s = _hidden_s(run.scenario, fault, now_s)
-                yield from range(now_s, now_s + hidden_s + limits.STANDBY_TRIAL_S)
+                # In a running trial, the first report also has the good requests from before the fault.
+                report_count = 2 if run.ticks[fault.start_s - 1].gtm.load[fault.cluster] else 1
+                yield from range(now_s, now_s + hidden_s + report_count * limits.STANDBY_TRIAL_S)
                 break
 
 
