@@ -66,3 +66,34 @@ def test_the_first_few_errors_of_a_queueing_receiver_show_its_capacity():
         seed=740035353,
     )
     assert sum(tick.gtm.failed for tick in simulate(scenario).ticks[140:]) == pytest.approx(0)
+
+
+@pytest.mark.parametrize("public_share", [0.9, 1.0])
+def test_weighted_gateways_share_an_overload_of_public_requests(public_share):
+    scenario = Scenario(
+        sites=(
+            Site("c1", "eu", capacity=0.4),
+            Site("c2", "eu", capacity=0.4),
+            Site("c3", "eu", capacity=0.8, weight=2),
+        ),
+        incidents=(Incident("crash", 80, 200, "c2"),),
+        strategy="weighted",
+        rate=30,
+        public_share=public_share,
+        declares_capacity=True,
+    )
+    for tick in simulate(scenario).ticks[150:280]:
+        assert tick.gtm.load["c1"] == pytest.approx(10, abs=1)
+
+
+def test_gateways_do_not_send_a_full_primarys_public_requests_back_to_it():
+    scenario = Scenario(
+        sites=(Site("c1", "eu", capacity=0.7), Site("c2", "us", capacity=0.7)),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=30,
+        public_share=1.0,
+        declares_capacity=True,
+    )
+    load = simulate(scenario).ticks[-1].gtm.load
+    assert load["c2"] < load["c1"] <= 0.7 * 30

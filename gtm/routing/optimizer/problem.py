@@ -214,22 +214,27 @@ def optimize_routes(
 
 
 def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: IntMatrix, flows: IntMatrix) -> IntMatrix:
-    """Give sources with the same choices the sum of their flows, if the strategy fills clusters evenly.
+    """Give sources with the same choices the sum of their flows, unless each prefers its nearest cluster.
 
     The solver may send each of them to a different cluster. But a gateway also applies its route to public
     requests, so the clusters get their planned loads only if such sources have the same split.
     """
-    if (
-        not sources
-        or STRATEGIES[sources[0].route_inputs.routing.strategy].fill is ClusterFillMode.CHEAPEST_FIRST
-    ):
+    if not sources:
+        return flows
+    rules = STRATEGIES[sources[0].route_inputs.routing.strategy]
+    has_public_requests = any(
+        source.route_inputs.source.kind is SourceKind.CLIENTS and source.demand_rps for source in sources
+    )
+    ignores_distance = has_public_requests and rules.uses_weights
+    follows_order = has_public_requests and rules.uses_order
+    if rules.fill is ClusterFillMode.CHEAPEST_FIRST and not (ignores_distance or follows_order):
         return flows
     groups: dict[Hashable, list[int]] = {}
     for row, source in enumerate(sources):
         caps = frozenset(
             (member.cluster, _cap_percent(source, member)) for member in source.eligible_candidates
         )
-        groups.setdefault((costs[row].tobytes(), caps), []).append(row)
+        groups.setdefault((b"" if ignores_distance else costs[row].tobytes(), caps), []).append(row)
     pooled = flows.copy()
     for rows in groups.values():
         pooled[rows] = flows[rows].sum(axis=0)
