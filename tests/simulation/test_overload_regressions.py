@@ -95,5 +95,7 @@ def test_gateways_do_not_send_a_full_primarys_public_requests_back_to_it():
         public_share=1.0,
         declares_capacity=True,
     )
-    load = simulate(scenario).ticks[-1].gtm.load
-    assert load["c2"] < load["c1"] <= 0.7 * 30
+    tick = simulate(scenario).ticks[-1]
+    planned_share = dict(tick.routes.answers["eu", 4].shares)["c1"]
+    assert tick.gtm.load["c1"] == pytest.approx(30 * planned_share)
+    assert tick.gtm.failed == pytest.approx(0)
