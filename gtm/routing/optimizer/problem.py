@@ -7,7 +7,7 @@ all clusters are overloaded equally. Other sources use the availability waterfal
 (`gtm.routing.shares.waterfall`).
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -195,12 +195,11 @@ def optimize_routes(
     `constrained_flows` holds solved flows.
     """
     flows = constrained_flows.flows if constrained_flows is not None else solve_flow(problem.solver_input)
-    binding_limits = _find_binding_limits(
-        problem, flows, constrained_flows.ceiling_text_by_cluster if constrained_flows is not None else {}
-    )
+    ceiling_texts = constrained_flows.ceiling_text_by_cluster if constrained_flows is not None else {}
+    binding_limits = _find_binding_limits(problem, flows, ceiling_texts)
     if isinstance(problem.sources, SourcesWithSameClusters):
         return problem.sources.routes(flows, binding_limits)
-    flows = _pool_equal_sources(problem.sources, problem.solver_input.arc_costs, flows)
+    flows = _pool_equal_sources(problem.sources, problem.solver_input.arc_costs, flows, ceiling_texts)
     amounts: list[dict[str, int]] = [{} for _ in problem.sources]
     rows, columns = np.nonzero(flows)
     units = flows[rows, columns].tolist()
@@ -213,7 +212,12 @@ def optimize_routes(
     }
 
 
-def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: IntMatrix, flows: IntMatrix) -> IntMatrix:
+def _pool_equal_sources(
+    sources: Sequence[OptimizerSource],
+    costs: IntMatrix,
+    flows: IntMatrix,
+    clusters_at_ceiling: Collection[str],
+) -> IntMatrix:
     """Give sources with the same choices the sum of their flows, unless each prefers its nearest cluster.
 
     The solver may send each of them to a different cluster. But a gateway also applies its route to public
@@ -222,11 +226,12 @@ def _pool_equal_sources(sources: Sequence[OptimizerSource], costs: IntMatrix, fl
     if not sources:
         return flows
     rules = STRATEGIES[sources[0].route_inputs.routing.strategy]
-    has_public_requests = any(
+    # A gateway's ceiling exempts its own callers, so their flows differ on purpose.
+    pools_public = not clusters_at_ceiling and any(
         source.route_inputs.source.kind is SourceKind.CLIENTS and source.demand_rps for source in sources
     )
-    ignores_distance = has_public_requests and rules.uses_weights
-    follows_order = has_public_requests and rules.uses_order
+    ignores_distance = pools_public and rules.uses_weights
+    follows_order = pools_public and rules.uses_order
     if rules.fill is ClusterFillMode.CHEAPEST_FIRST and not (ignores_distance or follows_order):
         return flows
     groups: dict[Hashable, list[int]] = {}

@@ -232,3 +232,16 @@ def test_every_exceeded_ceiling_gets_a_price(ap_limit: int) -> None:
     now = shop({"web": {"ap": 20, "us": 40}, "cart": {"us": 40}}, limits, vantages=near)
     now = now.evolve(services=now.services.set(CART, Map({"us": report("us", 10, 10)})))
     assert total(now, "us") == 40
+
+
+def test_an_ingress_ceiling_holds_for_a_failover_service_with_public_requests():
+    now = shop({"web": {"eu": 40, "us": 40}}, {"eu": {"ingress_requests_per_second": 10}})
+    web = now.global_services()[WEB]
+    spec = web.spec.model_copy(update={"routing": Routing(strategy="failover", order=("eu", "us"))})
+    public = ServiceLoad(service=str(WEB), source="clients:default", requests_per_second=2.0)
+    now = now.evolve(
+        documents=now.documents.set(web.key, web.model_copy(update={"spec": spec})),
+        loads=now.loads.set("eu", now.loads["eu"].set("1", LoadReport(loads=(public,)))),
+    )
+    assert shares(now, WEB, "eu") == {"eu": 100}
+    assert 40 * shares(now, WEB, "us").get("eu", 0) / 100 <= 11
