@@ -51,9 +51,11 @@ def _is_measurable(run, now_s):
             return False
         return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
+    ipv4_only = {site.name for site in scenario.sites if not site.ipv6}
     return any(
         outage.is_active(now_s) and outage.cluster not in {*conditions.drained, *conditions.forbidden}
         for outage in scenario.incidents_of(OUTAGES | {"all-down"})
+        if not (outage.kind == "one-family" and outage.family == 6 and outage.cluster in ipv4_only)
     )
 
 
