@@ -10,10 +10,10 @@ def history(checks, *, start=True):
     """Return the healthy addresses after each check of `a` or `b`. A capital letter is a failed check."""
     group = {name: AddressState(AddressHealth(start), start) for name in "ab"}
     healthy = []
-    for now, check in enumerate(checks):
+    for second, check in enumerate(checks):
         failure = "timeout" if check.isupper() else None
         apply_group_result(
-            group[check.lower()], failure, RiseFallThresholds(rise=2, fall=3), group.values(), now
+            group[check.lower()], failure, RiseFallThresholds(rise=2, fall=3), group.values(), second
         )
         healthy.append("".join(name for name, state in group.items() if state.health.healthy))
     return healthy
