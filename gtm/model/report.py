@@ -181,13 +181,16 @@ class HeadlessEndpointShard(msgspec.Struct, frozen=True, kw_only=True):
     endpoints: tuple[EndpointAddress, ...] = ()
 
 
-class ServiceLoad(msgspec.Struct, frozen=True, kw_only=True):
+class ServiceLoad(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Offered requests per second of one service from one source (first attempts and drops, no retries)."""
 
     service: ServiceName
     source: SourceName
     """The traffic source: `cluster:<name>` or `clients:<locality>`."""
     requests_per_second: float
+    """Rises over 30 s and falls over 300 s, so it stays near the latest peak."""
+    recent_requests_per_second: float | None = None
+    """The average of about 30 s. It is set only for clients, and only if it is lower."""
 
 
 class LoadReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -49,6 +49,8 @@ class GatewayStats:
         self._phase_s = int(self._rng.integers(INTERVAL_S))
         self._timeout_s = scenario.request_timeout_s or IDLE_TIMEOUT_S
         self._seconds = []
+        self._regions = {}
+        """The client regions that have had requests. Envoy keeps reporting their counters."""
         self._events = defaultdict(Counter)
         """What the coming reports will count, by the number of the report, the series and the counter."""
         self._reports = 0
@@ -67,7 +69,8 @@ class GatewayStats:
             for region, rate in second.offered.get(self._cluster, {}).items():
                 offered[region] += rate
         interval_s, self._seconds = len(self._seconds), []
-        rates = {region: count / interval_s for region, count in offered.items()}
+        self._regions |= dict.fromkeys(offered)
+        rates = {region: offered[region] / interval_s for region in self._regions}
         return load_report(rates, self._count_attempts(expected), interval_s)
 
     def _count_attempts(self, expected):

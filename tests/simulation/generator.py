@@ -131,7 +131,15 @@ def _fleet(rng, seed):
         bake_s=rng.choice([20, 60]),
         seed=seed,
     )
+    if scenario.declares_capacity and policy == "none" and not scenario.can_overload and seed % 4:
+        scenario = _with_little_room(scenario, total_capacity=(1.6, 2.1, 2.7)[seed % 4 - 1])
     return _with_room_for_ipv6_clients(scenario)
+
+
+def _with_little_room(scenario, total_capacity):
+    """With a declared capacity, every strategy must spill over before it overloads a cluster."""
+    capacity = round(total_capacity / len(scenario.sites), 3)
+    return replace(scenario, sites=tuple(replace(site, capacity=capacity) for site in scenario.sites))
 
 
 def _with_room_for_ipv6_clients(scenario):
@@ -150,7 +158,7 @@ def _sites(rng, strategy):
     ipv6_chance = rng.choice([0, 0.5, 1, 1])
     in_first_region = rng.choice([1, 1, max(1, count - 3), max(1, count - 3), count])
     weights = [rng.choice([1, 1, 2, 4]) if strategy == "weighted" else 1 for _ in range(count)]
-    # Only these strategies have a normal load that is known before there is a plan.
+    # Only these strategies have a normal load that is known without a declared capacity.
     is_tight = strategy in {"spray", "weighted"} and rng.random() < 0.4
     return tuple(
         Site(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The wait after a shift has overloaded a cluster whose capacity is not declared."""
+"""Shifts between clusters that have little spare capacity."""
 
 import pytest
 
@@ -99,3 +99,20 @@ def test_gateways_do_not_send_a_full_primarys_public_requests_back_to_it():
     planned_share = dict(tick.routes.answers["eu", 4].shares)["c1"]
     assert tick.gtm.load["c1"] == pytest.approx(30 * planned_share)
     assert tick.gtm.failed == pytest.approx(0)
+
+
+@pytest.mark.parametrize("capacities", [(1.35, 1.35), (0.7, 0.7, 0.7)])
+def test_clients_that_a_shift_moves_do_not_count_twice_and_undo_it(capacities):
+    regions = ("eu", "us", "ap")
+    sites = tuple(Site(f"c{i + 1}", regions[i], capacity=capacity) for i, capacity in enumerate(capacities))
+    scenario = Scenario(
+        sites=sites,
+        incidents=(Incident("5xx", 80, 300, "c1"),),
+        strategy="failover",
+        order=tuple(site.name for site in sites),
+        rate=200,
+        public_share=1.0,
+        gray_action="shift",
+        declares_capacity=True,
+    )
+    assert max(tick.gtm.failed for tick in simulate(scenario).ticks[180:380]) < 0.05 * scenario.rate

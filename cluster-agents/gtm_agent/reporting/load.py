@@ -3,6 +3,9 @@
 
 Rates are smoothed and summed, and written when they change enough. A silent gateway does not count as idle:
 its last rates apply until it is removed from the configuration. Callers pass in the time.
+
+Clients also get a recent rate, which falls as fast as it rises. When DNS moves clients, the sum of those
+rates over all clusters stays the same.
 """
 
 import math
@@ -25,6 +28,8 @@ REPORT_INTERVAL_S = 30.0
 SHARD_SIZE = 100
 _NOISE = 0.1
 _DIGITS = 3
+_STANDARD_ERRORS = 3
+_CLIENTS = f"{SourceKind.CLIENTS.value}:"
 
 DemandKey = tuple[ServiceKey, str]
 """A service and a traffic source (the cluster or a client locality) in string form."""
@@ -69,6 +74,25 @@ def update_rates(
         row: smooth_rate(None if previous_rates is None else previous_rates.get(row, 0.0), rate, interval_s)
         for row, rate in sampled_rates.items()
     }
+
+
+def _update_recent_rates(
+    previous_rates: RatesByServiceAndSource | None, sampled_rates: RatesByServiceAndSource, interval_s: float
+) -> RatesByServiceAndSource:
+    """Return a gateway's recent client rates after a report. They start as those of `update_rates` do."""
+    client_rates = {row: rate for row, rate in sampled_rates.items() if row[1].startswith(_CLIENTS)}
+    if previous_rates is None:
+        return client_rates
+    weight = -math.expm1(-max(0.0, interval_s) / RISE_TIME_CONSTANT_S)
+    return {
+        row: (1 - weight) * previous_rates.get(row, 0.0) + weight * rate for row, rate in client_rates.items()
+    }
+
+
+def _significant_change(rate: float) -> float:
+    """Return how far a recent rate must move to be written early: 10 %, and more than chance explains."""
+    standard_error = math.sqrt(rate / (2 * RISE_TIME_CONSTANT_S))
+    return max(_NOISE, MIN_RELATIVE_CHANGE * rate, _STANDARD_ERRORS * standard_error)
 
 
 def sum_rates(
@@ -120,10 +144,18 @@ def _removed_and_added(
     return removed, added
 
 
-def shard_load_reports(rates: RatesByServiceAndSource) -> dict[str, LoadReport]:
+def shard_load_reports(
+    rates: RatesByServiceAndSource, recent_rates: RatesByServiceAndSource | None = None
+) -> dict[str, LoadReport]:
     """Split the rates into ordered load reports of 100 rows, keyed by shard name."""
+    lower_rates = {row: rate for row, rate in (recent_rates or {}).items() if rate < rates.get(row, 0.0)}
     loads = [
-        ServiceLoad(service=str(service), source=source, requests_per_second=rate)
+        ServiceLoad(
+            service=str(service),
+            source=source,
+            requests_per_second=rate,
+            recent_requests_per_second=lower_rates.get((service, source)),
+        )
         for (service, source), rate in rates.items()
     ]
     starts = range(0, len(loads), SHARD_SIZE)
@@ -145,15 +177,19 @@ class LoadTracker:
         self._gateways = frozenset(gateway_names)
         self._cluster_source = str(Source(SourceKind.CLUSTER, cluster))
         self._rates_by_node: dict[str, RatesByServiceAndSource] = {}
+        self._recent_rates_by_node: dict[str, RatesByServiceAndSource] = {}
         self._previous_run_rates: RatesByServiceAndSource = {}
         self._reported_rates: RatesByServiceAndSource = {}
+        self._reported_recent_rates: RatesByServiceAndSource = {}
         self._reported_at_s = -math.inf
         self._publisher: ReportPublisher | None = None
 
     def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's load report at the monotonic time `now_s`."""
-        self._rates_by_node[node_id] = update_rates(
-            self._rates_by_node.get(node_id), rates_by_source(load, self._cluster_source), load.interval_s
+        sample = rates_by_source(load, self._cluster_source)
+        self._rates_by_node[node_id] = update_rates(self._rates_by_node.get(node_id), sample, load.interval_s)
+        self._recent_rates_by_node[node_id] = _update_recent_rates(
+            self._recent_rates_by_node.get(node_id), sample, load.interval_s
         )
         if self._all_gateways_reported():
             self._previous_run_rates = {}
@@ -162,6 +198,7 @@ class LoadTracker:
     def forget(self, node_id: str) -> None:
         """Forget a removed Envoy, whose callers have moved to other replicas."""
         self._rates_by_node.pop(node_id, None)
+        self._recent_rates_by_node.pop(node_id, None)
 
     def open(self, publisher: ReportPublisher, now_s: float) -> None:
         """Start publishing. The previous run's rates apply until every gateway has reported."""
@@ -184,17 +221,28 @@ class LoadTracker:
         if self._publisher is None:
             return
         is_due = now_s - self._reported_at_s >= REPORT_INTERVAL_S
-        if not is_due and not rates_changed(self._reported_rates, rates):
+        recent_rates = self._recent_rates(rates)
+        changed_recent_rates = {
+            row: rate
+            for row, rate in recent_rates.items()
+            if abs(rate - self._reported_recent_rates.get(row, rates[row])) > _significant_change(rates[row])
+        }
+        if not is_due and not changed_recent_rates and not rates_changed(self._reported_rates, rates):
             return
         if is_due or rates_changed(*_removed_and_added(self._reported_rates, rates)):
             self._reported_at_s = now_s
         else:
             rates = with_changed_shards(self._reported_rates, rates)
-        self._write(self._publisher, rates)
-        self._reported_rates = rates
+            recent_rates = {**self._reported_recent_rates, **changed_recent_rates}
+        self._write(self._publisher, shard_load_reports(rates, recent_rates))
+        self._reported_rates, self._reported_recent_rates = rates, recent_rates
 
-    def _write(self, publisher: ReportPublisher, rates: RatesByServiceAndSource) -> None:
-        wanted = shard_load_reports(rates)
+    def _recent_rates(self, rates: RatesByServiceAndSource) -> RatesByServiceAndSource:
+        """Return the recent rate of each row of clients in `rates`, including zeros."""
+        sums = sum_rates(self._recent_rates_by_node.values(), self._previous_run_rates)
+        return {row: sums.get(row, 0.0) for row in rates if row[1].startswith(_CLIENTS)}
+
+    def _write(self, publisher: ReportPublisher, wanted: Mapping[str, LoadReport]) -> None:
         for shard, report in wanted.items():
             publisher.want(keys.load(self._cluster, shard), encode(report))
         for shard in shard_load_reports(self._reported_rates).keys() - wanted.keys():

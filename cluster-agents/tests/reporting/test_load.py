@@ -3,6 +3,7 @@
 
 import asyncio
 import math
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -202,10 +203,7 @@ async def test_a_restarted_agent_says_no_less_until_every_gateway_is_heard() -> 
 
 
 def test_a_changed_rate_rewrites_only_its_own_shard_until_the_periodic_write() -> None:
-    class Publisher(dict):
-        want, drop, stored = dict.__setitem__, dict.pop, dict.copy
-
-    stored, book = Publisher(), LoadTracker("eu", ["gw"])
+    stored, book = Stored(), LoadTracker("eu", ["gw"])
     names = [f"s{number:03}" for number in range(250)]
     book.open(stored, 0.0)
     book.record("gw", load(**dict.fromkeys(names, 10.0)), 1.0)
@@ -215,3 +213,49 @@ def test_a_changed_rate_rewrites_only_its_own_shard_until_the_periodic_write() -
     assert [key for key in stored if stored[key] != before[key]] == [keys.load("eu", "1")]
     book.record("gw", drifted, 1.0 + REPORT_INTERVAL_S)
     assert all(stored[key] != before[key] for key in stored)
+
+
+class Stored(dict):
+    """Takes the place of a publisher, and counts the writes that change a value."""
+
+    drop, stored = dict.pop, dict.copy
+    writes = 0
+
+    def want(self, key, value):
+        self.writes += self.get(key) != value
+        self[key] = value
+
+    @property
+    def row(self):
+        ((key, value),) = self.items()
+        return decode(key, value).loads[0]
+
+
+def public_load(rate):
+    return GatewayLoad(
+        interval_s=5.0, total_rps_by_service={WEB_KEY: rate}, public_rps_by_locality={(WEB_KEY, "eu"): rate}
+    )
+
+
+def test_the_recent_rates_of_two_clusters_keep_their_sum_while_clients_move():
+    old, new = Stored(), Stored()
+    old_tracker, new_tracker = LoadTracker("eu", ["gw"]), LoadTracker("us", ["gw"])
+    old_tracker.open(old, 0.0)
+    new_tracker.open(new, 0.0)
+    old_tracker.record("gw", public_load(100.0), 0.0)
+    new_tracker.record("gw", public_load(0.0), 0.0)
+    assert old.row.recent_requests_per_second is None
+    for now_s in range(5, 125, 5):
+        old_tracker.record("gw", public_load(0.0), now_s)
+        new_tracker.record("gw", public_load(100.0), now_s)
+        assert 85 < old.row.recent_requests_per_second + new.row.requests_per_second < 115
+    assert old.row.requests_per_second > 60
+
+
+def test_the_noise_of_a_quiet_rate_rarely_causes_an_early_write():
+    stored, tracker, rng = Stored(), LoadTracker("eu", ["gw"]), random.Random(1)
+    tracker.open(stored, 0.0)
+    for now_s in range(0, 3000, 5):
+        requests = sum(rng.random() < 0.01 for _ in range(1000))
+        tracker.record("gw", public_load(requests / 5), now_s)
+    assert stored.writes < 1.2 * 3000 / REPORT_INTERVAL_S

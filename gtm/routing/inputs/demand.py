@@ -2,10 +2,13 @@
 """Derives each source's demand for each service, in offered requests per second, from load reports.
 
 Agents smooth the rates (30 s up, 300 s down), so the planner keeps no history. A cluster reports its own
-callers (`cluster:<itself>`) and the clients on its public listener (`clients:<locality>`). A locality's
-demand is the sum over all clusters. The last report stays in effect when an agent is late or gone. It is
-dropped only when the cluster has been LOST long enough for its traffic to move, because it would reserve
-capacity that others need. Demand that was never reported is unknown, not zero.
+callers (`cluster:<itself>`) and the clients on its public listener (`clients:<locality>`). The last report
+stays in effect when an agent is late or gone. It is dropped only when the cluster has been LOST long enough
+for its traffic to move, because it would reserve capacity that others need. Demand that was never reported
+is unknown, not zero.
+
+Clients move between clusters, so the sum of slowly falling rates would count them twice. A locality's demand
+is therefore the sum of the clusters' recent rates, or the highest smoothed rate of one cluster.
 """
 
 import math
@@ -41,6 +44,8 @@ class ClusterLoadReports(NamedTuple):
     """The demand of the cluster's own callers, by service."""
     client_demand: RpsByServiceAndSource
     """The demand of clients, by service and source."""
+    recent_client_demand: RpsByServiceAndSource = Map()
+    """The same rates, averaged over about 30 s."""
 
 
 DemandByCluster = Mapping[str, ClusterLoadReports]
@@ -87,10 +92,13 @@ def offered_load(demand: DemandByCluster, service: str) -> dict[str, float]:
     rates = {
         report.local_source_name: report.local_rps_by_service.get(service, 0.0) for report in demand.values()
     }
+    recent_sums: dict[str, float] = {}
     for report in demand.values():
-        if report.client_demand:
-            for source, rate in report.client_demand.get(service, {}).items():
-                rates[source] = min(MAX_REQUEST_RATE, rates.get(source, 0.0) + rate)
+        if report.client_demand and service in report.client_demand:
+            recent_rates = report.recent_client_demand.get(service, {})
+            for source, rate in report.client_demand[service].items():
+                recent_sums[source] = recent_sums.get(source, 0.0) + recent_rates.get(source, rate)
+                rates[source] = min(MAX_REQUEST_RATE, max(rates.get(source, 0.0), rate, recent_sums[source]))
     return rates if any(rates.values()) else {}
 
 
@@ -108,9 +116,9 @@ def changed_services(before: DemandByCluster, after: DemandByCluster) -> frozens
         old, new = before.get(cluster, no_reports), after.get(cluster, no_reports)
         if old is new:
             continue
-        changed |= _services_with_changed_rps(
-            old.local_rps_by_service, new.local_rps_by_service
-        ) | _services_with_changed_rps(old.client_demand, new.client_demand)
+        changed |= _services_with_changed_rps(old.local_rps_by_service, new.local_rps_by_service)
+        changed |= _services_with_changed_rps(old.client_demand, new.client_demand)
+        changed |= _services_with_changed_rps(old.recent_client_demand, new.recent_client_demand)
         if old is no_reports or new is no_reports:
             # A cluster that starts or stops reporting affects every service that has demand.
             for report in (*before.values(), *after.values()):
@@ -138,6 +146,7 @@ def _sum_load_reports(
     local_source = CLUSTER + cluster
     local_rps_by_service: dict[str, float] = {}
     client_demand: dict[str, dict[str, float]] = {}
+    recent_client_demand: dict[str, dict[str, float]] = {}
     if is_demand_dropped:
         return ClusterLoadReports(
             local_source, report_by_shard, is_demand_dropped, local_rps_by_service, client_demand
@@ -149,12 +158,22 @@ def _sum_load_reports(
                 continue
             rate = rate if rate >= MIN_REQUEST_RATE else 0.0
             if load.source == local_source:
-                local_rps_by_service[load.service] = min(
-                    MAX_REQUEST_RATE, local_rps_by_service.get(load.service, 0.0) + rate
-                )
+                _add_rate(local_rps_by_service, load.service, rate)
             elif load.source.startswith(CLIENTS):
-                client_rates = client_demand.setdefault(load.service, {})
-                client_rates[load.source] = min(MAX_REQUEST_RATE, client_rates.get(load.source, 0.0) + rate)
+                recent_rate = load.recent_requests_per_second
+                if recent_rate is None or not 0 <= recent_rate < rate:
+                    recent_rate = rate
+                _add_rate(client_demand.setdefault(load.service, {}), load.source, rate)
+                _add_rate(recent_client_demand.setdefault(load.service, {}), load.source, recent_rate)
     return ClusterLoadReports(
-        local_source, report_by_shard, is_demand_dropped, local_rps_by_service, client_demand
+        local_source,
+        report_by_shard,
+        is_demand_dropped,
+        local_rps_by_service,
+        client_demand,
+        recent_client_demand,
     )
+
+
+def _add_rate(rates: dict[str, float], name: str, rate: float) -> None:
+    rates[name] = min(MAX_REQUEST_RATE, rates.get(name, 0.0) + rate)

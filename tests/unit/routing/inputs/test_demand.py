@@ -25,6 +25,7 @@ from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import explain_service
 from gtm.routing.inputs.demand import (
     LOST_DEMAND_EXPIRY_S,
+    changed_services,
     demand_of,
     knows_clients,
     next_demand_expiry,
@@ -212,3 +213,32 @@ def test_reports_may_be_of_any_time() -> None:
     now = shop(loads=reports(eu={"own": 200.0}, us={"own": 1.0}))
     for clock in (NOW - 3600, NOW + 3600):
         assert compute_plan(now.evolve(clock=clock))[0].digest() == compute_plan(now)[0].digest()
+
+
+def with_client_rates(**rates_by_cluster):
+    """Each cluster has a smoothed and a recent rate of the clients in `eu`."""
+    loads = {}
+    for cluster, (rate, recent) in rates_by_cluster.items():
+        row = ServiceLoad(
+            service=str(WEB), source="clients:eu", requests_per_second=rate, recent_requests_per_second=recent
+        )
+        loads[cluster] = Map({"0": LoadReport(loads=(row,))})
+    return demand_of(shop().evolve(loads=Map(loads)))
+
+
+@pytest.mark.parametrize(
+    ("eu", "us", "expected"),
+    [
+        pytest.param((80.0, 10.0), (90.0, None), 100, id="moved clients count once"),
+        pytest.param((80.0, 20.0), (0.0, None), 80, id="a peak in one cluster stays in effect"),
+        pytest.param((80.0, None), (90.0, None), 170, id="older agents report no recent rate"),
+        pytest.param((80.0, -5.0), (90.0, 1e30), 170, id="impossible recent rates are ignored"),
+    ],
+)
+def test_client_demand_uses_recent_rates(eu, us, expected):
+    assert offered_load(with_client_rates(eu=eu, us=us), str(WEB))["clients:eu"] == expected
+
+
+def test_a_new_recent_rate_changes_the_demand():
+    before, after = with_client_rates(eu=(80.0, 40.0)), with_client_rates(eu=(80.0, 10.0))
+    assert changed_services(before, after) == {str(WEB)}
