@@ -24,6 +24,7 @@ from gtm.health.gray_failure import (
 )
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import (
+    FAR_MORE,
     fails_as_often,
     fails_more,
     fails_more_than_slow_source,
@@ -48,6 +49,8 @@ BACKLOG_S = 30.0
 """After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
 _FAR_WORSE, _WORSE_FOR_S = 0.2, 15.0
 """A failure is far worse once its error ratio has risen by this much, for this long."""
+_MAX_HIDDEN_FRACTION = 0.5
+"""Even where most responses are 4xx, a quarter of a shift's errors must reappear to undo it."""
 
 
 def error_follow_window_s(impairment: Impairment) -> float:
@@ -125,11 +128,17 @@ class ShiftReview:
             ) and self._are_receivers_queueing():
                 return ShiftBlocker.NO_CAPACITY
             may_follow = age_s < error_follow_window_s(impairment) and not local_callers_fail_too(receivers)
-            if may_follow and errors_followed(receivers, impairment.evidence, moved_fraction):
+            visible_fraction = moved_fraction * (1 - self._fraction_hidden_by_4xx(receivers))
+            if may_follow and errors_followed(receivers, impairment.evidence, visible_fraction):
                 return ShiftBlocker.FOLLOWED
             if adds_errors:
                 return ShiftBlocker.PEERS_DEGRADED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
+
+    def _fraction_hidden_by_4xx(self, receivers: list[Signal]) -> float:
+        """A moved request that gets a 4xx cannot show whether its error has followed it."""
+        excess_ratio = pool_signals(receivers).client_error_ratio - self._signal.client_error_ratio
+        return min(_MAX_HIDDEN_FRACTION, excess_ratio) if excess_ratio > FAR_MORE else 0.0
 
     def may_be_coincidence(self) -> bool:
         """Return whether errors that seem to follow a first shift could be the receivers' own failure.

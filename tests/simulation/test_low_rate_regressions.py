@@ -168,6 +168,17 @@ SCENARIOS = {
         bake_s=60,
         seed=790005289,
     ),
+    "4xx responses of the receiver hide half of the errors that follow a shift": Scenario(
+        sites=(Site(name="c1", region="eu"), Site(name="c2", region="us")),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=88, duration_s=300, cluster="c1", fraction=0.5),
+            Incident(kind="bad-caller", start_s=239, duration_s=60, cluster="c2"),
+        ),
+        rate=16.0,
+        background_errors=0.001,
+        gray_action="shift",
+        seed=860000612,
+    ),
 }
 
 
