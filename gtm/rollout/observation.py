@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads from the signals and the plan how a rollout's two versions are doing."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from msgspec import UNSET
@@ -11,7 +11,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import ServicePlan, Source, SourceKind, SubsetSplit
 from gtm.model.reason import Reason
 from gtm.model.rollout import RequestSample, RolloutRecord
-from gtm.model.signals import Signal
+from gtm.model.signals import UNANSWERED_BUCKET, Signal, add_signals
 from gtm.model.world import World
 from gtm.rollout.checks import Regression, add_samples, add_samples_in_proportion, find_regression
 
@@ -50,7 +50,8 @@ def observe(
     world: World, service: ServiceKey, record: RolloutRecord, plan: ServicePlan
 ) -> RolloutObservation:
     """Compare the versions in each cluster in which the new one has traffic, and in the wave as a whole."""
-    new_signals, old_signals = _signals_by_version(world, service, record)
+    reported_new_signals, old_signals = _signals_by_version(world, service, record)
+    new_signals = _comparable_signals(world, record, reported_new_signals, old_signals)
     ignored_statuses = frozenset(
         () if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses
     )
@@ -98,6 +99,10 @@ def observe(
     serving = _serving_clusters(world, record, plan)
     measured_clusters = [name for name in serving if name in new_samples_by_cluster]
     wave_comparison = compare("", measured_clusters)
+    is_reported = any(name in reported_new_signals for name in serving)
+    both_hang = _have_few_successes(old_signals.values(), ignored_statuses) and _have_few_successes(
+        [new_signals[name] for name in measured_clusters], ignored_statuses
+    )
     return RolloutObservation(
         wave_comparison=wave_comparison,
         cluster_comparisons=tuple(compare(name, [name]) for name in new_samples_by_cluster),
@@ -105,7 +110,8 @@ def observe(
         old_samples_by_cluster=dict(sorted(baselines.items())),
         new_version_rps=sum(new_signals[name].requests_per_second for name in measured_clusters),
         new_version_unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
-        missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison),
+        missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison, is_reported)
+        or _hidden_faults_reason(record, wave_comparison.new_version_sample, both_hang=both_hang),
     )
 
 
@@ -124,7 +130,13 @@ def _signals_by_version(
             selected = {name: signal for name, signal in signals.items() if name in clusters}
         return {name: signal for name, signal in selected.items() if signal.attempts}
 
-    new = select(record.new_subset, record.new_clusters)
+    return select(record.new_subset, record.new_clusters), select(record.old_subset, record.old_clusters)
+
+
+def _comparable_signals(
+    world: World, record: RolloutRecord, new: Mapping[str, Signal], old: Mapping[str, Signal]
+) -> Mapping[str, Signal]:
+    """Return the new version's signals, without those that may hold an earlier failure."""
     if (ended := record.previous_run_ended_at) is not None:
         # A window that reaches back into a failed run still holds that run's errors.
         new = {
@@ -132,8 +144,7 @@ def _signals_by_version(
             for name, signal in new.items()
             if world.clock - signal.window_s - SIGNAL_DELAY_S > ended
         }
-    old = select(record.old_subset, record.old_clusters)
-    comparable = {
+    return {
         name: signal
         for name, signal in new.items()
         if not any(
@@ -142,7 +153,6 @@ def _signals_by_version(
             if old_cluster == name or not record.moves_subsets
         )
     }
-    return comparable, old
 
 
 def _reaches_before_recovery(new_version_signal: Signal, old_version_signal: Signal) -> bool:
@@ -214,16 +224,41 @@ def _missing_data_reason(
     record: RolloutRecord,
     wave_serving_clusters: Collection[str],
     wave_comparison: VersionComparison,
+    is_new_version_reported: bool,
 ) -> str:
     silent = [name for name in wave_serving_clusters if name not in world.heartbeats]
     if silent:
         return f"no data from {', '.join(silent)}: no agent heartbeat"
-    if not wave_comparison.new_version_sample.requests:
+    if not is_new_version_reported:
         return f"no requests to {record.new_version} are reported"
+    if not wave_comparison.new_version_sample.requests:
+        return (
+            f"the sample of {record.new_version} may still hold an earlier failure, so gtm awaits a new one"
+        )
     if not wave_comparison.old_version_sample.requests:
         return f"no requests to {record.old_version} are reported to compare with"
-    new_sample = wave_comparison.new_version_sample
-    if new_sample.errors >= _NEARLY_ALL * new_sample.requests:
-        # A failed check has already ended the rollout if the old version is clearly better.
-        return f"nearly all requests to {record.new_version} fail, and {record.old_version} is no better"
     return ""
+
+
+def _hidden_faults_reason(record: RolloutRecord, new_sample: RequestSample, *, both_hang: bool) -> str:
+    """Return why too few requests succeed to show a fault of the new version, or an empty string.
+
+    A failed check has already ended the rollout if the old version is clearly better.
+    """
+    new, old, nearly_all = record.new_version, record.old_version, _NEARLY_ALL * new_sample.requests
+    if new_sample.errors < nearly_all <= new_sample.errors + (new_sample.client_errors or 0):
+        return (
+            f"nearly all requests to {new} fail or get a 4xx, and {old} is no better. "
+            "If that is normal, list the statuses in checks.ignoreStatuses and start again"
+        )
+    if new_sample.errors >= nearly_all or both_hang:
+        return f"nearly all requests to {new} fail, and {old} is no better"
+    return ""
+
+
+def _have_few_successes(signals: Iterable[Signal], ignored_statuses: Collection[int]) -> bool:
+    """Return whether nearly all attempts have failed or still wait. Only gateways count the waiting ones."""
+    total = add_signals(signals)
+    ignored_count = sum(count for status, count in total.statuses.items() if status in ignored_statuses)
+    successes = sum(total.latency[:UNANSWERED_BUCKET]) + total.answered_late + ignored_count
+    return total.by_outcome and successes <= (1 - _NEARLY_ALL) * total.attempts

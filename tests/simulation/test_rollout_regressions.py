@@ -50,3 +50,15 @@ def test_a_quiet_canary_is_judged_without_a_shared_failure_that_has_ended(new, r
         seed=1,
     )
     assert simulate(scenario).ticks[-1].rollout_phase == result
+
+
+@pytest.mark.parametrize(
+    ("outage", "new"), [("fast-4xx", "hang"), ("fast-5xx", "fast-4xx"), ("hang", "slow")]
+)
+def test_an_outage_without_errors_does_not_hide_a_bad_version(outage, new):
+    scenario = Scenario(
+        sites=(Site("c1", "eu"),),
+        incidents=(Incident(outage, 80, 200, "c1"), Incident("rollout", 110, 1, new=new)),
+    )
+    ticks = simulate(scenario).ticks
+    assert (ticks[275].rollout_phase, ticks[-1].rollout_phase) == ("paused", "rolled-back")

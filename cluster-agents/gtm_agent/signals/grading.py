@@ -37,8 +37,14 @@ def grade_change(stored_signal: Signal | None, current_signal: Signal | None) ->
     """Return the highest grade among a service and its subsets. None means no data."""
     before = stored_signal.subsets if stored_signal else {}
     after = current_signal.subsets if current_signal else {}
-    subsets = (_grade(before.get(name), after.get(name)) for name in before.keys() | after.keys())
+    subsets = (_grade_subset(before.get(name), after.get(name)) for name in before.keys() | after.keys())
     return max((_grade(stored_signal, current_signal), *subsets))
+
+
+def _grade_subset(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
+    """A rollout may wait while a subset reports a recovery, so the end of that report must be written."""
+    has_left_recovery = stored and current and stored.after_recovery and not current.after_recovery
+    return max(_grade(stored, current), ChangeUrgency.NOTABLE if has_left_recovery else ChangeUrgency.SAME)
 
 
 def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
