@@ -89,6 +89,12 @@ def reaction_s(scenario, usual_load, faults):
     return max(times) + cache_s(scenario)
 
 
+def caller_test_s(scenario, usual_load, fault):
+    """The time to detect a cluster's errors and shift, and then to move 50 of its requests."""
+    peer_loads = [load for name, load in usual_load.items() if name != fault.cluster]
+    return gray_detection_s(scenario, usual_load[fault.cluster], peer_loads) + 50 / usual_load[fault.cluster]
+
+
 def gray_return_s(load, *, is_mild=False):
     """The time in which the trickle carries 50 requests, but at least 50 s, and the 30 s hold.
 

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The property that gtm fails no more requests than frozen routing, and its exceptions."""
 
+from dataclasses import replace
+
 from tests.simulation import limits
 from tests.simulation.scenario import GRAY_FAILURES, OUTAGES
 from tests.simulation.truth import allowed_clusters
@@ -164,7 +166,7 @@ def _was_unforeseeable(run, now_s):
     Either a recovered cluster may still be waiting for its share, or a second fault has just hit the cluster
     that took the traffic.
     """
-    scenario = run.scenario
+    scenario = replace(run.scenario, incidents=(*run.scenario.incidents, *run.untested_bad_callers()))
     faults = [fault for fault in scenario.incidents_of(OUTAGES | GRAY_FAILURES) if fault.start_s <= now_s]
     for fault in faults:
         load = run.usual_load[fault.cluster]

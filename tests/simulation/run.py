@@ -69,10 +69,24 @@ class Run:
             return math.inf
         if all(incident.kind in {"all-down", "checker-network"} for incident in scenario.incidents):
             scenario = replace(scenario, failback="auto")
-        scenario = replace(scenario, incidents=(*scenario.incidents, *self._uneven_slowdowns()))
+        lookalikes = *self._uneven_slowdowns(), *self.untested_bad_callers()
+        scenario = replace(scenario, incidents=(*scenario.incidents, *lookalikes))
         waits = [limits.return_s(scenario, name, load) for name, load in self.usual_load.items()]
         longest_s = max([limits.settling_s(scenario), *waits])
         return scenario.last_incident_end_s + longest_s + limits.overload_s(scenario, self.usual_load)
+
+    def untested_bad_callers(self):
+        """Yield bad callers as their cluster's own fault, if no observation can show the difference.
+
+        That cluster has no other callers, and the errors end before a shift can show that they follow.
+        """
+        scenario = self.scenario
+        for fault in scenario.incidents_of({"bad-caller"}) if scenario.gray_action == "shift" else ():
+            callers = {attempt.caller for attempt in self.ticks[0].frozen.attempts[fault.cluster]}
+            if callers == {"local"} and fault.duration_s < limits.caller_test_s(
+                scenario, self.usual_load, fault
+            ):
+                yield replace(fault, kind="5xx")
 
     def _uneven_slowdowns(self):
         """Yield a shared slowdown as the own fault of each cluster that is far slower than an idle one."""
