@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from gtm.health.gray_failure import (
     CLEAR_BELOW,
-    MIN_SAMPLE,
     NO_TRAFFIC,
     STRICT_Z,
     TrafficHealth,
@@ -23,11 +22,10 @@ from gtm.health.gray_failure import (
 )
 from gtm.health.latency_baseline import baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
-from gtm.health.shift_harm import fails_more, with_all_failures
+from gtm.health.shift_harm import with_all_failures
 from gtm.health.shift_review import ShiftReview, waits_after_overload
 from gtm.health.shift_timing import (
     COMPARE_PERCENT,
-    COMPARE_RETRY_S,
     CONFIRM_S,
     HARMFUL_RETRY_S,
     HEALTHY_S,
@@ -38,7 +36,6 @@ from gtm.health.shift_timing import (
     REMEMBER_S,
     REPORT_ROUND_S,
     SETTLE_S,
-    SEVERE_ERROR_RATIO,
     STEP_S,
     STEPS,
     UNBLOCK_S,
@@ -352,18 +349,8 @@ class _ImpairmentTransitions:
         is_needed = not is_useless and not self._standbys.have_errors_ended(impairment)
         has_time = waited_s < self._standbys.time_limit_s(symptom)
         if has_time and is_needed and self._review(impairment).reason_to_stop() is None:
-            # A failing standby reports at once, but a healthy one can take long to report a few requests.
-            has_passed = self._peer_signal.attempts >= MIN_SAMPLE or waited_s >= CONFIRM_S
-            if impairment.percent > COMPARE_PERCENT and has_passed:
-                return replace(impairment, percent=COMPARE_PERCENT, since=self._now)
-            return impairment
-        ended = replace(self._enter(impairment, _State.BASELINE), percent=100)
-        is_severe = impairment.evidence.error_ratio >= SEVERE_ERROR_RATIO
-        if is_severe and not fails_more(self._detector, self._peer_signal, signal):
-            return replace(ended, retry_at=self._now + COMPARE_RETRY_S[0])
-        has_retry = 0 <= impairment.undos < len(COMPARE_RETRY_S)
-        retry_at = self._now + COMPARE_RETRY_S[impairment.undos] if has_retry else None
-        return replace(ended, undos=impairment.undos + 1, retry_at=retry_at)
+            return self._standbys.resized(impairment)
+        return self._standbys.with_next_attempt(self._enter(impairment, _State.BASELINE))
 
     def _shift(self, impairment: Impairment) -> Impairment:
         """Handle a cluster that is still bad, or bad again."""

@@ -31,7 +31,7 @@ OUTAGE_DETECTION_S = 25.0
 COMPARE_RETRY_S = (40.0, 160.0, 640.0)
 """The waits after comparisons without a result. After the last, the cluster's numbers count as usual."""
 SEVERE_ERROR_RATIO = 0.2
-"""Such errors never count as usual. The wait does not grow either, unless a comparison has done harm."""
+"""Such errors never count as usual. The wait does not grow either, unless a comparison has done real harm."""
 HEALTHY_S = 30.0
 """A cluster must be healthy this long before it ramps up."""
 SETTLE_S = 20.0

@@ -3,13 +3,33 @@
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import MIN_SAMPLE, NO_TRAFFIC, QUANTILE, STRICT_Z, GrayFailureDetector
+from gtm.health.gray_failure import (
+    LENIENT_Z,
+    MIN_SAMPLE,
+    NO_TRAFFIC,
+    QUANTILE,
+    STRICT_Z,
+    GrayFailureDetector,
+    wilson_interval,
+)
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
 from gtm.health.shift_review import ShiftReview
-from gtm.health.shift_timing import COMPARE_S, MARGINAL_CONFIRM_S, MIN_COMPARE_RATE
+from gtm.health.shift_timing import (
+    COMPARE_PERCENT,
+    COMPARE_RETRY_S,
+    COMPARE_S,
+    CONFIRM_S,
+    MARGINAL_CONFIRM_S,
+    MIN_COMPARE_RATE,
+    SEVERE_ERROR_RATIO,
+)
+from gtm.health.trickle import percent_kept_in_retry
 from gtm.model.impairment import Impairment, Symptom
 from gtm.model.signals import Signal
+
+_SMALL_COMPARISON_PERCENT = 98
+"""A comparison that leaves the cluster this much costs too little to delay the next one."""
 
 
 class StandbyComparison:
@@ -46,6 +66,37 @@ class StandbyComparison:
         if symptom is None:
             return standbys_fail or review.reason_to_undo() is not None
         return standbys_fail and fails_more(self._detector, self._standby_signal, self._signal)
+
+    def resized(self, comparison: Impairment) -> Impairment:
+        """Return a running comparison's next record. A retry stays small until the standbys respond."""
+        now = self._context.now
+        if comparison.undos and self._may_hang():
+            kept_percent = percent_kept_in_retry(self._signal.requests_per_second)
+            return replace(comparison, percent=max(comparison.percent, kept_percent))
+        # A failing standby reports at once, but a healthy one can take long to report a few requests.
+        has_passed = self._standby_signal.attempts >= MIN_SAMPLE or now - comparison.since >= CONFIRM_S
+        if comparison.percent > COMPARE_PERCENT and has_passed:
+            return replace(comparison, percent=COMPARE_PERCENT, since=now)
+        return comparison
+
+    def with_next_attempt(self, comparison: Impairment) -> Impairment:
+        """Return the record of a comparison that has ended without a shift, with the time of the next one."""
+        now, undos = self._context.now, comparison.undos
+        is_severe = comparison.evidence.error_ratio >= SEVERE_ERROR_RATIO
+        was_small = comparison.percent >= _SMALL_COMPARISON_PERCENT
+        if is_severe and (was_small or not fails_more(self._detector, self._standby_signal, self._signal)):
+            # An undo makes the next comparison start small.
+            undos = max(undos, 1) if self._may_hang() else undos
+            return replace(comparison, percent=100, undos=undos, retry_at=now + COMPARE_RETRY_S[0])
+        retry_at = now + COMPARE_RETRY_S[undos] if 0 <= undos < len(COMPARE_RETRY_S) else None
+        return replace(comparison, percent=100, undos=undos + 1, retry_at=retry_at)
+
+    def _may_hang(self) -> bool:
+        """Return whether more of the standbys' requests await a response than the cluster loses."""
+        standbys, signal = self._standby_signal, self._signal
+        hung_at_least = wilson_interval(standbys.hung, standbys.attempts, LENIENT_Z)[0]
+        lost_ratio = max(signal.errors, signal.hung) / max(1, signal.attempts)
+        return standbys.hung > 0 and hung_at_least > max(lost_ratio, self._settings.error_rate)
 
     def time_limit_s(self, symptom: Symptom | None) -> float:
         """Return how long a comparison may last. A mild failure needs larger samples than a severe one."""

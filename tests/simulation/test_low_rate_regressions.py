@@ -179,6 +179,25 @@ SCENARIOS = {
         gray_action="shift",
         seed=860000612,
     ),
+    "a repeated comparison grows although the standby answers no request": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
+            Site(name="c2", region="eu", latency_ms=10, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="hang", start_s=82, duration_s=300, cluster="c2"),
+            Incident(kind="5xx", start_s=161, duration_s=180, cluster="c1", fraction=0.5),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=300.0,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        partial_family="answer",
+        bake_s=60,
+        seed=870000966,
+    ),
 }
 
 

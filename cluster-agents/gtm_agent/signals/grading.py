@@ -54,7 +54,7 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
             return ChangeUrgency.SAME
         if is_failing(signal.errors, signal.attempts):
             return ChangeUrgency.URGENT
-        return ChangeUrgency.NOTABLE if _is_busy(signal) else ChangeUrgency.DRIFT
+        return ChangeUrgency.NOTABLE if _is_busy(signal) or _fails_or_hangs(signal) else ChangeUrgency.DRIFT
     if _health_changed(
         stored,
         current,
