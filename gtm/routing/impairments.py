@@ -25,7 +25,7 @@ from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
 from gtm.routing.eligibility import CandidateClusters, FallbackTier
 from gtm.routing.inputs.capacity import endpoint_rates
-from gtm.routing.inputs.demand import offered_load
+from gtm.routing.inputs.demand import load_without_double_counting
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.timing.flap_damping import penalty_after_failure, reuse_at
@@ -216,7 +216,7 @@ class _ServiceView:
 
     @cached_property
     def _rps_by_source(self) -> Mapping[str, float]:
-        return offered_load(self.fleet.demand, str(self.service.key))
+        return load_without_double_counting(self.fleet.demand, str(self.service.key))
 
     @cached_property
     def _planned_loads(self) -> Mapping[str, float]:

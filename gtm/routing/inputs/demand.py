@@ -7,8 +7,9 @@ stays in effect when an agent is late or gone. It is dropped only when the clust
 for its traffic to move, because it would reserve capacity that others need. Demand that was never reported
 is unknown, not zero.
 
-Clients move between clusters, so the sum of slowly falling rates would count them twice. A locality's demand
-is therefore the sum of the clusters' recent rates, or the highest smoothed rate of one cluster.
+A locality's demand is the sum over all clusters. The rates fall slowly, so clients that have moved count
+twice for a few minutes. That only makes traffic spill over earlier. `load_without_double_counting` is for
+decisions that an overestimate would prevent.
 """
 
 import math
@@ -92,14 +93,30 @@ def offered_load(demand: DemandByCluster, service: str) -> dict[str, float]:
     rates = {
         report.local_source_name: report.local_rps_by_service.get(service, 0.0) for report in demand.values()
     }
-    recent_sums: dict[str, float] = {}
     for report in demand.values():
-        if report.client_demand and service in report.client_demand:
-            recent_rates = report.recent_client_demand.get(service, {})
-            for source, rate in report.client_demand[service].items():
-                recent_sums[source] = recent_sums.get(source, 0.0) + recent_rates.get(source, rate)
-                rates[source] = min(MAX_REQUEST_RATE, max(rates.get(source, 0.0), rate, recent_sums[source]))
+        if report.client_demand:
+            for source, rate in report.client_demand.get(service, {}).items():
+                rates[source] = min(MAX_REQUEST_RATE, rates.get(source, 0.0) + rate)
     return rates if any(rates.values()) else {}
+
+
+def load_without_double_counting(demand: DemandByCluster, service: str) -> dict[str, float]:
+    """Return `offered_load`, but count clients once even if they have just moved between clusters.
+
+    A locality gets the sum of the clusters' recent rates, or the highest smoothed rate of one cluster. That
+    forgets a past peak that was spread over several clusters.
+    """
+    recent_sums: dict[str, float] = {}
+    highest_rates: dict[str, float] = {}
+    for report in demand.values():
+        recent_rates = report.recent_client_demand.get(service, {})
+        for source, rate in report.client_demand.get(service, {}).items():
+            _add_rate(recent_sums, source, recent_rates.get(source, rate))
+            highest_rates[source] = max(rate, highest_rates.get(source, 0.0))
+    return {
+        source: max(recent_sums[source], highest_rates[source]) if source in recent_sums else rate
+        for source, rate in offered_load(demand, service).items()
+    }
 
 
 def knows_clients(rps_by_source: Mapping[str, float]) -> bool:

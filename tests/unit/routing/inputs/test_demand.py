@@ -28,6 +28,7 @@ from gtm.routing.inputs.demand import (
     changed_services,
     demand_of,
     knows_clients,
+    load_without_double_counting,
     next_demand_expiry,
     offered_load,
 )
@@ -236,7 +237,11 @@ def with_client_rates(**rates_by_cluster):
     ],
 )
 def test_client_demand_uses_recent_rates(eu, us, expected):
-    assert offered_load(with_client_rates(eu=eu, us=us), str(WEB))["clients:eu"] == expected
+    assert load_without_double_counting(with_client_rates(eu=eu, us=us), str(WEB))["clients:eu"] == expected
+
+
+def test_a_peak_that_was_spread_over_clusters_keeps_its_capacity_reserved():
+    assert offered_load(with_client_rates(eu=(80.0, 20.0), us=(60.0, 15.0)), str(WEB))["clients:eu"] == 140
 
 
 def test_a_new_recent_rate_changes_the_demand():
