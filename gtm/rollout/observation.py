@@ -17,6 +17,7 @@ from gtm.rollout.checks import Regression, add_samples, add_samples_in_proportio
 
 SIGNAL_DELAY_S = 15.0
 """How far a signal may lag behind the traffic."""
+_REPORT_INTERVAL_S = 5.0
 _NEARLY_ALL = 0.9
 """An outage that fails this share of both versions' requests would hide any fault of the new version."""
 
@@ -68,6 +69,11 @@ def observe(
         | live_baselines
     )
     fleet_baseline = add_samples(live_baselines.values())
+    worst_baselines = baselines | {
+        name: _without_first_interval(sample, old_signals[name], new_signals[name])
+        for name, sample in live_baselines.items()
+        if name in new_signals
+    }
 
     def compare(cluster_name_or_empty: str, cluster_names: Collection[str]) -> VersionComparison:
         baseline_clusters = [name for name in cluster_names if name in baselines] or list(
@@ -82,6 +88,10 @@ def observe(
             and not find_regression(new_sample, fleet_baseline, record.limits)
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
+        if regression is not None and not find_regression(
+            new_sample, add_samples(worst_baselines[name] for name in baseline_clusters), record.limits
+        ):
+            regression = None
         if regression is not None and len(cluster_names) > 1 and baseline_clusters == list(cluster_names):
             # A cluster's failure must weigh the same in both samples, although their windows differ.
             same_mix = add_samples_in_proportion(
@@ -161,6 +171,17 @@ def _reaches_before_recovery(new_version_signal: Signal, old_version_signal: Sig
     A window restarts when a failure ends, and the version with more requests sees the end first.
     """
     return old_version_signal.after_recovery and new_version_signal.window_s > old_version_signal.window_s
+
+
+def _without_first_interval(old_sample: RequestSample, old: Signal, new: Signal) -> RequestSample:
+    """Assume that the old version had no failures in an interval that the new version's window lacks.
+
+    A window that restarts at a shared failure still has the good requests of its first interval.
+    """
+    shared_s = max(new.window_s, old.window_s - _REPORT_INTERVAL_S)
+    failures = old_sample.errors + (old_sample.client_errors or 0)
+    requests = max(1, failures, round(old_sample.requests * shared_s / old.window_s))
+    return replace(old_sample, requests=min(requests, old_sample.requests))
 
 
 def _sample(signal: Signal, ignore_statuses: Collection[int]) -> RequestSample:
@@ -245,15 +266,15 @@ def _hidden_faults_reason(record: RolloutRecord, new_sample: RequestSample, *, b
 
     A failed check has already ended the rollout if the old version is clearly better.
     """
-    new, old, nearly_all = record.new_version, record.old_version, _NEARLY_ALL * new_sample.requests
-    if new_sample.errors < nearly_all <= new_sample.errors + (new_sample.client_errors or 0):
+    new, old, client_errors = record.new_version, record.old_version, new_sample.client_errors or 0
+    if not both_hang and new_sample.errors + client_errors < _NEARLY_ALL * new_sample.requests:
+        return ""
+    if 2 * client_errors > new_sample.requests:
         return (
-            f"nearly all requests to {new} fail or get a 4xx, and {old} is no better. "
+            f"nearly all requests to {new} get a 4xx or fail, and {old} is no better. "
             "If that is normal, list the statuses in checks.ignoreStatuses and start again"
         )
-    if new_sample.errors >= nearly_all or both_hang:
-        return f"nearly all requests to {new} fail, and {old} is no better"
-    return ""
+    return f"nearly all requests to {new} fail or hang, and {old} is no better"
 
 
 def _have_few_successes(signals: Iterable[Signal], ignored_statuses: Collection[int]) -> bool:

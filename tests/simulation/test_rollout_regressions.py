@@ -62,3 +62,15 @@ def test_an_outage_without_errors_does_not_hide_a_bad_version(outage, new):
     )
     ticks = simulate(scenario).ticks
     assert (ticks[275].rollout_phase, ticks[-1].rollout_phase) == ("paused", "rolled-back")
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("start_s", "rate"), [(80, 40), (80, 200), (117, 200)])
+def test_a_good_version_survives_a_shared_outage_of_4xx_responses(start_s, rate, seed):
+    scenario = Scenario(
+        sites=(Site("c1", "eu"),),
+        incidents=(Incident("fast-4xx", start_s, 100, "c1"), Incident("rollout", 110, 1)),
+        rate=rate,
+        seed=seed,
+    )
+    assert simulate(scenario).ticks[-1].rollout_phase == "succeeded"

@@ -79,9 +79,11 @@ class GatewaySignals:
     ) -> None:
         subset_windows = defaultdict[ServiceKey, list[SignalWindow]](list)
         for series in sorted(samples.keys() | self._windows.keys()):
-            window = self._windows.get(series) or self._windows.setdefault(series, SignalWindow())
-            window.add(samples[series], interval_s)
             service, subset = series
+            if series not in self._windows:
+                self._windows[series] = SignalWindow(is_subset=bool(subset))
+            window = self._windows[series]
+            window.add(samples[series], interval_s)
             if subset:
                 subset_windows[service].append(window)
         for windows in subset_windows.values():

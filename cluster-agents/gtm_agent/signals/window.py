@@ -102,6 +102,7 @@ class SignalWindow:
         "_after_recovery",
         "_baseline_totals",
         "_counts_unanswered",
+        "_is_subset",
         "_running_totals",
         "_starts_in_failure",
         "_statuses",
@@ -109,7 +110,8 @@ class SignalWindow:
         "intervals_since_recovery",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_subset: bool = False) -> None:
+        self._is_subset = is_subset
         self._running_totals = [array("q", [0] * _SIZE)]
         self._baseline_totals = self._running_totals[0]
         """The totals at the start of the attempts with which new errors and latency are compared."""
@@ -186,6 +188,8 @@ class SignalWindow:
             return
         split = max(splits, key=self._score)
         if self._health_score(split) <= _CERTAIN_SCORE:
+            # A rollout compares 4xx responses too, so for a subset their end is a recovery.
+            self._after_recovery |= self._is_subset and self._have_client_errors_fallen(split)
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
@@ -309,6 +313,13 @@ class SignalWindow:
         old = _errors_between(self._running_totals[0], self._running_totals[split_index], _CLIENT_ERRORS)
         new = _errors_between(self._running_totals[split_index], self._running_totals[-1], _CLIENT_ERRORS)
         return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
+
+    def _have_client_errors_fallen(self, split_index: int) -> bool:
+        totals = self._running_totals
+        old_count, old_attempts = _errors_between(totals[0], totals[split_index], _CLIENT_ERRORS)
+        new_count, new_attempts = _errors_between(totals[split_index], totals[-1], _CLIENT_ERRORS)
+        has_fallen = new_count * old_attempts < old_count * new_attempts
+        return has_fallen and self._client_error_score(split_index) > _CERTAIN_SCORE
 
     def _rate_score(self, split_index: int) -> float:
         if split_index >= len(self._running_totals) - 2:
