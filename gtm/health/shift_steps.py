@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gtm.health.gray_failure import (
     CLEAR_BELOW,
     NO_TRAFFIC,
+    QUANTILE,
     STRICT_Z,
     TrafficHealth,
     evidence_of,
@@ -23,7 +24,7 @@ from gtm.health.gray_failure import (
 from gtm.health.latency_baseline import baseline_record, next_baseline, shared_slowdown
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import with_all_failures
-from gtm.health.shift_review import ShiftReview, waits_after_overload
+from gtm.health.shift_review import QUEUE_SLOWDOWN, ShiftReview, waits_after_overload
 from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     CONFIRM_S,
@@ -264,7 +265,21 @@ class _ImpairmentTransitions:
         if unshifted:
             peers = {name: peers[name] for name in unshifted}
         rates = [signal.requests_per_second for signal in peers.values()]
-        return confirm_wait_s(cluster_signal.requests_per_second, rates)
+        # One busy peer that stays healthy shows that the failure is not shared.
+        healthy_rates = [
+            signal.requests_per_second for name, signal in peers.items() if self._is_as_usual(name, signal)
+        ]
+        cluster_rps = cluster_signal.requests_per_second
+        return min(
+            confirm_wait_s(cluster_rps, rates), confirm_wait_s(cluster_rps, [max(healthy_rates or [0])])
+        )
+
+    def _is_as_usual(self, peer: str, signal: Signal) -> bool:
+        record = self._peer_impairments.get(peer)
+        usual_ms = (record.usual_latency_ms if record else None) or signal.usual_latency_ms or 0.0
+        failures = max(signal.errors, signal.hung)
+        is_fast = (signal.latency_ms(QUANTILE) or 0.0) <= QUEUE_SLOWDOWN * usual_ms
+        return is_fast and failures < CLEAR_BELOW * self._settings.error_rate * signal.attempts
 
     def _is_convincing(self, signal: Signal, symptom: Symptom, waited_s: float) -> bool:
         """Return whether a bad sample may move traffic: its failure continues, and is no outlier."""

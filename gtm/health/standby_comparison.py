@@ -19,15 +19,15 @@ from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     COMPARE_RETRY_S,
     COMPARE_S,
-    CONFIRM_S,
     MARGINAL_CONFIRM_S,
     MIN_COMPARE_RATE,
     SEVERE_ERROR_RATIO,
 )
-from gtm.health.trickle import percent_kept_in_retry
 from gtm.model.impairment import Impairment, Symptom
 from gtm.model.signals import Signal
 
+_SMALL_START_S = 12.0
+"""A retry stays small for this long, in which a few requests can hang for 4 s and be reported."""
 _SMALL_COMPARISON_PERCENT = 98
 """A comparison that leaves the cluster this much costs too little to delay the next one."""
 
@@ -70,12 +70,9 @@ class StandbyComparison:
     def resized(self, comparison: Impairment) -> Impairment:
         """Return a running comparison's next record. A retry stays small until the standbys respond."""
         now = self._context.now
-        if comparison.undos and self._may_hang():
-            kept_percent = percent_kept_in_retry(self._signal.requests_per_second)
-            return replace(comparison, percent=max(comparison.percent, kept_percent))
         # A failing standby reports at once, but a healthy one can take long to report a few requests.
-        has_passed = self._standby_signal.attempts >= MIN_SAMPLE or now - comparison.since >= CONFIRM_S
-        if comparison.percent > COMPARE_PERCENT and has_passed:
+        has_passed = self._standby_signal.attempts >= MIN_SAMPLE or now - comparison.since >= _SMALL_START_S
+        if comparison.percent > COMPARE_PERCENT and has_passed and not self._may_hang():
             return replace(comparison, percent=COMPARE_PERCENT, since=now)
         return comparison
 

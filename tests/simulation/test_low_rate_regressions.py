@@ -219,3 +219,14 @@ def test_a_mild_slowdown_just_after_the_start_does_not_hide_a_severe_one():
         seed=7,
     )
     assert simulate(scenario).ticks[590].gtm.load["c1"] < 0.7
+
+
+@pytest.mark.parametrize("kind", ["fast-5xx", "slow"])
+def test_a_nearly_idle_peer_does_not_delay_a_shift_to_a_busy_one(kind):
+    scenario = Scenario(
+        sites=(Site("c1", "eu", weight=50), Site("c2", "us", weight=49), Site("c3", "ap", weight=1)),
+        incidents=(Incident(kind, 80, 200, "c1"),),
+        strategy="weighted",
+        gray_action="shift",
+    )
+    assert simulate(scenario).ticks[130].gtm.load["c1"] < 2
