@@ -172,7 +172,8 @@ def _was_unforeseeable(run, now_s):
         load = run.usual_load[fault.cluster]
         return_s = limits.return_s(scenario, fault.cluster, load) + limits.cache_s(scenario)
         recovers_s = fault.start_s + fault.period_s if fault.kind == "flapping" else fault.end_s
-        if min(recovers_s, fault.end_s) <= now_s < fault.end_s + return_s and fault.kind != "fast-4xx":
+        returned_s = _return_start_s(scenario, fault, return_s) + return_s
+        if min(recovers_s, fault.end_s) <= now_s < returned_s and fault.kind != "fast-4xx":
             return True
         follows_another = any(
             other.cluster != fault.cluster and other.start_s <= fault.start_s for other in faults
@@ -186,3 +187,12 @@ def _was_unforeseeable(run, now_s):
         if follows_another and now_s < fault.start_s + limits.reaction_s(scenario, run.usual_load, [fault]):
             return True
     return False
+
+
+def _return_start_s(scenario, fault, return_s):
+    """Gateways keep their routes without their agent, the managers or etcd, which delays a return."""
+    start_s = fault.end_s
+    for loss in scenario.incidents_of({"agent-lost", "managers-lost", "etcd-lost"}):
+        if fault.start_s < loss.start_s < start_s + return_s:
+            start_s = max(start_s, loss.end_s)
+    return start_s
