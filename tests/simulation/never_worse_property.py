@@ -184,6 +184,15 @@ def _was_unforeseeable(run, now_s):
             for outage in scenario.incidents_of({"all-down"})
             if outage.duration_s < limits.detection_s(scenario)
         )
+        # A shared failure starts a comparison with an idle cluster.
+        follows_another |= (
+            scenario.gray_action == "shift"
+            and not load
+            and any(
+                shared.start_s <= fault.start_s < shared.end_s + limits.settling_s(scenario)
+                for shared in scenario.incidents_of({"dependency", "slow-dependency", "bad-caller"})
+            )
+        )
         if follows_another and now_s < fault.start_s + limits.reaction_s(scenario, run.usual_load, [fault]):
             return True
     return False
