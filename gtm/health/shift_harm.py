@@ -26,6 +26,8 @@ FAR_MORE = 0.2
 """A share of 4xx responses or hung attempts is far higher than another if it exceeds it by this much."""
 SLIGHTLY_MORE = 0.01
 """A shift for latency may raise the share of failed requests by at most this much."""
+SHORT_SAMPLE_S = 15.0
+"""A lucky run of good responses restarts a sample. For this long, only a clear result ends an incident."""
 CLEARLY_FASTER = 1.5
 """A shift for latency is useful while the receiving clusters are this many times faster."""
 
@@ -38,12 +40,14 @@ def client_error_outliers(
     """Yield each cluster that answers far more 4xx than the others, with the others' pooled sample.
 
     A cluster in `ongoing_4xx_outliers` needs no new proof, because any change of the traffic briefly shortens
-    the samples. It remains one until its sample has no 4xx, or clearly too few.
+    the samples. It remains one until its sample has clearly too few 4xx, or is longer and has none.
     """
     for name, cluster_signal in signal_by_cluster.items():
         ratio = cluster_signal.client_error_ratio
-        if name in ongoing_4xx_outliers and ratio:
-            ratio = wilson_interval(cluster_signal.client_errors, cluster_signal.attempts, LENIENT_Z)[1]
+        is_short = cluster_signal.window_s < SHORT_SAMPLE_S
+        if name in ongoing_4xx_outliers and (ratio or is_short):
+            z_score = STRICT_Z if is_short else LENIENT_Z
+            ratio = wilson_interval(cluster_signal.client_errors, cluster_signal.attempts, z_score)[1]
         if ratio <= FAR_MORE:
             continue
         peer_signal = pool_signals(

@@ -5,8 +5,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import LENIENT_Z, pool_signals, wilson_interval
-from gtm.health.shift_harm import FAR_MORE, client_error_outliers
+from gtm.health.gray_failure import LENIENT_Z, STRICT_Z, pool_signals, wilson_interval
+from gtm.health.shift_harm import FAR_MORE, SHORT_SAMPLE_S, client_error_outliers
 from gtm.health.shift_timing import confirm_wait_s
 from gtm.incidents.advice import advise_move
 from gtm.incidents.figures import FleetTrafficSplits
@@ -26,6 +26,7 @@ _SUSPECT_FOR_S = 30.0
 _ERROR_KINDS = ("service-errors", "client-errors", "impaired", "service-down", "recovering")
 """A service that has one of these gets no such time, so that it does not look healthy in between."""
 _MIN_ERRORS = 5
+_MILD_ERROR_RATIO = 0.1
 _RECOVERY_PROOF_S, _RECOVERY_PROOF_ATTEMPTS = 45.0, 200
 """After a restart, a sample with either this age or this size closes an incident, even if it is unclear."""
 _MIN_GROWING_RATE = 0.5
@@ -40,7 +41,7 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     by_cluster: dict[str, dict[str, Impairment]] = {}
     for name, service in plan.services.items():
         for cluster, record in (service.impaired or {}).items():
-            if record.state is ImpairmentState.IMPAIRED:
+            if record.state is ImpairmentState.IMPAIRED or _may_be_lucky(world, name, cluster, record):
                 by_cluster.setdefault(cluster, {})[name] = record
     for key, ledger in world.service_ledgers.items():
         for cluster, record in (ledger.impaired or {}).items():
@@ -81,6 +82,17 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             reaction=f"In {cluster}, {first.effect}. {describe_traffic_split(split, services)}",
             next_step=next_step,
         )
+
+
+def _may_be_lucky(world: World, service_name: str, cluster: str, impairment: Impairment) -> bool:
+    """Return whether an unshifted cluster seems to recover, but on too few requests."""
+    if impairment.percent < 100:
+        return False
+    signal = world.current_signals(ServiceKey.parse(service_name)).get(cluster)
+    if signal is None or not signal.after_recovery or signal.window_s >= SHORT_SAMPLE_S:
+        return False
+    error_ratio = max(impairment.evidence.error_ratio, _MILD_ERROR_RATIO)
+    return wilson_interval(signal.errors, signal.attempts, STRICT_Z)[1] > error_ratio
 
 
 def _loses_requests(world: World, service_name: str, cluster: str, impairment: Impairment) -> bool:

@@ -218,6 +218,41 @@ SCENARIOS = {
         residency=(("us", ("eu",)),),
         seed=570003973,
     ),
+    "a lucky run of requests without an error closes an incident": Scenario(
+        sites=(Site(name="c1", region="eu", capacity=0.8), Site(name="c2", region="us", capacity=0.8)),
+        incidents=(
+            Incident(kind="one-url", start_s=94, duration_s=180, cluster="c1", fraction=0.2),
+            Incident(kind="hang", start_s=130, duration_s=60, cluster="c1"),
+        ),
+        strategy="spray",
+        rate=5.1,
+        public_share=0.5,
+        background_errors=0.005,
+        failback=60,
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        declares_capacity=True,
+        seed=2000714,
+    ),
+    "a lucky run of requests without a 4xx closes an incident": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=0.8, weight=2, ipv6=True),
+            Site(name="c2", region="us", capacity=0.8, weight=2, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-4xx", start_s=87, duration_s=300, cluster="c1", fraction=0.33),
+            Incident(kind="slow", start_s=186, duration_s=180, cluster="c2", slowdown=6),
+            Incident(kind="5xx", start_s=203, duration_s=6, cluster="c2"),
+        ),
+        strategy="weighted",
+        rate=15.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        request_timeout_s=15,
+        bake_s=60,
+        seed=740032753,
+    ),
 }
 
 
