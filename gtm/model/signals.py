@@ -53,8 +53,8 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     differ from `attempts`. `callers` has (attempts, errors) by `CallerClass`, and is empty if unknown. A
     service's signal includes the attempts of its `subsets`. `errors_subsided` means that the window holds a
     failure that its latest attempts do not show, because the failure has ended or the attempts are too few.
-    `after_recovery` means that the window begins where the errors or the latency clearly fell, or a subset's
-    4xx responses.
+    `after_recovery` means that the window begins where the errors or the latency clearly fell, or where a
+    subset's outage of 4xx responses ended.
 
     With `by_outcome`, `statuses` counts the responses by status from 400 on, and `latency` omits attempts
     that failed or got a 4xx, unless they were `unanswered` first. `answered_late` counts the unanswered

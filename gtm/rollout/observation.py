@@ -47,58 +47,52 @@ class RolloutObservation:
     wave_serving_clusters: Sequence[str] = ()
 
 
-def observe(
-    world: World, service: ServiceKey, record: RolloutRecord, plan: ServicePlan
-) -> RolloutObservation:
-    """Compare the versions in each cluster in which the new one has traffic, and in the wave as a whole."""
-    reported_new_signals, old_signals = _signals_by_version(world, service, record)
-    new_signals = _comparable_signals(world, record, reported_new_signals, old_signals)
-    ignored_statuses = frozenset(
-        () if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses
-    )
-    new_samples_by_cluster = {name: _sample(signal, ignored_statuses) for name, signal in new_signals.items()}
-    # Where the old version gets no traffic any more, its last requests remain the baseline.
-    live_baselines = {
-        name: _sample(signal, ignored_statuses)
-        for name, signal in old_signals.items()
-        if _old_has_traffic(record, name)
-    }
-    baselines = (
-        {name: _sample(signal, ignored_statuses) for name, signal in old_signals.items()}
-        | record.baselines
-        | live_baselines
-    )
-    fleet_baseline = add_samples(live_baselines.values())
-    worst_baselines = baselines | {
-        name: _without_first_interval(sample, old_signals[name], new_signals[name])
-        for name, sample in live_baselines.items()
-        if name in new_signals
-    }
+class _VersionSamples:
+    """Both versions' requests, by cluster."""
 
-    def compare(cluster_name_or_empty: str, cluster_names: Collection[str]) -> VersionComparison:
+    def __init__(
+        self, record: RolloutRecord, new_signals: Mapping[str, Signal], old_signals: Mapping[str, Signal]
+    ) -> None:
+        self._limits = record.limits
+        ignored = _ignored_statuses(record)
+        self.new = {name: _sample(signal, ignored) for name, signal in new_signals.items()}
+        old = {name: _sample(signal, ignored) for name, signal in old_signals.items()}
+        # Where the old version gets no traffic any more, its last requests remain the baseline.
+        self._live_baselines = {
+            name: sample for name, sample in old.items() if _old_has_traffic(record, name)
+        }
+        self.baselines = old | record.baselines | self._live_baselines
+        self._worst_baselines = self.baselines | {
+            name: _without_first_interval(sample, old_signals[name], new_signals[name])
+            for name, sample in self._live_baselines.items()
+            if name in new_signals
+        }
+
+    def compare(self, cluster_name_or_empty: str, cluster_names: Collection[str]) -> VersionComparison:
+        baselines, live_baselines, limits = self.baselines, self._live_baselines, self._limits
         baseline_clusters = [name for name in cluster_names if name in baselines] or list(
             live_baselines or baselines
         )
-        new_sample = add_samples(new_samples_by_cluster[name] for name in cluster_names)
+        new_sample = add_samples(self.new[name] for name in cluster_names)
         old_sample = add_samples(baselines[name] for name in baseline_clusters)
-        regression = find_regression(new_sample, old_sample, record.limits)
+        regression = find_regression(new_sample, old_sample, limits)
         if (
             live_baselines
             and not live_baselines.keys() & baseline_clusters
-            and not find_regression(new_sample, fleet_baseline, record.limits)
+            and not find_regression(new_sample, add_samples(live_baselines.values()), limits)
         ):
             regression = None  # the old version has become just as bad since the baseline was taken
         if regression is not None and not find_regression(
-            new_sample, add_samples(worst_baselines[name] for name in baseline_clusters), record.limits
+            new_sample, add_samples(self._worst_baselines[name] for name in baseline_clusters), limits
         ):
-            regression = None
+            regression = None  # the start of a shared failure explains the difference
         if regression is not None and len(cluster_names) > 1 and baseline_clusters == list(cluster_names):
             # A cluster's failure must weigh the same in both samples, although their windows differ.
             same_mix = add_samples_in_proportion(
                 [baselines[name] for name in cluster_names],
-                [new_samples_by_cluster[name].requests for name in cluster_names],
+                [self.new[name].requests for name in cluster_names],
             )
-            regression = find_regression(new_sample, same_mix, record.limits)
+            regression = find_regression(new_sample, same_mix, limits)
         return VersionComparison(
             cluster_name_or_empty=cluster_name_or_empty,
             new_version_sample=new_sample,
@@ -106,23 +100,36 @@ def observe(
             regression=regression,
         )
 
+
+def observe(
+    world: World, service: ServiceKey, record: RolloutRecord, plan: ServicePlan
+) -> RolloutObservation:
+    """Compare the versions in each cluster in which the new one has traffic, and in the wave as a whole."""
+    reported_new_signals, old_signals = _signals_by_version(world, service, record)
+    new_signals = _comparable_signals(world, record, reported_new_signals, old_signals)
+    samples = _VersionSamples(record, new_signals, old_signals)
     serving = _serving_clusters(world, record, plan)
-    measured_clusters = [name for name in serving if name in new_samples_by_cluster]
-    wave_comparison = compare("", measured_clusters)
+    wave_signals = {name: new_signals[name] for name in serving if name in new_signals}
+    wave_comparison = samples.compare("", wave_signals)
     is_reported = any(name in reported_new_signals for name in serving)
-    both_hang = _have_few_successes(old_signals.values(), ignored_statuses) and _have_few_successes(
-        [new_signals[name] for name in measured_clusters], ignored_statuses
+    both_hang = all(
+        _have_few_successes(signals.values(), _ignored_statuses(record))
+        for signals in (old_signals, wave_signals)
     )
     return RolloutObservation(
         wave_comparison=wave_comparison,
-        cluster_comparisons=tuple(compare(name, [name]) for name in new_samples_by_cluster),
+        cluster_comparisons=tuple(samples.compare(name, [name]) for name in samples.new),
         wave_serving_clusters=serving,
-        old_samples_by_cluster=dict(sorted(baselines.items())),
-        new_version_rps=sum(new_signals[name].requests_per_second for name in measured_clusters),
+        old_samples_by_cluster=dict(sorted(samples.baselines.items())),
+        new_version_rps=sum(signal.requests_per_second for signal in wave_signals.values()),
         new_version_unavailable_reason=next(_unavailable_reasons(world, record, plan), ""),
         missing_data_reason=_missing_data_reason(world, record, serving, wave_comparison, is_reported)
         or _hidden_faults_reason(record, wave_comparison.new_version_sample, both_hang=both_hang),
     )
+
+
+def _ignored_statuses(record: RolloutRecord) -> frozenset[int]:
+    return frozenset(() if record.limits.ignore_statuses is UNSET else record.limits.ignore_statuses)
 
 
 def _signals_by_version(

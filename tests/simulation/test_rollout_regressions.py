@@ -74,3 +74,13 @@ def test_a_good_version_survives_a_shared_outage_of_4xx_responses(start_s, rate,
         seed=seed,
     )
     assert simulate(scenario).ticks[-1].rollout_phase == "succeeded"
+
+
+def test_recurring_bursts_of_4xx_responses_do_not_delay_a_rollback():
+    bursts = [Incident("fast-4xx", start_s, 15, "c1", fraction=0.3) for start_s in range(80, 300, 30)]
+    scenario = Scenario(
+        sites=(Site("c1", "eu"),),
+        incidents=(*bursts, Incident("rollout", 110, 1, fraction=0.5, new="hang")),
+        rate=10,
+    )
+    assert simulate(scenario).ticks[170].rollout_phase == "rolled-back"

@@ -30,6 +30,7 @@ _SCORE_TOLERANCE = 6.0
 _ERROR_STEP, _LATENCY_STEP, _RATE_FACTOR = 0.02, 0.1, 3.0
 _CLIENT_ERROR_STEP = 0.1
 """Larger than the step for errors, because a single caller can cause a burst of 4xx responses."""
+_OUTAGE_4XX_RATIO = 0.75
 _FAILING_ERRORS, _FAILING_RATIO = 5, 0.05
 _PARTIAL_RECOVERY_ATTEMPTS = 100
 _RECOVERY_SPEED_UP = 4.0
@@ -188,8 +189,8 @@ class SignalWindow:
             return
         split = max(splits, key=self._score)
         if self._health_score(split) <= _CERTAIN_SCORE:
-            # A rollout compares 4xx responses too, so for a subset their end is a recovery.
-            self._after_recovery |= self._is_subset and self._have_client_errors_fallen(split)
+            # A rollout compares 4xx responses too, so for a subset the end of such an outage is a recovery.
+            self._after_recovery |= self._is_subset and self._has_4xx_outage_eased(split)
             del totals[:split]
         elif not self._has_improved(split):
             self._restart_after_change(split, has_improved=False)
@@ -314,12 +315,14 @@ class SignalWindow:
         new = _errors_between(self._running_totals[split_index], self._running_totals[-1], _CLIENT_ERRORS)
         return ratio_change_score(*new, *old, _CLIENT_ERROR_STEP)
 
-    def _have_client_errors_fallen(self, split_index: int) -> bool:
+    def _has_4xx_outage_eased(self, split_index: int) -> bool:
+        """Only a large majority of 4xx responses counts, because callers often cause smaller bursts."""
         totals = self._running_totals
         old_count, old_attempts = _errors_between(totals[0], totals[split_index], _CLIENT_ERRORS)
         new_count, new_attempts = _errors_between(totals[split_index], totals[-1], _CLIENT_ERRORS)
         has_fallen = new_count * old_attempts < old_count * new_attempts
-        return has_fallen and self._client_error_score(split_index) > _CERTAIN_SCORE
+        was_outage = old_count > _OUTAGE_4XX_RATIO * old_attempts
+        return was_outage and has_fallen and self._client_error_score(split_index) > _CERTAIN_SCORE
 
     def _rate_score(self, split_index: int) -> float:
         if split_index >= len(self._running_totals) - 2:
