@@ -14,6 +14,7 @@ decisions that an overestimate would prevent.
 
 import math
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from immutables import Map
@@ -45,7 +46,7 @@ class ClusterLoadReports(NamedTuple):
     """The demand of the cluster's own callers, by service."""
     client_demand: RpsByServiceAndSource
     """The demand of clients, by service and source."""
-    recent_client_demand: RpsByServiceAndSource = Map()
+    recent_client_demand: RpsByServiceAndSource = MappingProxyType({})
     """The same rates, averaged over about 30 s."""
 
 

@@ -247,3 +247,13 @@ def test_a_peak_that_was_spread_over_clusters_keeps_its_capacity_reserved():
 def test_a_new_recent_rate_changes_the_demand():
     before, after = with_client_rates(eu=(80.0, 40.0)), with_client_rates(eu=(80.0, 10.0))
     assert changed_services(before, after) == {str(WEB)}
+
+
+def test_a_cluster_whose_demand_was_dropped_may_stop_reporting():
+    lost = shop().evolve(
+        loads=reports(eu={"eu": 10.0}, us={"us": 5.0}),
+        cluster_ledgers=Map({"eu": LOST}),
+        clock=NOW + LOST_DEMAND_EXPIRY_S,
+    )
+    removed = lost.evolve(loads=lost.loads.delete("eu"))
+    assert changed_services(demand_of(lost), demand_of(removed)) == {str(WEB)}
