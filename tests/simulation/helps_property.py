@@ -127,8 +127,15 @@ def _faults_to_avoid(run, now_s):
         return []
     receivers = {name for name in in_rotation - faulty if not _is_returning(run, name, now_s, faults)}
     guesses_capacity = not scenario.declares_capacity and all(fault.kind in GRAY_FAILURES for fault in faults)
-    if guesses_capacity and len(in_rotation) > limits.LOAD_GROWTH * len(receivers):
-        return []
+    # A residency rule limits the clusters that can share the load of a region's faulty cluster.
+    groups = [in_rotation] + [
+        in_rotation.intersection(allowed_clusters(scenario, site.region, conditions.forbidden))
+        for site in scenario.sites
+        if site.name in faulty
+    ]
+    for sharing in groups:
+        if guesses_capacity and len(sharing) > limits.LOAD_GROWTH * len(receivers & sharing):
+            return []
     for region in scenario.regions:
         allowed = receivers.intersection(allowed_clusters(scenario, region, conditions.forbidden))
         if 0.8 * sum(site.capacity for site in scenario.sites if site.name in allowed) < 1:
