@@ -24,7 +24,7 @@ from gtm.health.shift_timing import (
     SEVERE_ERROR_RATIO,
 )
 from gtm.model.impairment import Impairment, Symptom
-from gtm.model.signals import Signal
+from gtm.model.signals import HANG_WINDOW_S, Signal
 
 _SMALL_START_S = 12.0
 """A retry stays small for this long, in which a few requests can hang for 4 s and be reported."""
@@ -59,7 +59,12 @@ class StandbyComparison:
 
     def are_no_better(self, symptom: Symptom | None, review: ShiftReview) -> bool:
         """Return whether the standbys are worse than the cluster, or fail and are no better."""
-        standbys = with_all_failures(self._detector, self._standby_signal, self._signal)
+        standbys = self._standby_signal
+        has_errors = self._signal.error_ratio > self._settings.error_rate
+        if has_errors and standbys.answered_late and standbys.window_s < HANG_WINDOW_S:
+            # Slow responses are better than errors, and the first ones show that more may come.
+            standbys = replace(standbys, answered_late=standbys.unanswered)
+        standbys = with_all_failures(self._detector, standbys, self._signal)
         # A small sample is enough if it would still fail with only successes added.
         standbys = replace(standbys, attempts=max(MIN_SAMPLE, standbys.attempts))
         standbys_fail = self._detector.exceeds(standbys, 0.0, None, STRICT_Z) is not None
