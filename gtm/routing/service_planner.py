@@ -368,6 +368,7 @@ class _ServicePlanningContext:
     """Requests/s by row. Empty if demand or capacity is unknown."""
     endpoint_rps_by_cluster: Mapping[str, float]
     """Requests/s per endpoint, by cluster. Empty if demand or capacity is unknown."""
+    total_demand_rps: float
     endpoints_needed: float | None
     has_no_special_cases: bool
     """Whether there is no weight override, no cluster below half healthy and no residency policy."""
@@ -402,6 +403,7 @@ def _service_context(
         if rps_by_source
         else {},
         endpoint_rps_by_cluster=endpoint_rps_by_cluster if rps_by_source else {},
+        total_demand_rps=sum(rps_by_source.values()),
         endpoints_needed=endpoints_needed(rps_by_source, endpoint_rps_by_cluster),
         has_no_special_cases=has_no_special_cases,
         all_fully_in_rotation=has_no_special_cases and all_fully_eligible(candidates.values()),
@@ -444,6 +446,8 @@ def _route_inputs(
         all_eligible=precomputed_fallbacks is not None,
         fallback_chain=precomputed_fallbacks,
         service_has_targets=bool(service.spec.targets),
+        endpoint_rps_by_cluster=context.endpoint_rps_by_cluster,
+        total_demand_rps=context.total_demand_rps,
     )
 
 

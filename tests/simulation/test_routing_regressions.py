@@ -90,6 +90,29 @@ SCENARIOS = {
         ttl_s=(5, 10),
         seed=310000653,
     ),
+    "failing open sends all traffic to a primary that is too small for it": Scenario(
+        sites=(
+            Site(name="c1", region="eu", capacity=0.533, ipv6=True),
+            Site(name="c2", region="us", capacity=0.533, ipv6=True),
+            Site(name="c3", region="ap", capacity=0.533, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="all-down", start_s=95, duration_s=60),
+            Incident(kind="managers-lost", start_s=105, duration_s=180),
+        ),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=120.0,
+        public_share=0.5,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        request_timeout_s=15,
+        declares_capacity=True,
+        partial_family="answer",
+        bake_s=60,
+        seed=960000181,
+    ),
 }
 
 

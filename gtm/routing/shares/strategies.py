@@ -4,6 +4,7 @@
 To add a strategy, add a member to `Strategy` and a row to `_rules_for`. mypy fails until the row exists.
 """
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -131,7 +132,7 @@ def route_source(route_inputs: RouteInputs) -> Route:
     if route_inputs.is_in_panic:
         chosen = panic_candidates(route_inputs.candidates)
         if keeps_split:
-            shares = _shares_if_healthy(
+            shares = _fail_open_shares(
                 route_inputs, [candidate for candidate in chosen if candidate.was_last_in_rotation] or chosen
             )
         else:
@@ -155,8 +156,26 @@ def route_source(route_inputs: RouteInputs) -> Route:
             lambda candidate: reason_for(Reason.LAST_RESORT, candidate),
         )
     return route_all_down(
-        route_inputs, ordered, partial(_shares_if_healthy, route_inputs) if keeps_split else None
+        route_inputs, ordered, partial(_fail_open_shares, route_inputs) if keeps_split else None
     )
+
+
+def _fail_open_shares(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> Mapping[str, int]:
+    """Keep the strategy's split, unless it would overload a cluster as soon as the endpoints recover."""
+    shares = _shares_if_healthy(route_inputs, candidates)
+    if not route_inputs.endpoint_rps_by_cluster:
+        return shares
+    capacity_rps = {
+        candidate.cluster: candidate.endpoint_count * route_inputs.endpoint_rps_by_cluster[candidate.cluster]
+        for candidate in candidates
+    }
+    highest_rps = max(capacity_rps.values(), default=0.0)
+    fits = all(
+        share / 100 * route_inputs.total_demand_rps <= capacity_rps[name] for name, share in shares.items()
+    )
+    if fits or not 0 < highest_rps < math.inf:
+        return shares
+    return apportion({name: round(10_000 * rps / highest_rps) for name, rps in capacity_rps.items()})
 
 
 def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:

@@ -46,6 +46,10 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The precomputed fallbacks, if any, for when the nearest candidate takes all traffic."""
     service_has_targets: bool = False
     """Whether the service has targets."""
+    endpoint_rps_by_cluster: Mapping[str, float] = {}
+    """Requests/s per endpoint. Empty if demand or capacity is unknown."""
+    total_demand_rps: float = 0.0
+    """The demand of all sources of the service."""
 
 
 def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
