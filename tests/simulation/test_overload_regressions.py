@@ -116,3 +116,13 @@ def test_clients_that_a_shift_moves_do_not_count_twice_and_undo_it(capacities):
         declares_capacity=True,
     )
     assert max(tick.gtm.failed for tick in simulate(scenario).ticks[180:380]) < 0.05 * scenario.rate
+
+
+def test_failing_open_by_capacity_leaves_out_a_cluster_with_weight_zero():
+    sites = (
+        Site("c1", "eu", capacity=0.6, weight=9),
+        Site("c2", "us", capacity=0.9, weight=1),
+        Site("c3", "ap", weight=0),
+    )
+    scenario = Scenario(sites, (Incident("all-down", 30, 40),), strategy="weighted", declares_capacity=True)
+    assert dict(simulate(scenario).ticks[60].routes.priorities["c1", ""][0]) == {"c1": 40, "c2": 60}

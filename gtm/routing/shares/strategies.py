@@ -168,6 +168,7 @@ def _fail_open_shares(route_inputs: RouteInputs, candidates: Sequence[RoutingCan
     capacity_rps = {
         candidate.cluster: candidate.endpoint_count * route_inputs.endpoint_rps_by_cluster[candidate.cluster]
         for candidate in candidates
+        if candidate.cluster in shares or not _has_zero_weight(route_inputs, candidate)
     }
     highest_rps = max(capacity_rps.values(), default=0.0)
     fits = all(
@@ -176,6 +177,13 @@ def _fail_open_shares(route_inputs: RouteInputs, candidates: Sequence[RoutingCan
     if fits or not 0 < highest_rps < math.inf:
         return shares
     return apportion({name: round(10_000 * rps / highest_rps) for name, rps in capacity_rps.items()})
+
+
+def _has_zero_weight(route_inputs: RouteInputs, candidate: RoutingCandidate) -> bool:
+    uses_weights = STRATEGIES[route_inputs.routing.strategy].uses_weights
+    return not candidate.weight and (
+        uses_weights or candidate.cluster in route_inputs.weight_override_reasons
+    )
 
 
 def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
