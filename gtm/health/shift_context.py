@@ -34,6 +34,8 @@ class ShiftContext:
     """The lowest percentage that leaves a cluster with this fraction of its requests."""
     planned_rps_of: Callable[[str], float] = lambda _name: math.inf
     """The requests/s that the current routes send to a cluster's backends. Infinite if demand is unknown."""
+    moved_rps_by_receiver: Callable[[str, int], Mapping[str, float]] = lambda _name, _percent: {}
+    """The requests/s that each cluster gains if a cluster keeps only this percentage. Empty if unknown."""
     has_ready_receiver: Callable[[str], bool] = lambda _name: True
     """Whether a cluster has a receiver that no ramp or drain limits."""
     has_whole_share: Callable[[str], bool] = lambda _name: True

@@ -156,6 +156,38 @@ def for_moved_traffic(receiver_signal: Signal) -> Signal:
     return replace(receiver_signal, errors=round(receiver_signal.attempts * ratio))
 
 
+def fail_differently(detector: GrayFailureDetector, signals: Collection[Signal]) -> bool:
+    """Return whether it matters to a request which of these clusters it reaches."""
+    ratios = [
+        (max(signal.errors, signal.hung) + signal.client_errors) / signal.attempts for signal in signals
+    ]
+    return max(ratios, default=0.0) - min(ratios, default=0.0) > detector.settings.error_rate
+
+
+def pool_weighted(signals_and_weights: Collection[tuple[Signal, float]]) -> Signal:
+    """Pool samples in proportion to their weights, whatever their sizes.
+
+    The result has the effective size of a stratified sample, so that its confidence bounds stay valid.
+    """
+    total_weight = sum(weight for _, weight in signals_and_weights)
+    shares = [(signal, weight / total_weight) for signal, weight in signals_and_weights]
+    variance = sum(share**2 / signal.attempts for signal, share in shares)
+    return pool_signals(
+        _scaled(signal, min(1.0, share / variance / signal.attempts)) for signal, share in shares
+    )
+
+
+def _scaled(signal: Signal, factor: float) -> Signal:
+    return replace(
+        signal,
+        attempts=round(factor * signal.attempts),
+        errors=round(factor * signal.errors),
+        latency=tuple(round(factor * count) for count in signal.latency),
+        statuses={status: round(factor * count) for status, count in signal.statuses.items()},
+        answered_late=round(factor * signal.answered_late),
+    )
+
+
 def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
     """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
     attempts, errors = local_caller_counts(shift_receiver_signals)

@@ -5,7 +5,7 @@ Traffic moves only to clusters that are better than the impaired one, and stays 
 """
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -25,6 +25,7 @@ from gtm.health.gray_failure import (
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import (
     FAR_MORE,
+    fail_differently,
     fails_as_often,
     fails_more,
     fails_more_than_slow_source,
@@ -32,10 +33,11 @@ from gtm.health.shift_harm import (
     is_no_faster,
     local_caller_counts,
     local_callers_fail_too,
+    pool_weighted,
     with_all_failures,
 )
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
-from gtm.model.signals import Signal
+from gtm.model.signals import HANG_WINDOW_S, Signal
 
 START_HEADROOM = 0.9
 """A shift starts only if it fills the other clusters up to this fraction, and ends when it overfills them."""
@@ -205,6 +207,20 @@ class ShiftReview:
             for record in self._peer_impairments.values()
         )
 
+    def awaits_receivers(self) -> bool:
+        """Return whether the next step must wait, because it is too early to know whether a receiver hangs."""
+        age_s = self._context.now - self._impairment.stepped_at
+        receivers = self._signal_by_receiver
+        has_silent_receiver = len(receivers) < len(self._context.receivers_of(self._cluster))
+        if self._impairment.undos and has_silent_receiver and age_s < MIN_FOLLOW_S:
+            return True
+        lost_ratio = max(self._signal.errors, self._signal.hung) / max(1, self._signal.attempts)
+        return age_s < HANG_WINDOW_S + MIN_FOLLOW_S and any(
+            signal.window_s < HANG_WINDOW_S
+            and signal.hung > max(lost_ratio, self._settings.error_rate) * signal.attempts
+            for signal in receivers.values()
+        )
+
     def are_too_many_impaired(self) -> bool:
         states = (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
         impaired_count = 1 + sum(record.state in states for record in self._competing_impairments.values())
@@ -236,6 +252,11 @@ class ShiftReview:
 
     @cached_property
     def _receivers_that_were_healthy(self) -> list[Signal]:
+        impaired = self._independently_impaired
+        return [signal for name, signal in self._signal_by_receiver.items() if name not in impaired]
+
+    @cached_property
+    def _independently_impaired(self) -> set[str]:
         """Receivers that were bad by themselves say nothing about this shift, and may be shifted too."""
         earlier = {
             name
@@ -248,7 +269,33 @@ class ShiftReview:
             earlier = {
                 name for name in earlier if self._peer_impairments[name].evidence.symptom is Symptom.ERRORS
             }
-        return [signal for name, signal in self._signal_by_receiver.items() if name not in earlier]
+        return earlier
+
+    def _moved_traffic_signal(self, ignored_clusters: Collection[str] = ()) -> Signal:
+        """Return the responses that the moved requests get, or would get.
+
+        A receiver counts by the traffic that it gains. A full one gains none, however much it serves.
+        """
+        shifted = {name for name, record in self._peer_impairments.items() if record.percent < 100}
+        samples = {
+            name: for_moved_traffic(signal)
+            for name, signal in self._context.signal_by_cluster.items()
+            if signal.attempts >= MIN_SAMPLE and name not in {self._cluster, *shifted, *ignored_clusters}
+        }
+        if fail_differently(self._detector, samples.values()) and self._moved_rps_by_receiver:
+            gains = self._moved_rps_by_receiver
+            return pool_weighted([(samples[name], gains[name]) for name in samples if name in gains])
+        return pool_signals(
+            for_moved_traffic(signal)
+            for name, signal in self._signal_by_receiver.items()
+            if name not in ignored_clusters
+        )
+
+    @cached_property
+    def _moved_rps_by_receiver(self) -> Mapping[str, float]:
+        """The gains after the shift's last step. They cost two plans of the service."""
+        kept_percent = min(self._impairment.percent, self._impairment.trickle)
+        return self._context.moved_rps_by_receiver(self._cluster, kept_percent)
 
     def _may_have_overloaded(self, receiver_impairment: Impairment) -> bool:
         """Return whether a receiver became impaired after this shift's last step, and all are queueing."""
@@ -272,14 +319,14 @@ class ShiftReview:
         )
 
     def _are_receivers_as_bad(self) -> bool:
-        receivers = pool_signals(map(for_moved_traffic, self._receivers_that_were_healthy))
+        receivers = self._moved_traffic_signal(self._independently_impaired)
         return fails_as_often(self._detector, receivers, self._signal)
 
     def _are_receivers_worse(self) -> bool:
         """Return whether the receivers fail more than this cluster, or have become as slow as it is."""
         if self._signal.attempts < MIN_SAMPLE:
             return False
-        moved_traffic_signal = pool_signals(map(for_moved_traffic, self._signal_by_receiver.values()))
+        moved_traffic_signal = self._moved_traffic_signal()
         if fails_more(self._detector, moved_traffic_signal, self._signal):
             return True
         if self._loses_requests(self._cluster, self._impairment):

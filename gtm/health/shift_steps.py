@@ -287,13 +287,17 @@ class _ImpairmentTransitions:
             return False
         if self._impairment is not None:
             review = self._review(self._impairment)
-            has_just_improved = signal.after_recovery and signal.window_s < REPORT_ROUND_S
-            may_empty_queue = has_just_improved and waited_s < IMPROVING_CONFIRM_S and review.is_queueing()
-            if may_empty_queue or review.may_hold_backlog(symptom):
+            if self._may_empty_queue(review, waited_s) or review.may_hold_backlog(symptom):
                 return False
         return waited_s >= (
             MARGINAL_CONFIRM_S if self._detector.is_marginal(signal, self._peer_signal) else CONFIRM_S
         )
+
+    def _may_empty_queue(self, review: ShiftReview, waited_s: float) -> bool:
+        """Return whether the cluster is slow but has just improved, as at the end of an overload."""
+        signal = self._signal or NO_TRAFFIC
+        has_just_improved = signal.after_recovery and signal.window_s < REPORT_ROUND_S
+        return has_just_improved and waited_s < IMPROVING_CONFIRM_S and review.is_queueing()
 
     def _confirm(self, impairment: Impairment) -> Impairment:
         # The retry of an undone shift is no relapse, because the cluster has not been healthy since.
@@ -372,15 +376,17 @@ class _ImpairmentTransitions:
         if impairment.state is _State.RECOVERING:
             relapses = impairment.relapses + self._is_relapse(impairment)
             return replace(self._enter(impairment, _State.IMPAIRED), relapses=relapses)
+        review = self._review(impairment)
         if impairment.percent < 100:
             is_due = impairment.percent > impairment.trickle and self._now - impairment.stepped_at >= STEP_S
             may_step = (
                 is_due
                 and self._peer_signal.attempts > 0
-                and not self._review(impairment).are_too_many_impaired()
+                and not review.are_too_many_impaired()
+                and not review.awaits_receivers()
+                and not self._may_empty_queue(review, self._now - impairment.stepped_at)
             )
             return self._step_down(impairment) if may_step else impairment
-        review = self._review(impairment)
         if review.is_follow_verdict_outdated() or review.is_overload_verdict_outdated():
             retry_at = impairment.stepped_at + retry_wait_s(impairment.undos - 1)
             return replace(impairment, blocker=ShiftBlocker.PEERS_DEGRADED, retry_at=retry_at)

@@ -4,6 +4,7 @@
 The plan never reads signals. They only lead to ledger records, and `gtm.routing.eligibility` applies those.
 """
 
+import dataclasses
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -23,11 +24,12 @@ from gtm.model.plan import Route, SourceKind
 from gtm.model.signals import CallerClass, Signal
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
-from gtm.routing.eligibility import CandidateClusters, FallbackTier
+from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackTier, build_candidate
 from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import load_without_double_counting
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs
+from gtm.routing.service_planner import plan_service
 from gtm.routing.timing.flap_damping import penalty_after_failure, reuse_at
 
 MAX_LOAD_GROWTH = 3.0
@@ -68,7 +70,7 @@ def review_impairments(
         for name, signal in fleet.world.current_signals(service.key).items()
         if name in percent_by_cluster
     }
-    view = _ServiceView(service, fleet, routes, percent_by_cluster, signals)
+    view = _ServiceView(service, candidates, fleet, routes, percent_by_cluster, signals)
     context = ShiftContext(
         now=service.now,
         detector=detector,
@@ -84,6 +86,7 @@ def review_impairments(
         may_fail_back=view.may_fail_back,
         min_percent_for_share=view.min_percent_for_share,
         planned_rps_of=view.planned_rps,
+        moved_rps_by_receiver=view.moved_rps_by_receiver,
         has_ready_receiver=view.has_ready_receiver,
         has_whole_share=lambda name: (
             name in percent_by_cluster and _has_whole_share(service, candidates, name)
@@ -208,6 +211,7 @@ class _ServiceView:
     """Answers the state machine's questions about one service."""
 
     service: ServiceInputs
+    candidates: CandidateClusters
     fleet: FleetInputs
     routes: Sequence[Route]
     in_rotation_percents: Mapping[str, int]
@@ -220,17 +224,18 @@ class _ServiceView:
 
     @cached_property
     def _planned_loads(self) -> Mapping[str, float]:
-        """Requests/s at each cluster's backends. If demand is unknown, any source may have some.
+        return self._loads_under(self.routes)
+
+    def _loads_under(self, routes: Sequence[Route]) -> Mapping[str, float]:
+        """Return the requests/s at each cluster's backends. If demand is unknown, any source may have some.
 
         DNS sends clients to a gateway, which passes their requests on along its own route.
         """
         gateway_weights = {
-            route.source.name: route.weights
-            for route in self.routes
-            if route.source.kind is SourceKind.CLUSTER
+            route.source.name: route.weights for route in routes if route.source.kind is SourceKind.CLUSTER
         }
         loads: dict[str, float] = {}
-        for route in self.routes:
+        for route in routes:
             rate = self._rps_by_source.get(str(route.source), 0.0) if self._rps_by_source else math.inf
             for target in route.targets:
                 backend_weights: Mapping[str, int] = {target.cluster: 100}
@@ -268,6 +273,29 @@ class _ServiceView:
             fallbacks = [fallback.cluster for fallback in route.fallbacks if fallback.cluster not in skipped]
             receivers.update(targets or fallbacks[:1])
         return sorted(receivers)
+
+    def moved_rps_by_receiver(self, cluster_name: str, kept_percent: int) -> dict[str, float]:
+        """Plan the service with and without a shift, and return the load that other clusters gain by it."""
+        if not self._rps_by_source:
+            return {}
+        before = self._loads_under(self._routes_with_shift(cluster_name, 100))
+        after = self._loads_under(self._routes_with_shift(cluster_name, kept_percent))
+        gains = {name: rps - before.get(name, 0.0) for name, rps in after.items() if name != cluster_name}
+        return {name: rps for name, rps in gains.items() if rps > 0}
+
+    def _routes_with_shift(self, cluster_name: str, kept_percent: int) -> Sequence[Route]:
+        ledger = self.service.ledger
+        shift = {cluster_name: Impairment(state=ImpairmentState.IMPAIRED, percent=kept_percent)}
+        service = dataclasses.replace(
+            self.service,
+            ledger=replace(ledger, impaired=(ledger.impaired or {}) | shift),
+            has_recorded_disruption=True,
+        )
+        shifted_candidates = {
+            (cluster_name, access): build_candidate(service, cluster_name, access, None)
+            for access in ACCESSES
+        }
+        return plan_service(service, {**self.candidates, **shifted_candidates}, self.fleet).plan.routes
 
     def has_ready_receiver(self, cluster_name: str) -> bool:
         return any(self.in_rotation_percents.get(name) == 100 for name in self.receivers(cluster_name))

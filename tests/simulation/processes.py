@@ -111,7 +111,7 @@ class Agent(Witness):
         if report is None:
             self._signals.expire(now_s)
         else:
-            self._signals.record(self._gateway, report, now_s)
+            self._signals.record(self._gateway, report, now_s, [self._gateway])
             self._load.record(self._gateway, report, now_s)
         self._writer.update(self._signals.signals, now_s)
 

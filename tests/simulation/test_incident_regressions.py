@@ -253,6 +253,26 @@ SCENARIOS = {
         bake_s=60,
         seed=740032753,
     ),
+    "errors outlast the outage of the only cluster": Scenario(
+        sites=(Site(name="c1", region="eu"), Site(name="c2", region="us")),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=80, duration_s=300, cluster="c1"),
+            Incident(kind="5xx", start_s=213, duration_s=180, cluster="c2"),
+            Incident(kind="dead", start_s=284, duration_s=12, cluster="c2"),
+        ),
+        strategy="failover",
+        order=("c1", "c2"),
+        rate=54.0,
+        public_share=0.5,
+        background_errors=0.005,
+        gray_action="shift",
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        declares_capacity=True,
+        partial_family="answer",
+        forbidden=("c1",),
+        seed=980001075,
+    ),
 }
 
 

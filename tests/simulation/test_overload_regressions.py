@@ -126,3 +126,32 @@ def test_failing_open_by_capacity_leaves_out_a_cluster_with_weight_zero():
     )
     scenario = Scenario(sites, (Incident("all-down", 30, 40),), strategy="weighted", declares_capacity=True)
     assert dict(simulate(scenario).ticks[60].routes.priorities["c1", ""][0]) == {"c1": 40, "c2": 60}
+
+
+def with_a_full_and_a_spare_receiver(*incidents):
+    """c1 fails half of its requests. c2 has room for a fifth of them, and c3 gets the rest."""
+    regions = ("eu", "us", "ap")
+    return simulate(
+        Scenario(
+            sites=tuple(Site(f"c{i + 1}", region, capacity=0.7) for i, region in enumerate(regions)),
+            incidents=(Incident("fast-5xx", 80, 180, "c1", fraction=0.5), *incidents),
+            strategy="failover",
+            order=("c1", "c2", "c3"),
+            rate=100,
+            gray_action="shift",
+            declares_capacity=True,
+        )
+    )
+
+
+@pytest.mark.parametrize("kind", ["fast-4xx", "5xx", "hang"])
+@pytest.mark.parametrize("start_s", [87, 140])
+def test_a_full_healthy_receiver_does_not_hide_a_failing_one_that_gets_the_moved_traffic(kind, start_s):
+    run = with_a_full_and_a_spare_receiver(Incident(kind, start_s, 180, "c3"))
+    late_ticks = run.ticks[180:260]
+    assert sum(tick.gtm.failed for tick in late_ticks) < 1.05 * sum(tick.frozen.failed for tick in late_ticks)
+
+
+def test_a_shift_stays_while_its_receivers_together_fail_less_than_its_source():
+    run = with_a_full_and_a_spare_receiver(Incident("fast-4xx", 87, 180, "c3", fraction=0.33))
+    assert all(tick.gtm.failed < 0.7 * tick.frozen.failed for tick in run.ticks[130:260])

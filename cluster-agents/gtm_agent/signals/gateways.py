@@ -29,15 +29,20 @@ class GatewaySignals:
         self._expected_nodes: frozenset[str] = frozenset()
         self._last_report_at_s = -math.inf
 
-    def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
-        """Record one Envoy's report at the monotonic time `now_s`."""
+    def record(
+        self, node_id: str, load: GatewayLoad, now_s: float, connected_nodes: Collection[str] = ()
+    ) -> None:
+        """Record one Envoy's report at the monotonic time `now_s`.
+
+        The first interval waits for the `connected_nodes`. If they are unknown, it waits for a repeat.
+        """
         self.expire(now_s)
         self._last_report_at_s = now_s
         if node_id in self._load_by_node:
             self._end_interval()
         self._load_by_node[node_id] = load
-        # The first interval waits for a repeat, because it cannot know how many Envoys there are.
-        if self._expected_nodes and self._expected_nodes <= self._load_by_node.keys():
+        expected_nodes = self._expected_nodes or frozenset(connected_nodes)
+        if expected_nodes and expected_nodes <= self._load_by_node.keys():
             self._end_interval()
 
     def expire(self, now_s: float) -> None:

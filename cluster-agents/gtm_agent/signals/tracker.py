@@ -47,7 +47,8 @@ class SignalTracker:
         if self._count_unsupported():
             self._gateway_signals.clear()  # the other gateways see only a part of the traffic
         else:
-            self._gateway_signals.record(node_id, load, asyncio.get_running_loop().time())
+            now_s = asyncio.get_running_loop().time()
+            self._gateway_signals.record(node_id, load, now_s, self._connected_nodes())
         if self._gateway_signals.signals is not before:
             self._changed.set()
 
@@ -79,6 +80,11 @@ class SignalTracker:
     def empty_signals(self) -> dict[str, str]:
         """Return the services whose configured queries keep giving no data, with the reasons."""
         return self._prometheus_signals.empty_signals(asyncio.get_running_loop().time())
+
+    def _connected_nodes(self) -> list[str]:
+        """Return the Envoys' node IDs, or none while a gateway has yet to connect."""
+        nodes_by_gateway = [gateway.extensions for gateway in self._gateways.values()]
+        return [node_id for nodes in nodes_by_gateway for node_id in nodes] if all(nodes_by_gateway) else []
 
     def _count_unsupported(self) -> int:
         return sum(gateway.lacks_signals for gateway in self._gateways.values())

@@ -18,6 +18,7 @@ from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.services import DiscoveredService
+from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.tracker import SignalTracker
 from tests.support.signal_traffic import CountingStore, report
 from tests.support.waiting import until
@@ -70,3 +71,11 @@ async def test_one_envoy_without_signals_means_no_data(older):
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         gateway.close()
+
+
+def test_the_first_signal_comes_once_every_connected_envoy_has_reported():
+    signals, load = GatewaySignals(), report([LocalAttemptCounts(WEB, "", "local", 0, [100])])
+    signals.record("gw.a", load, 1.0, ["gw.a", "gw.b"])
+    assert not signals.signals
+    signals.record("gw.b", load, 2.0, ["gw.a", "gw.b"])
+    assert signals.signals[WEB].attempts == 200
