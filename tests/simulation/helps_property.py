@@ -121,12 +121,13 @@ def _faults_to_avoid(run, now_s):
     if not faults or not all(_permits_move(run, fault) for fault in faults):
         return []
     faulty, conditions = {fault.cluster for fault in faults}, run.ticks[now_s].conditions
-    # Panic mode and `maxImpaired` stop moves once most clusters are bad.
     in_rotation = set(scenario.names) - conditions.forbidden - conditions.drained
-    if len(faulty) > max(1, len(in_rotation) / 2):
-        return []
     receivers = {name for name in in_rotation - faulty if not _is_returning(run, name, now_s, faults)}
     guesses_capacity = not scenario.declares_capacity and all(fault.kind in GRAY_FAILURES for fault in faults)
+    overloaded = _overloaded_by_weights(scenario, in_rotation - faulty) if guesses_capacity else set()
+    # Panic mode and `maxImpaired` stop moves once most clusters are bad.
+    if len(faulty | overloaded) > max(1, len(in_rotation) / 2):
+        return []
     # A residency rule limits the clusters that can share the load of a region's faulty cluster.
     groups = [in_rotation] + [
         in_rotation.intersection(allowed_clusters(scenario, site.region, conditions.forbidden))
@@ -141,6 +142,13 @@ def _faults_to_avoid(run, now_s):
         if 0.8 * sum(site.capacity for site in scenario.sites if site.name in allowed) < 1:
             return []
     return faults
+
+
+def _overloaded_by_weights(scenario, clusters):
+    """Return the clusters to which the service's own weights give more than their capacity."""
+    sites = [site for site in scenario.sites if site.name in clusters]
+    total_weight = sum(site.weight for site in sites)
+    return {site.name for site in sites if site.weight > site.capacity * total_weight}
 
 
 def _peer_seems_to_hang(scenario, faults):

@@ -113,6 +113,40 @@ SCENARIOS = {
         bake_s=60,
         seed=960000181,
     ),
+    "an overload at the start does not stay the usual latency": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, capacity=0.7, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, capacity=0.7, ipv6=True),
+            Site(name="c3", region="ap", latency_ms=150, capacity=0.7, ipv6=True),
+        ),
+        incidents=(Incident(kind="slow", start_s=84, duration_s=300, cluster="c1", slowdown=6),),
+        strategy="failover",
+        order=("c1", "c2", "c3"),
+        rate=120.0,
+        public_share=1.0,
+        background_errors=0.005,
+        gray_action="shift",
+        ttl_s=(5, 10),
+        declares_capacity=True,
+        seed=1030000669,
+    ),
+    "the weights overload a receiver, and maxImpaired forbids a second shift": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, capacity=1.067, weight=4),
+            Site(name="c2", region="us", latency_ms=150, capacity=0.267),
+            Site(name="c3", region="ap", latency_ms=150, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="fast-5xx", start_s=70, duration_s=180, cluster="c1"),
+            Incident(kind="slow", start_s=183, duration_s=60, cluster="c3", slowdown=6),
+        ),
+        strategy="weighted",
+        rate=340.0,
+        public_share=1.0,
+        gray_action="shift",
+        failback=600,
+        seed=1020009275,
+    ),
 }
 
 

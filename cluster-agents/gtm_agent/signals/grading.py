@@ -19,6 +19,7 @@ _SMALLEST_USABLE_SAMPLE = 10
 """The planner's MIN_SAMPLE, from which a receiver's failures stop a shift."""
 _FIRST_INTERVAL_S, _LOW_RATE = 7.5, 0.5
 _RECOVERY_GROWTH = 1.1
+_USUAL_LATENCY_FALL = 1.5
 
 
 class ChangeUrgency(IntEnum):
@@ -89,7 +90,14 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
     drifted = grew or _rate_changed(stored, current, 1.3) or _latency_drifted(stored.latency, current.latency)
     # Errors that resume wait for drift, so a service that always has a few cannot use up the write budget.
     resumed = stored.errors_subsided and not current.errors_subsided
-    return ChangeUrgency.DRIFT if drifted or resumed else ChangeUrgency.SAME
+    is_drift = drifted or resumed or _usual_latency_fell(stored, current)
+    return ChangeUrgency.DRIFT if is_drift else ChangeUrgency.SAME
+
+
+def _usual_latency_fell(stored: Signal, current: Signal) -> bool:
+    """A first sample may cover an overload or a warm-up. Its usual latency would hide a later slowdown."""
+    stored_ms, current_ms = stored.usual_latency_ms, current.usual_latency_ms
+    return stored_ms is not None and current_ms is not None and _USUAL_LATENCY_FALL * current_ms < stored_ms
 
 
 def _sample_grew(stored: Signal, current: Signal) -> bool:
