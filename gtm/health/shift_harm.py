@@ -13,6 +13,7 @@ from gtm.health.gray_failure import (
     CLEAR_BELOW,
     LENIENT_Z,
     MIN_SAMPLE,
+    NO_TRAFFIC,
     QUANTILE,
     STRICT_Z,
     GrayFailureDetector,
@@ -164,17 +165,26 @@ def fail_differently(detector: GrayFailureDetector, signals: Collection[Signal])
     return max(ratios, default=0.0) - min(ratios, default=0.0) > detector.settings.error_rate
 
 
-def pool_weighted(signals_and_weights: Collection[tuple[Signal, float]]) -> Signal:
-    """Pool samples in proportion to their weights, whatever their sizes.
+def pool_weighted(signal_by_cluster: Mapping[str, Signal], weight_by_cluster: Mapping[str, float]) -> Signal:
+    """Pool samples in proportion to positive weights. A cluster without a sample counts as healthy.
 
     The result has the effective size of a stratified sample, so that its confidence bounds stay valid.
     """
-    total_weight = sum(weight for _, weight in signals_and_weights)
-    shares = [(signal, weight / total_weight) for signal, weight in signals_and_weights]
-    variance = sum(share**2 / signal.attempts for signal, share in shares)
-    return pool_signals(
-        _scaled(signal, min(1.0, share / variance / signal.attempts)) for signal, share in shares
+    measured = [
+        (signal_by_cluster[name], weight)
+        for name, weight in weight_by_cluster.items()
+        if name in signal_by_cluster
+    ]
+    if not measured:
+        return NO_TRAFFIC
+    measured_weight = sum(weight for _, weight in measured)
+    attempts_per_weight = measured_weight / sum(weight**2 / signal.attempts for signal, weight in measured)
+    pooled = pool_signals(
+        _scaled(signal, min(1.0, attempts_per_weight * weight / signal.attempts))
+        for signal, weight in measured
     )
+    attempts = round(pooled.attempts * sum(weight_by_cluster.values()) / measured_weight)
+    return replace(pooled, attempts=attempts)
 
 
 def _scaled(signal: Signal, factor: float) -> Signal:

@@ -277,14 +277,15 @@ class ShiftReview:
         A receiver counts by the traffic that it gains. A full one gains none, however much it serves.
         """
         shifted = {name for name, record in self._peer_impairments.items() if record.percent < 100}
+        skipped = {self._cluster, *shifted, *ignored_clusters}
         samples = {
             name: for_moved_traffic(signal)
             for name, signal in self._context.signal_by_cluster.items()
-            if signal.attempts >= MIN_SAMPLE and name not in {self._cluster, *shifted, *ignored_clusters}
+            if signal.attempts >= MIN_SAMPLE and name not in skipped
         }
         if fail_differently(self._detector, samples.values()) and self._moved_rps_by_receiver:
-            gains = self._moved_rps_by_receiver
-            return pool_weighted([(samples[name], gains[name]) for name in samples if name in gains])
+            gains = {name: rps for name, rps in self._moved_rps_by_receiver.items() if name not in skipped}
+            return pool_weighted(samples, gains)
         return pool_signals(
             for_moved_traffic(signal)
             for name, signal in self._signal_by_receiver.items()
@@ -293,7 +294,7 @@ class ShiftReview:
 
     @cached_property
     def _moved_rps_by_receiver(self) -> Mapping[str, float]:
-        """The gains after the shift's last step. They cost two plans of the service."""
+        """The gains after the shift's last step. The service is planned again for them."""
         kept_percent = min(self._impairment.percent, self._impairment.trickle)
         return self._context.moved_rps_by_receiver(self._cluster, kept_percent)
 

@@ -275,27 +275,29 @@ class _ServiceView:
         return sorted(receivers)
 
     def moved_rps_by_receiver(self, cluster_name: str, kept_percent: int) -> dict[str, float]:
-        """Plan the service with and without a shift, and return the load that other clusters gain by it."""
-        if not self._rps_by_source:
+        """Return the load that other clusters gain by a shift. It is unknown under shared cluster limits."""
+        shares_limits = self.service.spec.capacity is not None and any(
+            cluster in self.in_rotation_percents for cluster, _ in self.fleet.ceilings
+        )
+        if shares_limits or not self._rps_by_source:
             return {}
-        before = self._loads_under(self._routes_with_shift(cluster_name, 100))
-        after = self._loads_under(self._routes_with_shift(cluster_name, kept_percent))
+        before, after = self._loads_at(cluster_name, 100), self._loads_at(cluster_name, kept_percent)
         gains = {name: rps - before.get(name, 0.0) for name, rps in after.items() if name != cluster_name}
         return {name: rps for name, rps in gains.items() if rps > 0}
 
-    def _routes_with_shift(self, cluster_name: str, kept_percent: int) -> Sequence[Route]:
-        ledger = self.service.ledger
+    def _loads_at(self, cluster_name: str, kept_percent: int) -> Mapping[str, float]:
+        """Plan the service with a cluster at this percentage, and return the loads."""
+        impairments = self.service.ledger.impaired or {}
+        if kept_percent == impairments.get(cluster_name, Impairment()).percent:
+            return self._planned_loads
         shift = {cluster_name: Impairment(state=ImpairmentState.IMPAIRED, percent=kept_percent)}
-        service = dataclasses.replace(
-            self.service,
-            ledger=replace(ledger, impaired=(ledger.impaired or {}) | shift),
-            has_recorded_disruption=True,
-        )
-        shifted_candidates = {
-            (cluster_name, access): build_candidate(service, cluster_name, access, None)
-            for access in ACCESSES
-        }
-        return plan_service(service, {**self.candidates, **shifted_candidates}, self.fleet).plan.routes
+        ledger = replace(self.service.ledger, impaired=impairments | shift)
+        service = dataclasses.replace(self.service, ledger=ledger, has_recorded_disruption=True)
+        candidates = dict(self.candidates)
+        for access in ACCESSES:
+            if candidates[cluster_name, access].rank is FallbackTier.ABLE:
+                candidates[cluster_name, access] = build_candidate(service, cluster_name, access, None)
+        return self._loads_under(plan_service(service, candidates, self.fleet).plan.routes)
 
     def has_ready_receiver(self, cluster_name: str) -> bool:
         return any(self.in_rotation_percents.get(name) == 100 for name in self.receivers(cluster_name))

@@ -63,6 +63,8 @@ def trust_bundle():
 def fleet_resources(scenario):
     for site in scenario.sites:
         spec = {"locality": {"region": site.region}, "trustDomain": _TRUST_DOMAIN, "state": "active"}
+        if limit := dict(scenario.limits).get(site.name):
+            spec["limits"] = {"requestsPerSecond": limit}
         yield Cluster.model_validate({"metadata": {"name": site.name}, "spec": spec})
     yield from witnesses(scenario)
     soa = {"mname": "ns.example.net", "rname": "hostmaster.example.com"}
@@ -112,6 +114,8 @@ def _routing(scenario, forbidden):
     }
     if scenario.strategy == "weighted":
         routing["weights"] = {site.name: site.weight for site in scenario.sites}
+    if scenario.change_budget:
+        routing["changeBudget"] = {"most": scenario.change_budget, "every": "60s"}
     if forbidden or scenario.residency:
         routing["policy"] = {"forbiddenClusters": sorted(forbidden), "residency": dict(scenario.residency)}
     return routing

@@ -91,6 +91,8 @@ class Scenario:
     the clusters. `failback` is `auto`, `manual` or a delay in seconds. `residency` pairs a caller's region
     with the regions that may serve it. `seed` selects the timers' phases and the sampled requests.
 
+    Only handwritten scenarios set `change_budget`, the share that may move each minute, and `limits`, which
+    pairs a cluster with the requests per second that its `Cluster` resource allows.
     Only scripted fleets set `gateways` (per cluster), `planners` (name, site and region) and `etcd_site`.
     """
 
@@ -114,6 +116,8 @@ class Scenario:
     residency: tuple[tuple[str, tuple[str, ...]], ...] = ()
     bake_s: int = 20
     seed: int = 0
+    change_budget: float | None = None
+    limits: tuple[tuple[str, float], ...] = ()
     gateways: int = 1
     planners: tuple[tuple[str, str, str], ...] = ()
     etcd_site: str = ""

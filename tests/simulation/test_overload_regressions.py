@@ -155,3 +155,42 @@ def test_a_full_healthy_receiver_does_not_hide_a_failing_one_that_gets_the_moved
 def test_a_shift_stays_while_its_receivers_together_fail_less_than_its_source():
     run = with_a_full_and_a_spare_receiver(Incident("fast-4xx", 87, 180, "c3", fraction=0.33))
     assert all(tick.gtm.failed < 0.7 * tick.frozen.failed for tick in run.ticks[130:260])
+
+
+def failover_in_one_region(capacities, *incidents, **settings):
+    sites = tuple(Site(f"c{i + 1}", "eu", capacity=capacity) for i, capacity in enumerate(capacities))
+    return simulate(
+        Scenario(
+            sites=sites,
+            incidents=incidents,
+            strategy="failover",
+            order=tuple(site.name for site in sites),
+            rate=100,
+            gray_action="shift",
+            declares_capacity=True,
+            **settings,
+        )
+    )
+
+
+def test_a_small_bad_receiver_does_not_block_a_shift_to_an_idle_standby():
+    incidents = Incident("fast-4xx", 1, 280, "c3", fraction=0.4), Incident("5xx", 80, 200, "c1", fraction=0.3)
+    assert failover_in_one_region((0.8, 0.3, 0.18, 3), *incidents).ticks[200].gtm.load["c1"] < 10
+
+
+@pytest.mark.parametrize(("rejecting", "is_shifted"), [("c2", True), ("c3", False)])
+def test_a_receiver_at_its_cluster_limit_does_not_decide_a_shift(rejecting, is_shifted):
+    rejections = Incident("fast-4xx", 1, 280, rejecting, fraction=0.4 if is_shifted else 0.9)
+    errors = Incident("5xx", 80, 200, "c1", fraction=0.3)
+    run = failover_in_one_region((0.5, 2, 2), rejections, errors, limits=(("c2", 15),))
+    assert (run.ticks[200].gtm.load["c1"] < 10) == is_shifted
+
+
+def test_a_change_budget_keeps_no_callers_on_a_full_cluster():
+    run = failover_in_one_region((0.4, 0.6, 2), Incident("agent-lost", 100, 1, "c3"), change_budget=0.05)
+    assert max(tick.gtm.load["c1"] for tick in run.ticks) <= 40
+
+
+def test_a_change_budget_does_not_return_callers_to_a_shifted_cluster():
+    run = failover_in_one_region((0.4, 0.6, 2), Incident("5xx", 80, 100, "c1"), change_budget=0.05)
+    assert max(tick.gtm.load["c1"] for tick in run.ticks[120:210]) < 10

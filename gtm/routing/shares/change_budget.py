@@ -8,7 +8,7 @@ recorded before it takes effect.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 
 import msgspec
@@ -37,7 +37,8 @@ BUDGET_EXEMPT_REASONS = frozenset(
         Reason.ZERO_WEIGHT,
     }
 )
-"""Shares with these reasons bypass the budget: other rules pace them, or they are urgent."""
+"""A cluster that has one of these reasons in any route bypasses the budget in all of them, because some of its
+callers may have to leave it altogether. Other rules pace such a change, or it is urgent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,8 +87,14 @@ def apply_change_budget(
         for route in routes
         if str(route.source) in settled.shares
     }
+    exempt = {
+        target.cluster
+        for route in routes
+        for target in route.targets
+        if target.because.reason in BUDGET_EXEMPT_REASONS
+    }
     shares_per_route = [
-        _route_shares(service, route, settled_by_source.get(str(route.source))) for route in routes
+        _route_shares(service, route, settled_by_source.get(str(route.source)), exempt) for route in routes
     ]
     moved_fraction = _moved_fraction(shares_per_route, rps_by_source_row)
     max_fraction = budget.most
@@ -129,7 +136,10 @@ def _desired_shares(route: Route) -> BasisPointsByCluster:
 
 
 def _route_shares(
-    service: ServiceInputs, route: Route, recorded_basis_points: Mapping[str, int] | None
+    service: ServiceInputs,
+    route: Route,
+    recorded_basis_points: Mapping[str, int] | None,
+    exempt_clusters: Set[str],
 ) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
@@ -138,20 +148,20 @@ def _route_shares(
     # A gray failure shift, its return and its undoing have their own pace.
     impaired = service.ledger.impaired or {}
     if recorded_basis_points is None or any(
-        impairment.penalty and name in desired for name, impairment in impaired.items()
+        impairment.penalty and (name in desired or name in recorded_basis_points)
+        for name, impairment in impaired.items()
     ):
         return _RouteShares(current=desired, desired=desired, basis_points_to_move=0)
-    exempt = {target.cluster for target in route.targets if target.because.reason in BUDGET_EXEMPT_REASONS}
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
     current: BasisPointsByCluster = {}
-    for name in sorted(usable & (recorded_basis_points.keys() | exempt)):
+    for name in sorted(usable & (recorded_basis_points.keys() | exempt_clusters)):
         share = max(0, min(FULL_SHARE, recorded_basis_points.get(name, 0)))
         goal = desired.get(name, 0)
         counts = service.counts_by_cluster.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
-        if name in exempt:
+        if name in exempt_clusters:
             current[name] = goal
         elif has_unhealthy:
             current[name] = min(share, goal)
