@@ -87,23 +87,16 @@ def apply_change_budget(
         for route in routes
         if str(route.source) in settled.shares
     }
-    exempt = {
-        target.cluster
-        for route in routes
-        for target in route.targets
-        if target.because.reason in BUDGET_EXEMPT_REASONS
+    returning = {
+        path.partition("/")[0] for path in service.ledger.returned.keys() - service.ledger.out.keys()
     }
+    exempt = returning | _clusters_with_reason(routes, BUDGET_EXEMPT_REASONS)
     shares_per_route = [
         _route_shares(service, route, settled_by_source.get(str(route.source)), exempt) for route in routes
     ]
     moved_fraction = _moved_fraction(shares_per_route, rps_by_source_row)
     max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
-    next_shares = {
-        str(route.source): _step_towards(row, fraction)
-        for route, row in zip(routes, shares_per_route, strict=True)
-        if row is not None
-    }
     due_at = settled.at + budget.every
     must_wait = settled.at <= service.now < due_at
     published = (
@@ -111,14 +104,35 @@ def apply_change_budget(
         if fraction >= 1 and not must_wait
         else tuple(map(_route_at_current_shares, routes, shares_per_route))
     )
-    if settled_by_source | next_shares == settled.shares:
+    next_shares = settled_by_source | _shares_after_step(routes, shares_per_route, fraction)
+    # A comparison is brief. If its shares were settled, a bad standby would keep them afterwards.
+    if next_shares == settled.shares or _clusters_with_reason(routes, {Reason.COMPARING}):
         return BudgetedRoutes(routes=published)
-    if must_wait or not math.isfinite(service.now):
-        return BudgetedRoutes(routes=published, next_step_at=due_at)
-    return BudgetedRoutes(
-        routes=published,
-        shares_to_record=BudgetedShares(at=service.now, shares=settled_by_source | next_shares),
-    )
+    if not must_wait and math.isfinite(service.now):
+        return BudgetedRoutes(
+            routes=published, shares_to_record=BudgetedShares(at=service.now, shares=next_shares)
+        )
+    # A ramp is recorded as it proceeds, or the cluster would fall back to an older share at its end.
+    current_shares = settled_by_source | _shares_after_step(routes, shares_per_route, 0.0)
+    has_ramped = bool(returning) and current_shares != settled.shares
+    shares_to_record = BudgetedShares(at=settled.at, shares=current_shares) if has_ramped else None
+    return BudgetedRoutes(routes=published, shares_to_record=shares_to_record, next_step_at=due_at)
+
+
+def _clusters_with_reason(routes: Sequence[Route], reasons: Set[Reason]) -> set[str]:
+    return {
+        target.cluster for route in routes for target in route.targets if target.because.reason in reasons
+    }
+
+
+def _shares_after_step(
+    routes: Sequence[Route], shares_per_route: Sequence[_RouteShares | None], change_fraction: float
+) -> dict[str, BasisPointsByCluster]:
+    return {
+        str(route.source): _step_towards(route_shares, change_fraction)
+        for route, route_shares in zip(routes, shares_per_route, strict=True)
+        if route_shares is not None
+    }
 
 
 def recorded_budget_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
@@ -173,13 +187,17 @@ def _route_shares(
 
 
 def _normalize_shares(current: BasisPointsByCluster, desired: BasisPointsByCluster) -> BasisPointsByCluster:
-    """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, or scale all down."""
+    """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, and take an excess
+    from those that want less.
+    """
     shortfall = FULL_SHARE - sum(current.values())
     if shortfall > 0:
         deficits = {name: max(0, share - current.get(name, 0)) for name, share in desired.items()}
         gains = _divide_by_remainder(deficits if any(deficits.values()) else desired, shortfall)
         return {name: current.get(name, 0) + gains.get(name, 0) for name in current.keys() | gains.keys()}
-    return _divide_by_remainder(current, FULL_SHARE) if shortfall < 0 else current
+    surpluses = {name: max(0, share - desired.get(name, 0)) for name, share in current.items()}
+    losses = _divide_by_remainder(surpluses, -shortfall) if shortfall else {}
+    return {name: rest for name, share in current.items() if (rest := share - losses.get(name, 0)) > 0}
 
 
 def _step_towards(route_shares: _RouteShares, change_fraction: float) -> BasisPointsByCluster:
