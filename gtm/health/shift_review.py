@@ -49,6 +49,8 @@ QUEUE_SLOWDOWN = 2.0
 """Receiving clusters that fail requests are overloaded if they have also become this much slower."""
 BACKLOG_S = 30.0
 """After a shift is undone, the clusters that it overloaded get this long to empty their queues."""
+SMALL_START_S = 12.0
+"""A retry stays small for this long, in which a few requests can hang for 4 s and be reported."""
 _FAR_WORSE, _WORSE_FOR_S = 0.2, 15.0
 """A failure is far worse once its error ratio has risen by this much, for this long."""
 _MAX_HIDDEN_FRACTION = 0.5
@@ -208,11 +210,12 @@ class ShiftReview:
         )
 
     def awaits_receivers(self) -> bool:
-        """Return whether the next step must wait, because it is too early to know whether a receiver hangs."""
+        """Return whether it is too early to know if a receiver hangs or, in a retry, if it still fails."""
         age_s = self._context.now - self._impairment.stepped_at
         receivers = self._signal_by_receiver
-        has_silent_receiver = len(receivers) < len(self._context.receivers_of(self._cluster))
-        if self._impairment.undos and has_silent_receiver and age_s < MIN_FOLLOW_S:
+        sampled_count = sum(signal.attempts >= MIN_SAMPLE for signal in receivers.values())
+        lacks_sample = sampled_count < len(self._context.receivers_of(self._cluster))
+        if self._impairment.undos and lacks_sample and age_s < SMALL_START_S:
             return True
         lost_ratio = max(self._signal.errors, self._signal.hung) / max(1, self._signal.attempts)
         return age_s < HANG_WINDOW_S + MIN_FOLLOW_S and any(

@@ -46,7 +46,13 @@ from gtm.health.shift_timing import (
     retry_wait_s,
 )
 from gtm.health.standby_comparison import StandbyComparison
-from gtm.health.trickle import MAX_TRICKLE, corrected_trickle, initial_trickle, percent_kept_in_retry
+from gtm.health.trickle import (
+    MAX_TRICKLE,
+    corrected_trickle,
+    initial_trickle,
+    percent_in_retried_step,
+    percent_kept_in_retry,
+)
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
 
@@ -424,6 +430,8 @@ class _ImpairmentTransitions:
             trickle = initial_trickle(self._context, self._cluster, impairment.evidence)
             impairment = replace(impairment, trickle=min(impairment.trickle, trickle))
         percent = max(impairment.trickle, next((step for step in STEPS if step < impairment.percent), 0))
+        if impairment.undos:
+            percent = percent_in_retried_step(self._context, self._cluster, impairment.percent, percent)
         return replace(impairment, percent=percent, stepped_at=self._now)
 
     def _raise_share_if_unsure(self, impairment: Impairment) -> Impairment | None:

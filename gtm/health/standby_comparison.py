@@ -14,7 +14,7 @@ from gtm.health.gray_failure import (
 )
 from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import fails_more, with_all_failures
-from gtm.health.shift_review import ShiftReview
+from gtm.health.shift_review import SMALL_START_S, ShiftReview
 from gtm.health.shift_timing import (
     COMPARE_PERCENT,
     COMPARE_RETRY_S,
@@ -26,8 +26,6 @@ from gtm.health.shift_timing import (
 from gtm.model.impairment import Impairment, Symptom
 from gtm.model.signals import HANG_WINDOW_S, Signal
 
-_SMALL_START_S = 12.0
-"""A retry stays small for this long, in which a few requests can hang for 4 s and be reported."""
 _SMALL_COMPARISON_PERCENT = 98
 """A comparison that leaves the cluster this much costs too little to delay the next one."""
 
@@ -76,7 +74,7 @@ class StandbyComparison:
         """Return a running comparison's next record. A retry stays small until the standbys respond."""
         now = self._context.now
         # A failing standby reports at once, but a healthy one can take long to report a few requests.
-        has_passed = self._standby_signal.attempts >= MIN_SAMPLE or now - comparison.since >= _SMALL_START_S
+        has_passed = self._standby_signal.attempts >= MIN_SAMPLE or now - comparison.since >= SMALL_START_S
         if comparison.percent > COMPARE_PERCENT and has_passed and not self._may_hang():
             return replace(comparison, percent=COMPARE_PERCENT, since=now)
         return comparison

@@ -2,10 +2,11 @@
 """Sizes the trickle: the share that a shifted cluster keeps, so that its recovery can be measured. Pure."""
 
 import math
+from bisect import bisect_left
 
 from msgspec.structs import replace
 
-from gtm.health.gray_failure import STRICT_Z, wilson_interval
+from gtm.health.gray_failure import MIN_SAMPLE, STRICT_Z, wilson_interval
 from gtm.health.shift_context import ShiftContext
 from gtm.model.impairment import Impairment, ImpairmentEvidence, Symptom
 
@@ -20,7 +21,7 @@ EXCESS_FACTOR, WORSENED_EXCESS_FACTOR = 4.0, 1.5
 """A trickle is lowered once it carries this many times the requests that it needs. The second factor applies
 once the error ratio has doubled, because a mild failure's large trickle then loses many requests."""
 RETRY_COMPARISON_RATE = 2.0
-"""A repeated comparison first sends this many requests/s to the idle clusters, which may still be worse."""
+"""A retry first sends this many requests/s to the idle clusters, which may still be worse."""
 
 
 def initial_trickle(context: ShiftContext, cluster_name: str, evidence: ImpairmentEvidence) -> int:
@@ -64,6 +65,19 @@ def corrected_trickle(
 def percent_kept_in_retry(cluster_rps: float) -> int:
     """Return the percentage that a cluster keeps at the start of a repeated comparison."""
     return 100 - math.ceil(100 * RETRY_COMPARISON_RATE / max(RETRY_COMPARISON_RATE, cluster_rps))
+
+
+def percent_in_retried_step(context: ShiftContext, cluster_name: str, percent: int, next_percent: int) -> int:
+    """Shorten a repeated shift's step, so that it sends only a few requests to receivers without a sample."""
+    sampled = {name for name, signal in context.signal_by_cluster.items() if signal.attempts >= MIN_SAMPLE}
+
+    def tests_idle_receivers(kept_percent: int) -> bool:
+        gains = context.moved_rps_by_receiver(cluster_name, kept_percent)
+        return sum(rps for name, rps in gains.items() if name not in sampled) >= RETRY_COMPARISON_RATE
+
+    if sampled.issuperset(context.clusters_in_rotation) or tests_idle_receivers(percent):
+        return next_percent
+    return percent - bisect_left(range(percent, next_percent, -1), True, key=tests_idle_receivers)
 
 
 def _needed_rps(context: ShiftContext, evidence: ImpairmentEvidence) -> float:

@@ -21,6 +21,8 @@ LASTING_S = 10
 """A late reaction is a violation once it has lasted this long."""
 STANDBY_TRIAL_S = 5
 """Never worse: the time for one report from an idle cluster that has just got its first requests."""
+RETRIAL_RATE, RETRIAL_S, RETRIAL_EVERY_S = 2, 25, 40
+"""Never worse: the rate, the duration and the period of repeated trials of an idle cluster."""
 UNANSWERED_S = 4
 """A gateway counts a hung request after this time."""
 SECOND_UNDO_WAIT_S = 40

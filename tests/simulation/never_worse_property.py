@@ -13,7 +13,8 @@ def never_worse(run):
     scenario = run.scenario
     if scenario.has_faulty_version:
         return
-    excess, worse_s, trial_s = 0.0, [], {*_capacity_trials(run), *_standby_trials(run)}
+    excess, worse_s = 0.0, []
+    trial_s = {*_capacity_trials(run), *_standby_trials(run), *_repeated_standby_trials(run)}
     for now_s, tick in enumerate(run.ticks):
         difference = tick.gtm.failed - tick.frozen.failed
         if difference > 1e-6:
@@ -110,6 +111,20 @@ def _standby_trials(run):
                 report_count = 2 if run.ticks[fault.start_s - 1].gtm.load[fault.cluster] else 1
                 yield from range(now_s, now_s + hidden_s + report_count * limits.STANDBY_TRIAL_S)
                 break
+
+
+def _repeated_standby_trials(run):
+    """Yield the seconds of small, infrequent trials. Only requests can show that an idle cluster works."""
+    max_rps = limits.RETRIAL_RATE + run.scenario.rate / 100  # weights are whole percentages
+    for fault in run.scenario.incidents_of(GRAY_FAILURES):
+        if run.usual_load[fault.cluster]:
+            continue
+        loads = [tick.gtm.load[fault.cluster] for tick in run.ticks[: fault.end_s]]
+        starts_s = [at_s for at_s in range(fault.start_s, len(loads)) if loads[at_s] and not loads[at_s - 1]]
+        for number, start_s in enumerate(starts_s):
+            if start_s >= starts_s[0] + (number - 1) * limits.RETRIAL_EVERY_S:
+                trial_s = range(start_s, min(len(loads), start_s + limits.RETRIAL_S))
+                yield from (at_s for at_s in trial_s if loads[at_s] <= max_rps)
 
 
 def _hidden_s(scenario, fault, now_s):

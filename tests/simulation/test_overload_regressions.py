@@ -3,6 +3,7 @@
 
 import pytest
 
+from tests.simulation.properties import violations
 from tests.simulation.run import simulate
 from tests.simulation.scenario import Incident, Scenario, Site
 
@@ -186,11 +187,13 @@ def test_a_receiver_at_its_cluster_limit_does_not_decide_a_shift(rejecting, is_s
     assert (run.ticks[200].gtm.load["c1"] < 10) == is_shifted
 
 
-def test_a_change_budget_keeps_no_callers_on_a_full_cluster():
-    run = failover_in_one_region((0.4, 0.6, 2), Incident("agent-lost", 100, 1, "c3"), change_budget=0.05)
-    assert max(tick.gtm.load["c1"] for tick in run.ticks) <= 40
-
-
-def test_a_change_budget_does_not_return_callers_to_a_shifted_cluster():
-    run = failover_in_one_region((0.4, 0.6, 2), Incident("5xx", 80, 100, "c1"), change_budget=0.05)
-    assert max(tick.gtm.load["c1"] for tick in run.ticks[120:210]) < 10
+@pytest.mark.parametrize("source_fault", ["slow", "5xx"])
+@pytest.mark.parametrize("standby_fault", ["fast-5xx", "hang"])
+def test_a_retry_first_sends_few_requests_to_an_idle_receiver(source_fault, standby_fault):
+    run = failover_in_one_region(
+        (0.7, 0.7, 0.7),
+        Incident(standby_fault, 70, 300, "c3"),
+        Incident(source_fault, 80, 290, "c1", fraction=0.33),
+    )
+    assert 0 < max(tick.gtm.load["c3"] for tick in run.ticks[125:370]) < 3
+    assert violations(run) == []

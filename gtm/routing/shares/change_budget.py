@@ -8,7 +8,7 @@ recorded before it takes effect.
 """
 
 import math
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
@@ -37,8 +37,8 @@ BUDGET_EXEMPT_REASONS = frozenset(
         Reason.ZERO_WEIGHT,
     }
 )
-"""A cluster that has one of these reasons in any route bypasses the budget in all of them, because some of its
-callers may have to leave it altogether. Other rules pace such a change, or it is urgent."""
+"""A cluster that has one of these reasons in any route bypasses the budget in all of them, because some of
+its callers may have to leave it altogether. Other rules pace such a change, or it is urgent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +119,7 @@ def apply_change_budget(
     return BudgetedRoutes(routes=published, shares_to_record=shares_to_record, next_step_at=due_at)
 
 
-def _clusters_with_reason(routes: Sequence[Route], reasons: Set[Reason]) -> set[str]:
+def _clusters_with_reason(routes: Sequence[Route], reasons: Collection[Reason]) -> set[str]:
     return {
         target.cluster for route in routes for target in route.targets if target.because.reason in reasons
     }
@@ -153,7 +153,7 @@ def _route_shares(
     service: ServiceInputs,
     route: Route,
     recorded_basis_points: Mapping[str, int] | None,
-    exempt_clusters: Set[str],
+    exempt_clusters: set[str],
 ) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
