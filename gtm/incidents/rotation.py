@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Incidents of a cluster that a failure keeps out of rotation, wholly or partly, for some of its services.
 
-The services' ledgers say which. All services that are in the same state in one cluster share one incident.
+The services' ledgers and first checks say which.
+All services that are in the same state in one cluster share one incident.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -55,12 +56,13 @@ def rotation_incidents(
         for cluster in incident.clusters:
             failed_before.setdefault(cluster, []).append(affected)
     groups: dict[tuple[str, str], dict[str, _OutOfRotationState]] = {}
-    for key, ledger in world.service_ledgers.items():
-        name = str(key)
+    unconfirmed = _services_with_failed_first_check(world)
+    for key in dict.fromkeys([*world.service_ledgers, *sorted(unconfirmed)]):
+        name, ledger = str(key), world.service_ledgers.get(key, ServiceLedger())
         if key not in services or name not in plan.services:
             continue
         spec, service = services[key].spec, plan.services[name]
-        for cluster in _clusters_to_check(world, plan, spec, service, ledger):
+        for cluster in _clusters_to_check(world, plan, spec, service, ledger, check_all=key in unconfirmed):
             active_overrides = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
             if active_overrides.drains or active_overrides.force_down:
                 continue
@@ -78,6 +80,9 @@ def rotation_incidents(
                 if not (active_overrides.public_down and path.endswith(Side.PUBLIC))
             ]
             state = _out_of_rotation(spec, service, ledger, cluster, ledger_entry_keys)
+            state = state or (
+                _failed_first_check_state(spec, service, cluster) if key in unconfirmed else None
+            )
             if state is None and (
                 _failed_recently(world, key, ledger, cluster, ledger_entry_keys)
                 or any(name in affected for affected in failed_before.get(cluster, ()))
@@ -129,12 +134,42 @@ def ramp_up_activity(world: World, previous_incidents: Sequence[Incident]) -> It
         )
 
 
+def _services_with_failed_first_check(world: World) -> set[ServiceKey]:
+    """A first check moves traffic at once, but the ledger waits until further checks confirm the failure."""
+    return {
+        key
+        for key, votes_by_witness in world.target_votes.items()
+        for votes in votes_by_witness.values()
+        for results in votes.targets.values()
+        for vote in results.values()
+        if vote.provisional and not vote.healthy
+    }
+
+
+def _failed_first_check_state(
+    spec: GlobalServiceSpec, service: ServicePlan, cluster: str
+) -> _OutOfRotationState | None:
+    counts = service.clusters[cluster]
+    if not counts.has_targets or counts.healthy:
+        return None
+    explanation = f"0 of {counts.total} targets passed their first check"
+    return _OutOfRotationState("cluster-out", None, explanation, _is_standby(spec, service, cluster))
+
+
 def _clusters_to_check(
-    world: World, plan: RoutingPlan, spec: GlobalServiceSpec, service: ServicePlan, ledger: ServiceLedger
+    world: World,
+    plan: RoutingPlan,
+    spec: GlobalServiceSpec,
+    service: ServicePlan,
+    ledger: ServiceLedger,
+    *,
+    check_all: bool,
 ) -> Iterator[str]:
-    """Yield the clusters that the ledger mentions and that may serve the service."""
+    """Yield the clusters that may serve the service: all of them, or those that the ledger mentions."""
     names = {path.partition("/")[0] for path in (*ledger.out, *ledger.returned, *ledger.held)}
-    names.update(ledger.declined, service.impaired or (), service.clusters if ledger.failed else ())
+    names.update(
+        ledger.declined, service.impaired or (), service.clusters if check_all or ledger.failed else ()
+    )
     policy = spec.routing.policy
     for name in names & service.clusters.keys():
         verdict = plan.clusters.get(name)

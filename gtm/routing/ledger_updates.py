@@ -236,6 +236,7 @@ def _record_recovery(
     ):
         del ledger_builder.absence_by_cluster_access[cluster_access_key]
         ledger_builder.recovered_at_by_cluster_access.pop(cluster_access_key, None)
+        ledger_builder.settled_shares = msgspec.UNSET  # or a change budget would slow this return
         reason = (
             "no other cluster is in rotation" if no_other_in_rotation else "all clusters had failed together"
         )

@@ -22,9 +22,7 @@ def never_worse(run):
                 continue
             if _skipped_ramp(scenario, now_s) or _still_fails_open(scenario, now_s) or _only_obeys(tick):
                 continue
-            if _only_caches_differ(scenario, tick, now_s) or _only_alerts(scenario, tick, now_s):
-                continue
-            if _drains_blindly(scenario, tick, now_s):
+            if _only_caches_differ(run, now_s) or _only_alerts(scenario, tick, now_s):
                 continue
             worse_s.append(now_s)
         excess += difference
@@ -38,27 +36,19 @@ def _only_obeys(tick):
     return bool(tick.conditions.forbidden) and tick.gtm.failed <= tick.ideal_failed + 1e-6
 
 
-def _drains_blindly(scenario, tick, now_s):
-    """Return whether an operator's drain moves clients to a cluster whose outage no checker could see."""
-    answered = {cluster for answer in tick.normal.answers.values() for cluster, _ in answer.shares}
-    return scenario.mode == "standalone" and any(
-        loss.start_s <= outage.start_s
-        and loss.is_active(now_s)
-        and outage.is_active(now_s)
-        and drain.is_active(now_s)
-        and outage.cluster in answered - {drain.cluster}
-        for loss in scenario.incidents_of({"checker-network"})
-        for outage in scenario.incidents_of(OUTAGES)
-        for drain in scenario.incidents_of({"drain"})
-    )
+def _only_caches_differ(run, now_s):
+    """Return whether both routers have the same routes during an edit, and only the caches differ."""
+    scenario, tick = run.scenario, run.ticks[now_s]
+    cache_s = limits.cache_s(scenario)
+    if any(edit.end_s <= now_s < edit.end_s + cache_s for edit in scenario.incidents_of({"forbid"})):
+        return tick.routes == tick.normal
+    is_draining = any(drain.is_active(now_s) for drain in scenario.incidents_of({"drain"}))
+    cached = run.ticks[max(0, now_s - cache_s) : now_s + 1]
+    return is_draining and all(_without_ttls(past.routes) == _without_ttls(past.normal) for past in cached)
 
 
-def _only_caches_differ(scenario, tick, now_s):
-    """Return whether both routers have the same routes after an edit, and resolvers cache older ones."""
-    return tick.routes == tick.normal and any(
-        edit.end_s <= now_s < edit.end_s + limits.cache_s(scenario)
-        for edit in scenario.incidents_of({"forbid"})
-    )
+def _without_ttls(routes):
+    return routes._replace(answers={query: answer.shares for query, answer in routes.answers.items()})
 
 
 def _only_alerts(scenario, tick, now_s):

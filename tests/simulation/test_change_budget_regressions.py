@@ -43,3 +43,16 @@ def test_a_ramp_gives_a_cluster_its_whole_share_back(kind, strategy):
 def test_a_failing_standby_keeps_no_traffic_after_a_comparison():
     run = with_a_budget(Incident("5xx", 70, 200, "c2"), Incident("5xx", 80, 100, "c1", fraction=0.3))
     assert run.failed_requests()["gtm"] < 1.1 * run.failed_requests()["frozen"]
+
+
+@pytest.mark.parametrize(
+    "incidents",
+    [
+        (Incident("crash", 80, 60, "c1"), Incident("crash", 85, 45, "c2")),
+        (Incident("crash", 99, 6, "c1"), Incident("restart", 101, 2, state="no")),
+    ],
+    ids=["all sites fail together", "a first check fails"],
+)
+def test_a_return_without_a_ramp_is_not_slowed(incidents):
+    run = with_a_budget(*incidents, mode="standalone", public_share=1.0, check_interval_s=10, ttl_s=(5, 10))
+    assert dict(run.ticks[-1].routes.answers["eu", 4].shares) == {"c1": 1.0}

@@ -273,6 +273,23 @@ SCENARIOS = {
         forbidden=("c1",),
         seed=980001075,
     ),
+    "the first check after a start takes a site out": Scenario(
+        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="us", weight=4, ipv6=True)),
+        incidents=(
+            Incident(kind="dead", start_s=92, duration_s=60, cluster="c1"),
+            Incident(kind="restart", start_s=105, duration_s=20, state="no"),
+            Incident(kind="flapping", start_s=118, duration_s=180, cluster="c2", period_s=4),
+        ),
+        mode="standalone",
+        strategy="weighted",
+        rate=360.0,
+        public_share=1.0,
+        background_errors=0.001,
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        bake_s=60,
+        seed=1060000347,
+    ),
 }
 
 

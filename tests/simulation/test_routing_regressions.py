@@ -147,6 +147,24 @@ SCENARIOS = {
         failback=600,
         seed=1020009275,
     ),
+    "a shorter TTL makes clients obey a drain sooner, which overloads the other site": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=10, capacity=0.8),
+            Site(name="c2", region="us", latency_ms=10, capacity=0.8),
+        ),
+        incidents=(
+            Incident(kind="checker-network", start_s=76, duration_s=180),
+            Incident(kind="drain", start_s=229, duration_s=60, cluster="c2"),
+        ),
+        mode="standalone",
+        strategy="spray",
+        rate=120.0,
+        public_share=1.0,
+        background_errors=0.005,
+        failback="manual",
+        bake_s=60,
+        seed=1080000125,
+    ),
 }
 
 

@@ -79,7 +79,7 @@ def apply_change_budget(
         return BudgetedRoutes(
             routes=routes,
             shares_to_record=BudgetedShares(at=service.now, shares=desired_shares)
-            if desired_shares
+            if desired_shares and not _are_shares_temporary(service, routes)
             else None,
         )
     settled_by_source = {
@@ -105,8 +105,7 @@ def apply_change_budget(
         else tuple(map(_route_at_current_shares, routes, shares_per_route))
     )
     next_shares = settled_by_source | _shares_after_step(routes, shares_per_route, fraction)
-    # A comparison is brief. If its shares were settled, a bad standby would keep them afterwards.
-    if next_shares == settled.shares or _clusters_with_reason(routes, {Reason.COMPARING}):
+    if next_shares == settled.shares or _are_shares_temporary(service, routes):
         return BudgetedRoutes(routes=published)
     if not must_wait and math.isfinite(service.now):
         return BudgetedRoutes(
@@ -117,6 +116,15 @@ def apply_change_budget(
     has_ramped = bool(returning) and current_shares != settled.shares
     shares_to_record = BudgetedShares(at=settled.at, shares=current_shares) if has_ramped else None
     return BudgetedRoutes(routes=published, shares_to_record=shares_to_record, next_step_at=due_at)
+
+
+def _are_shares_temporary(service: ServiceInputs, routes: Sequence[Route]) -> bool:
+    """A comparison and a failed first check end without a ramp, so a standby would keep recorded shares."""
+    has_unconfirmed_failure = any(
+        destinations.is_provisional and not destinations.healthy
+        for destinations in service.destinations_by_cluster.values()
+    )
+    return has_unconfirmed_failure or bool(_clusters_with_reason(routes, {Reason.COMPARING}))
 
 
 def _clusters_with_reason(routes: Sequence[Route], reasons: Collection[Reason]) -> set[str]:
