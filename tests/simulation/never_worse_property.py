@@ -204,9 +204,11 @@ def _was_unforeseeable(run, now_s):
 
 
 def _return_start_s(scenario, fault, return_s):
-    """Gateways keep their routes without their agent, the managers or etcd, which delays a return."""
-    start_s = fault.end_s
-    for loss in scenario.incidents_of({"agent-lost", "managers-lost", "etcd-lost"}):
+    """gtm cannot see a recovery without the agent, the managers, etcd or its only checker."""
+    start_s, kinds = fault.end_s, {"agent-lost", "managers-lost", "etcd-lost"}
+    if scenario.mode == "standalone":
+        kinds |= {"checker-network", "restart"}
+    for loss in scenario.incidents_of(kinds):
         if fault.start_s < loss.start_s < start_s + return_s:
             start_s = max(start_s, loss.end_s)
     return start_s

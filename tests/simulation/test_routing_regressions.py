@@ -165,6 +165,25 @@ SCENARIOS = {
         bake_s=60,
         seed=1080000125,
     ),
+    "a site recovers while the only checker has no network": Scenario(
+        sites=(
+            Site(name="c1", region="eu", latency_ms=150, capacity=0.533, ipv6=True),
+            Site(name="c2", region="us", latency_ms=150, capacity=1.067, weight=2, ipv6=True),
+        ),
+        incidents=(
+            Incident(kind="dead", start_s=100, duration_s=20, cluster="c2"),
+            Incident(kind="checker-network", start_s=110, duration_s=180),
+        ),
+        mode="standalone",
+        strategy="weighted",
+        rate=10.0,
+        public_share=1.0,
+        background_errors=0.001,
+        ramp=(0.25, 2),
+        ttl_s=(5, 10),
+        check_interval_s=2,
+        seed=1080000627,
+    ),
 }
 
 
