@@ -43,8 +43,8 @@ def _only_caches_differ(run, now_s):
     if any(edit.end_s <= now_s < edit.end_s + cache_s for edit in scenario.incidents_of({"forbid"})):
         return tick.routes == tick.normal
     is_draining = any(drain.is_active(now_s) for drain in scenario.incidents_of({"drain"}))
-    cached = run.ticks[max(0, now_s - cache_s) : now_s + 1]
-    return is_draining and all(_without_ttls(past.routes) == _without_ttls(past.normal) for past in cached)
+    recent = run.ticks[max(0, now_s - scenario.ttl_s[0]) : now_s + 1]
+    return is_draining and all(_without_ttls(past.routes) == _without_ttls(past.normal) for past in recent)
 
 
 def _without_ttls(routes):
