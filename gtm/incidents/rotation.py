@@ -152,7 +152,7 @@ def _failed_first_check_state(
     counts = service.clusters[cluster]
     if not counts.has_targets or counts.healthy:
         return None
-    explanation = f"0 of {counts.total} targets passed their first check"
+    explanation = "no target passed its first check"
     return _OutOfRotationState("cluster-out", None, explanation, _is_standby(spec, service, cluster))
 
 

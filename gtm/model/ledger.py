@@ -87,7 +87,8 @@ class OutOfRotation(msgspec.Struct, frozen=True, kw_only=True):
 
 class BudgetedShares(msgspec.Struct, frozen=True, kw_only=True):
     """The current shares of a service with a change budget, by source (`cluster:eu`) and cluster, in
-    hundredths of a percent. `at` is the plan time of the last step."""
+    hundredths of a percent. `at` is the plan time of the last step. A cluster keeps its share during an
+    outage, a drain or a shift, so a source's shares can add up to more than 100 %."""
 
     at: PlanTime
     shares: PercentHundredthsBySourceAndCluster = {}

@@ -35,6 +35,19 @@ from gtm.routing.timing.ramp import StepRamp
 ACCESSES = tuple(AccessPath)
 DELIBERATE_ABSENCES = frozenset({Reason.DRAINED.value, Reason.FORCED_DOWN.value, Reason.GROUPED.value})
 """Absences caused by an operator or by a service group. Failback policy and flap damping do not apply."""
+RAMP_AFTER_REASONS = frozenset(
+    {
+        Reason.LOST,
+        Reason.UNREACHABLE,
+        Reason.NO_ENDPOINTS,
+        Reason.NO_HEALTHY,
+        Reason.FORCED_DOWN,
+        Reason.GROUPED,
+    }
+)
+"""Exclusions after which a cluster ramps up. After any other, it starts at its full share, because it had
+never been in rotation or was removed on purpose.
+"""
 
 
 class ClusterRotationPhase(StrEnum):

@@ -20,6 +20,7 @@ from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import (
     DELIBERATE_ABSENCES,
+    RAMP_AFTER_REASONS,
     CandidateClusters,
     ClusterRotationPhase,
     RoutingCandidate,
@@ -40,20 +41,6 @@ from gtm.routing.timing.flap_damping import (
 )
 from gtm.routing.timing.ramp import StepRamp, resume_ramp
 from gtm.store import keys
-
-RAMP_AFTER_REASONS = frozenset(
-    {
-        Reason.LOST,
-        Reason.UNREACHABLE,
-        Reason.NO_ENDPOINTS,
-        Reason.NO_HEALTHY,
-        Reason.FORCED_DOWN,
-        Reason.GROUPED,
-    }
-)
-"""Exclusions after which a cluster ramps up. After any other, it starts at its full share, because it had
-never been in rotation or was removed on purpose.
-"""
 
 MAX_CLUSTERS_PER_WRITE = 40
 """The most clusters changed in one write, to stay within etcd's 128 operations per transaction."""
@@ -236,7 +223,6 @@ def _record_recovery(
     ):
         del ledger_builder.absence_by_cluster_access[cluster_access_key]
         ledger_builder.recovered_at_by_cluster_access.pop(cluster_access_key, None)
-        ledger_builder.settled_shares = msgspec.UNSET  # or a change budget would slow this return
         reason = (
             "no other cluster is in rotation" if no_other_in_rotation else "all clusters had failed together"
         )

@@ -5,6 +5,9 @@ The ledger holds the service's settled shares, in hundredths of a percent. Failu
 and overrides move traffic immediately. Any other change waits until the budget's period has passed since the
 last step. It is then applied in full if it fits the budget, and otherwise as a partial step, which is
 recorded before it takes effect.
+
+A cluster keeps its settled share in the ledger while an outage, a drain, a ramp or a gray failure shift
+limits it. It therefore returns to that share without the budget's delay, and to no more than that share.
 """
 
 import math
@@ -15,30 +18,21 @@ import msgspec
 
 from gtm.model.ids import PlanTime
 from gtm.model.ledger import BudgetedShares
-from gtm.model.plan import Route, Target
+from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
+from gtm.routing.eligibility import RAMP_AFTER_REASONS
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion, largest_remainder
 from gtm.routing.shares.waterfall import plain_fallback
 
 FULL_SHARE = 10_000
 BasisPointsByCluster = dict[str, int]
-BUDGET_EXEMPT_REASONS = frozenset(
-    {
-        Reason.AT_LIMIT,
-        Reason.AT_CEILING,
-        Reason.OVERLOADED,
-        Reason.RAMPING,
-        Reason.DRAINING,
-        Reason.IMPAIRED,
-        Reason.COMPARING,
-        Reason.WEIGHT_OVERRIDE,
-        Reason.FORCED_UP,
-        Reason.ZERO_WEIGHT,
-    }
+_PACED_REASONS = frozenset({Reason.RAMPING, Reason.DRAINING, Reason.IMPAIRED, Reason.COMPARING})
+_FULL_REASONS = frozenset({Reason.AT_LIMIT, Reason.AT_CEILING, Reason.OVERLOADED})
+BUDGET_EXEMPT_REASONS = (
+    _PACED_REASONS | _FULL_REASONS | {Reason.WEIGHT_OVERRIDE, Reason.FORCED_UP, Reason.ZERO_WEIGHT}
 )
-"""A cluster that has one of these reasons in any route bypasses the budget in all of them, because some of
-its callers may have to leave it altogether. Other rules pace such a change, or it is urgent."""
+"""Shares with these reasons bypass the budget: other rules pace them, or they are urgent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +51,8 @@ class _RouteShares:
     current: BasisPointsByCluster
     desired: BasisPointsByCluster
     basis_points_to_move: int
+    reserved: BasisPointsByCluster
+    """The settled shares of the clusters that are absent or limited for now."""
 
 
 def apply_change_budget(
@@ -76,10 +72,13 @@ def apply_change_budget(
         str(route.source): _desired_shares(route) for route in routes if _has_healthy_target(route)
     }
     if isinstance(settled, msgspec.UnsetType):
+        # A site that fails its first check returns without a ramp, and would have no share to return to.
+        destinations = service.destinations_by_cluster.values()
+        awaits_checks = any(cluster.is_provisional and not cluster.healthy for cluster in destinations)
         return BudgetedRoutes(
             routes=routes,
             shares_to_record=BudgetedShares(at=service.now, shares=desired_shares)
-            if desired_shares and not _are_shares_temporary(service, routes)
+            if desired_shares and not awaits_checks
             else None,
         )
     settled_by_source = {
@@ -87,16 +86,22 @@ def apply_change_budget(
         for route in routes
         if str(route.source) in settled.shares
     }
-    returning = {
-        path.partition("/")[0] for path in service.ledger.returned.keys() - service.ledger.out.keys()
-    }
-    exempt = returning | _clusters_with_reason(routes, BUDGET_EXEMPT_REASONS)
+    # Such a cluster may have left some routes altogether, and those do not give the reason.
+    full = _clusters_with_reason(routes, _FULL_REASONS)
+    paced = _clusters_with_reason(routes, _PACED_REASONS)
+    paced.update(name for name, record in (service.ledger.impaired or {}).items() if record.percent < 100)
     shares_per_route = [
-        _route_shares(service, route, settled_by_source.get(str(route.source)), exempt) for route in routes
+        _route_shares(service, route, settled_by_source.get(str(route.source)), full, paced)
+        for route in routes
     ]
     moved_fraction = _moved_fraction(shares_per_route, rps_by_source_row)
     max_fraction = budget.most
     fraction = 1.0 if moved_fraction <= max_fraction else max_fraction / moved_fraction
+    next_shares = {
+        str(route.source): _with_reserved(_step_towards(row, fraction), row.reserved)
+        for route, row in zip(routes, shares_per_route, strict=True)
+        if row is not None
+    }
     due_at = settled.at + budget.every
     must_wait = settled.at <= service.now < due_at
     published = (
@@ -104,27 +109,20 @@ def apply_change_budget(
         if fraction >= 1 and not must_wait
         else tuple(map(_route_at_current_shares, routes, shares_per_route))
     )
-    next_shares = settled_by_source | _shares_after_step(routes, shares_per_route, fraction)
-    if next_shares == settled.shares or _are_shares_temporary(service, routes):
+    if settled_by_source | next_shares == settled.shares:
         return BudgetedRoutes(routes=published)
-    if not must_wait and math.isfinite(service.now):
-        return BudgetedRoutes(
-            routes=published, shares_to_record=BudgetedShares(at=service.now, shares=next_shares)
-        )
-    # A ramp is recorded as it proceeds, or the cluster would fall back to an older share at its end.
-    current_shares = settled_by_source | _shares_after_step(routes, shares_per_route, 0.0)
-    has_ramped = bool(returning) and current_shares != settled.shares
-    shares_to_record = BudgetedShares(at=settled.at, shares=current_shares) if has_ramped else None
-    return BudgetedRoutes(routes=published, shares_to_record=shares_to_record, next_step_at=due_at)
-
-
-def _are_shares_temporary(service: ServiceInputs, routes: Sequence[Route]) -> bool:
-    """A comparison and a failed first check end without a ramp, so a standby would keep recorded shares."""
-    has_unconfirmed_failure = any(
-        destinations.is_provisional and not destinations.healthy
-        for destinations in service.destinations_by_cluster.values()
+    if must_wait or not math.isfinite(service.now):
+        return BudgetedRoutes(routes=published, next_step_at=due_at)
+    return BudgetedRoutes(
+        routes=published,
+        shares_to_record=BudgetedShares(at=service.now, shares=settled_by_source | next_shares),
     )
-    return has_unconfirmed_failure or bool(_clusters_with_reason(routes, {Reason.COMPARING}))
+
+
+def recorded_budget_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
+    """Return a source's settled shares, which may be empty."""
+    settled = service.ledger.settled
+    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_key, {})
 
 
 def _clusters_with_reason(routes: Sequence[Route], reasons: Collection[Reason]) -> set[str]:
@@ -133,20 +131,16 @@ def _clusters_with_reason(routes: Sequence[Route], reasons: Collection[Reason]) 
     }
 
 
-def _shares_after_step(
-    routes: Sequence[Route], shares_per_route: Sequence[_RouteShares | None], change_fraction: float
-) -> dict[str, BasisPointsByCluster]:
-    return {
-        str(route.source): _step_towards(route_shares, change_fraction)
-        for route, route_shares in zip(routes, shares_per_route, strict=True)
-        if route_shares is not None
-    }
+def _absent_clusters(service: ServiceInputs, route: Route) -> set[str]:
+    """Return the clusters that a failure or a drain has taken out, whether or not that is recorded yet."""
+    reasons = RAMP_AFTER_REASONS | {Reason.DRAINED}
+    entries: list[Exclusion | Fallback] = [*route.excluded, *route.fallbacks]
+    absent = {entry.cluster for entry in entries if entry.because.reason in reasons}
+    return absent.union(path.partition("/")[0] for path in service.ledger.out)
 
 
-def recorded_budget_shares(service: ServiceInputs, source_key: str) -> Mapping[str, int]:
-    """Return a source's settled shares, which may be empty."""
-    settled = service.ledger.settled
-    return {} if isinstance(settled, msgspec.UnsetType) else settled.shares.get(source_key, {})
+def _with_reserved(shares: BasisPointsByCluster, reserved: BasisPointsByCluster) -> BasisPointsByCluster:
+    return shares | {name: max(share, shares.get(name, 0)) for name, share in reserved.items()}
 
 
 def _has_healthy_target(route: Route) -> bool:
@@ -161,50 +155,53 @@ def _route_shares(
     service: ServiceInputs,
     route: Route,
     recorded_basis_points: Mapping[str, int] | None,
-    exempt_clusters: set[str],
+    full_clusters: set[str],
+    paced_clusters: set[str],
 ) -> _RouteShares | None:
     """Return a route's current and desired shares, or None if it has no healthy target."""
     if not _has_healthy_target(route):
         return None
     desired = _desired_shares(route)
-    # A gray failure shift, its return and its undoing have their own pace.
-    impaired = service.ledger.impaired or {}
-    if recorded_basis_points is None or any(
-        impairment.penalty and (name in desired or name in recorded_basis_points)
-        for name, impairment in impaired.items()
-    ):
-        return _RouteShares(current=desired, desired=desired, basis_points_to_move=0)
+    if recorded_basis_points is None:
+        return _RouteShares(current=desired, desired=desired, basis_points_to_move=0, reserved={})
+    exempt = _clusters_with_reason([route], BUDGET_EXEMPT_REASONS - _PACED_REASONS)
     usable = desired.keys() | {
         fallback.cluster for fallback in route.fallbacks if fallback.because.reason is Reason.FALLBACK
     }
     current: BasisPointsByCluster = {}
-    for name in sorted(usable & (recorded_basis_points.keys() | exempt_clusters)):
+    for name in sorted(usable & (recorded_basis_points.keys() | exempt)):
         share = max(0, min(FULL_SHARE, recorded_basis_points.get(name, 0)))
         goal = desired.get(name, 0)
         counts = service.counts_by_cluster.get(name)
         has_unhealthy = counts is not None and counts.healthy < counts.total
-        if name in exempt_clusters:
+        if name in exempt:
             current[name] = goal
-        elif has_unhealthy:
+        elif has_unhealthy or name in full_clusters or name in paced_clusters:
             current[name] = min(share, goal)
         else:
             current[name] = share
     current = _normalize_shares({name: share for name, share in current.items() if share > 0}, desired)
     amount_to_move = sum(max(0, share - current.get(name, 0)) for name, share in desired.items())
-    return _RouteShares(current=current, desired=desired, basis_points_to_move=amount_to_move)
+    limited = paced_clusters | (_absent_clusters(service, route) - usable)
+    reserved = {
+        name: min(FULL_SHARE, share)
+        for name, share in recorded_basis_points.items()
+        if name in limited and share > 0
+    }
+    return _RouteShares(
+        current=current, desired=desired, basis_points_to_move=amount_to_move, reserved=reserved
+    )
 
 
 def _normalize_shares(current: BasisPointsByCluster, desired: BasisPointsByCluster) -> BasisPointsByCluster:
-    """Make shares sum to `FULL_SHARE`: give a shortfall to clusters that want more, and take an excess
-    from those that want less.
-    """
+    """Make shares sum to `FULL_SHARE`: move each cluster towards its desired share as far as needed."""
     shortfall = FULL_SHARE - sum(current.values())
     if shortfall > 0:
         deficits = {name: max(0, share - current.get(name, 0)) for name, share in desired.items()}
         gains = _divide_by_remainder(deficits if any(deficits.values()) else desired, shortfall)
         return {name: current.get(name, 0) + gains.get(name, 0) for name in current.keys() | gains.keys()}
     surpluses = {name: max(0, share - desired.get(name, 0)) for name, share in current.items()}
-    losses = _divide_by_remainder(surpluses, -shortfall) if shortfall else {}
+    losses = _divide_by_remainder(surpluses, -shortfall)
     return {name: rest for name, share in current.items() if (rest := share - losses.get(name, 0)) > 0}
 
 

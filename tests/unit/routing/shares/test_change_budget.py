@@ -138,3 +138,20 @@ def test_no_step_moves_more_than_the_budget_and_all_of_it_ends(
         if present == goal:
             break
     assert before == goal
+
+
+def test_a_cluster_returns_to_its_earlier_share_and_not_to_a_pending_one() -> None:
+    now = after(rerouted(settled_world(), weighted(eu=10, us=90)), 30)
+    assert shares(now) == {"eu": 80, "us": 20}
+    down = after(now.evolve(overrides=override(Action.FORCE_DOWN, "us")), 30)
+    assert shares(down) == {"eu": 100}
+    back = after(down.evolve(overrides=now.overrides), 1)
+    for _ in range(11):
+        back = after(back, 5)
+    assert 20 <= shares(back)["us"] <= 40
+
+
+def test_a_drain_sends_no_pending_share_to_its_cluster() -> None:
+    now = after(rerouted(settled_world(), weighted(eu=10, us=90)), 30)
+    drained = now.evolve(overrides=override(Action.DRAIN, "us", created_at=now.clock, step=0.1, every_s=5))
+    assert shares(drained)["us"] <= 20
