@@ -11,8 +11,10 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.vote import WitnessHeartbeat
+from gtm.model.world import World
 from gtm.notify.incident_messages import (
     ROTATION_KINDS,
     are_related,
@@ -30,6 +32,16 @@ MAX_OPEN = 100
 """Further warnings wait until a stored incident ends. Critical incidents have twice as much room."""
 MAX_PER_MESSAGE = 50
 _MESSAGES_PER_STEP = 2
+
+
+def is_confirmed(incident: Incident, world: World) -> bool:
+    """Return False for a site that only its first check has taken out, which no ledger records yet."""
+    if incident.kind != "cluster-out" or not incident.services:
+        return True
+    ledgers = (world.service_ledgers.get(ServiceKey.parse(name)) for name in incident.services)
+    return any(
+        path.partition("/")[0] in incident.clusters for ledger in ledgers if ledger for path in ledger.out
+    )
 
 
 class IncidentAnnouncer:

@@ -20,7 +20,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
 from gtm.notify.drills import DrillResults
-from gtm.notify.incidents import IncidentAnnouncer
+from gtm.notify.incidents import IncidentAnnouncer, is_confirmed
 from gtm.notify.message import Notification, NotificationMessage
 from gtm.notify.records import (
     CURSORS,
@@ -135,7 +135,7 @@ class Recorder:
         began_s = self._clock()
         if self._list_incidents is None or (began_s < self._list_again_at and not messages):
             return self._incidents, messages
-        current = await self._list_incidents()
+        current = [incident for incident in await self._list_incidents() if is_confirmed(incident, world)]
         now = self._clock()
         pause_s = min(_LIST_EVERY_S, self._settings.group_wait)
         rest_s = min(_LIST_REST_FACTOR * (now - began_s), MAX_GROUP_WAITS / 2 * self._settings.group_wait)

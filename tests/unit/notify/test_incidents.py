@@ -13,7 +13,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.rollout import RolloutPhase
-from gtm.model.vote import WitnessHeartbeat
+from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
 from gtm.notify.incidents import MAX_OPEN
 from gtm.notify.message import Notification, slack_body, webhook_body
 from gtm.notify.recorder import Recorder
@@ -117,6 +117,14 @@ async def test_a_failover_and_its_recovery_carry_the_incident(fleet):
     assert outline(messages[1:]) == [("cluster.recovered", [], [shown.id])]
     pager = WebhookClient(DestinationSettings(**OPS, events=[OPENED]), [])
     assert [pager.wants(Notification(id="1", at_s=0, message=sent)) for sent in messages] == [True, False]
+
+
+async def test_a_failed_first_check_sends_no_message_until_it_is_confirmed(fleet):
+    first_failures = {address: {address: AddressVote(False, "timeout", True)} for address in (FRA1, FRA2)}
+    unconfirmed = voted(HEALTHY, TargetVotes(targets=results().targets | first_failures))
+    assert await fleet.run(30, unconfirmed) == []
+    assert [shown.id for shown in fleet.listed] == ["cluster-out/fra"]
+    assert outline(await fleet.run(30, FAILED)) == [("cluster.failover", ["cluster-out/fra"], [])]
 
 
 async def test_a_failing_address_and_a_service_that_is_down_have_no_second_message(fleet):
