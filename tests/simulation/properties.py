@@ -133,7 +133,7 @@ def starts(run):
                 or since_start[-1].conditions.isolated
             ):
                 break
-            is_checked = now_s > restart.end_s + limits.CHECK_TIMEOUT_S
+            is_checked = now_s > restart.end_s + _first_decision_s(scenario, restart)
             for (region, family), answer in since_start[-1].routes.answers.items():
                 has_choice = any(
                     all(_is_usable(scenario, tick, region, name, family) for tick in run.ticks[: now_s + 1])
@@ -148,6 +148,15 @@ def starts(run):
                             now_s,
                             f"the dead {cluster} is answered {age_s} s after a start, TTL {answer.ttl_s} s",
                         )
+
+
+def _first_decision_s(scenario, restart):
+    """A checker that had no network has saved a failure of every site, and those need `rise` passes."""
+    has_saved_failures = restart.state != "no" and any(
+        loss.start_s < restart.start_s < loss.end_s + limits.rise_s(scenario)
+        for loss in scenario.incidents_of({"checker-network"})
+    )
+    return limits.rise_s(scenario) if has_saved_failures else limits.CHECK_TIMEOUT_S
 
 
 def heals(run):

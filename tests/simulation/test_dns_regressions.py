@@ -68,6 +68,21 @@ SCENARIOS = {
         residency=(("eu", ("eu",)),),
         seed=660001537,
     ),
+    "the saved state has only failures, and one site is really dead": Scenario(
+        sites=(Site(name="c1", region="eu"), Site(name="c2", region="us"), Site(name="c3", region="ap")),
+        incidents=(
+            Incident(kind="checker-network", start_s=91, duration_s=180),
+            Incident(kind="restart", start_s=271, duration_s=20),
+            Incident(kind="crash", start_s=275, duration_s=60, cluster="c1"),
+        ),
+        mode="standalone",
+        rate=20.0,
+        public_share=1.0,
+        background_errors=0.001,
+        forbidden=("c3",),
+        bake_s=60,
+        seed=1110001751,
+    ),
 }
 
 
