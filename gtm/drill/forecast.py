@@ -136,10 +136,13 @@ def forecast_from(prepared_baseline: DrillForecastBaseline, spec: DrillPlanSpec,
     )
     plan = replanned.plan
     changes = compare_with_baseline(prepared_baseline.baseline.comparison, faulted_world, plan)
+    # A drill may start in the last steps of a ramp, and measures the shares after those.
+    later = _world_after_ramps(faulted_world)
+    later_plan = plan if later is faulted_world else replan(replanned.plan_cache, later).plan
     return Forecast(
         **asdict(compute_impact(prepared_baseline.baseline, faulted_world, plan, changes)),
         changes=changes,
-        shares=_without_callers(shares_of(plan), _cut_link_clusters(spec)),
+        shares=_without_callers(shares_of(later_plan), _cut_link_clusters(spec)),
         returning=prepared_baseline.pending_failback_percent,
     )
 
@@ -161,14 +164,19 @@ def _returning_percent(baseline: ForecastBaseline, current_plan_result: ReplanRe
     A drill compares only the calls from clusters with its forecast, so client traffic must not dilute them.
     """
     world = baseline.comparison.world
-    ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
-    changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
-    if not changed:
+    later = _world_after_ramps(world)
+    if later is world:
         return 0.0
-    later = world.evolve(service_ledgers=world.service_ledgers.update(changed))
     plan = replan(current_plan_result.plan_cache, later).plan
     changes = compare_with_baseline(baseline.comparison, later, plan)
     return max(moved_percent(baseline, changes), moved_percent(baseline, changes, SourceKind.CLUSTER))
+
+
+def _world_after_ramps(world: World) -> World:
+    """Return `world` itself if no ramp is in progress."""
+    ramped = {key: _after_ramps(ledger) for key, ledger in world.service_ledgers.items()}
+    changed = {key: ledger for key, ledger in ramped.items() if ledger != world.service_ledgers[key]}
+    return world.evolve(service_ledgers=world.service_ledgers.update(changed)) if changed else world
 
 
 def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:

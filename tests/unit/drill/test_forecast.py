@@ -120,6 +120,14 @@ def test_no_drill_begins_while_much_traffic_is_coming_back(fleet: ScriptedFleet)
     assert told(ServiceLedger(out=out, returned=back, penalty=damped)) == []
 
 
+def test_the_forecast_shares_are_those_after_a_ramp_that_is_about_to_end(fleet):
+    drain, world = scenario("drain, cluster: eu"), fleet.world
+    key = next(iter(world.global_services()))
+    ramp = ServiceLedger(returned={f"us/{side}": world.clock for side in ("local", "ingress", "public")})
+    ramping = world.evolve(service_ledgers=world.service_ledgers.set(key, ramp))
+    assert forecast(ramping, drain).shares == forecast(world, drain).shares
+
+
 def test_a_failback_counts_by_its_share_of_the_calls_that_a_drill_measures(fleet):
     world = fleet.world
     key = next(iter(world.global_services()))
