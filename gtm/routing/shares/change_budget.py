@@ -52,7 +52,7 @@ class _RouteShares:
     desired: BasisPointsByCluster
     basis_points_to_move: int
     reserved: BasisPointsByCluster
-    """The settled shares of the clusters that are absent or limited for now."""
+    """The settled shares of the clusters that an outage, a drain, a ramp or a shift limits."""
 
 
 def apply_change_budget(
