@@ -1,73 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Changes etcd's membership over a channel with the root identity. Every change can be repeated.
-
-A new member starts as a learner. It gets a vote only after it has caught up, so it cannot break the quorum.
-"""
+"""The addresses of the etcd members that the chart runs, and connections to their membership API."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from urllib.parse import urlsplit
 
 import grpc.aio
-from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
 
 from gtm.installer.addresses import host_port
+from gtm.recovery.membership import EtcdMembershipClient
+
+__all__ = ["EtcdMembershipClient", "connect_to_member", "peer_url"]
 
 _PEER_PORT = 2380
-_REQUEST_TIMEOUT_S = 20.0
-# MemberAddRequest.isLearner = 2: true, in wire form, because the generated stubs are older than learners.
-_AS_LEARNER = b"\x10\x01"
 
 
 def peer_url(host: str) -> str:
     return f"https://{host_port(host, _PEER_PORT)}"
-
-
-class EtcdMembershipClient:
-    """The membership API of one etcd member. Every method raises grpc.aio.AioRpcError."""
-
-    def __init__(self, channel: grpc.aio.Channel) -> None:
-        self._stub = rpc_pb2_grpc.ClusterStub(channel)
-        self._promote = channel.unary_unary("/etcdserverpb.Cluster/MemberPromote")
-
-    async def add_learner(self, name: str, member_peer_url: str) -> dict[str, str]:
-        """Add a member unless it exists. Return the hosts of all members by name, for its first start."""
-        if await self._member_id(member_peer_url) is None:
-            request = rpc_pb2.MemberAddRequest(peerURLs=[member_peer_url])
-            request.MergeFromString(_AS_LEARNER)
-            await self._stub.MemberAdd(request, timeout=_REQUEST_TIMEOUT_S)
-        hosts = {}
-        for member in await self._list():
-            # A member has no name until it has started.
-            member_name = (
-                name if member_peer_url in member.peerURLs else member.name or f"member-{member.ID:x}"
-            )
-            hosts[member_name] = str(urlsplit(member.peerURLs[0]).hostname)
-        return hosts
-
-    async def promote(self, member_peer_url: str) -> None:
-        """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
-        # MemberPromoteRequest has the same single field as MemberRemoveRequest.
-        request = rpc_pb2.MemberRemoveRequest(ID=await self._member_id(member_peer_url))
-        try:
-            await self._promote(request.SerializeToString(), timeout=_REQUEST_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            if not (error.details() or "").endswith("can only promote a learner member"):
-                raise
-
-    async def remove(self, member_peer_url: str) -> None:
-        """Remove a member if it exists. etcd rejects a removal that leaves no healthy quorum."""
-        if (member_id := await self._member_id(member_peer_url)) is not None:
-            await self._stub.MemberRemove(
-                rpc_pb2.MemberRemoveRequest(ID=member_id), timeout=_REQUEST_TIMEOUT_S
-            )
-
-    async def _member_id(self, member_peer_url: str) -> int | None:
-        return next((member.ID for member in await self._list() if member_peer_url in member.peerURLs), None)
-
-    async def _list(self) -> list[rpc_pb2.Member]:
-        response = await self._stub.MemberList(rpc_pb2.MemberListRequest(), timeout=_REQUEST_TIMEOUT_S)
-        return list(response.members)
 
 
 @asynccontextmanager

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The interface between the recovery procedures and the place that runs an etcd member.
+
+A member is either serving or isolated. An isolated member is a cluster of one that only `connect` reaches, so
+the fleet never sees a half-finished takeover. Both modes last across restarts of the member.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from gtm.model.errors import GtmError
+from gtm.store.etcd.channel import EtcdClientConfig
+
+
+class RecoveryError(GtmError):
+    """A step of a takeover or rejoin failed. The command can be repeated."""
+
+
+class SiteMember(Protocol):
+    """A site's etcd member, as a client sees it."""
+
+    @property
+    def site(self) -> str: ...
+
+    def connect(self) -> AbstractAsyncContextManager[EtcdClientConfig]:
+        """Yield settings that reach only this member, as `root`, in either mode. May raise GtmError."""
+        ...
+
+
+class MemberHost(SiteMember, Protocol):
+    """Controls a site's etcd member. Every method can be interrupted and repeated, and may raise GtmError.
+
+    The methods that restart the member return once the old process has ended. They need not wait for the new
+    process to respond.
+    """
+
+    @property
+    def name(self) -> str:
+        """The member's name in etcd."""
+        ...
+
+    @property
+    def peer_url(self) -> str: ...
+
+    async def copy_database(self, destination: Path) -> bool:
+        """Copy the member's `member/snap/db`. Return False if it is missing or out of this host's reach.
+
+        A member that restarted without a quorum serves no requests, so only this file shows its state.
+        """
+        ...
+
+    async def has_data(self) -> bool:
+        """Return False if the member certainly has no data."""
+        ...
+
+    async def isolate(self, *, empty: bool = False) -> None:
+        """Restart the member as a cluster of one, on client and peer addresses that the fleet does not use.
+
+        Run gtm.recovery.data_dir.commit_log on the stopped member, and start it with `--force-new-cluster`.
+        With `empty`, set its data aside instead, and start a new cluster with a random token.
+        """
+        ...
+
+    async def resume(self) -> None:
+        """Restart the member with its usual addresses, and without `--force-new-cluster`."""
+        ...
+
+    async def join(self, peer_urls: Mapping[str, str]) -> None:
+        """Stop the member, set its data aside, and start it serving in the cluster of these named members."""
+        ...
+
+    async def read_journal(self) -> str:
+        """Return the text of the last `write_journal`, or an empty string."""
+        ...
+
+    async def write_journal(self, text: str) -> None:
+        """Store the progress of a procedure atomically at this site, outside etcd."""
+        ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecoverySite:
+    """The site that takes over or rejoins, and the other sites that are configured to run a member."""
+
+    host: MemberHost
+    others: Sequence[SiteMember]
+    snapshot_dir: Path
+    """A local directory for the snapshots that a takeover saves."""
+    rejoin_command: str = "gtm rejoin {site}"
+    probe_timeout_s: float = 2.0
+    """How long a member may take to respond, including `connect`, before it counts as unreachable."""
+    start_timeout_s: float = 120.0
+    """How long a restarted member may take to respond, or a learner to catch up."""
