@@ -12,7 +12,7 @@ from gtm.model.errors import ConfigError, GtmError
 
 
 async def run_lab_until_signalled(
-    lab_dir: Path, progress_fd: int, *, add_sidecar_workloads: bool = False
+    lab_dir: Path, progress_fd: int, *, add_sidecar_workloads: bool = False, site_count: int = 3
 ) -> int:
     """Start the lab, write `ready` to the pipe and run until SIGTERM or SIGINT.
 
@@ -32,7 +32,11 @@ async def run_lab_until_signalled(
 
         try:
             async with Lab(
-                lab_dir, report, declare_service_capacity=True, add_sidecar_workloads=add_sidecar_workloads
+                lab_dir,
+                report,
+                declare_service_capacity=True,
+                add_sidecar_workloads=add_sidecar_workloads,
+                site_count=site_count,
             ):
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
@@ -50,12 +54,15 @@ async def _cancel_on(stop: asyncio.Event, task: asyncio.Task[None]) -> None:
 
 
 def main() -> None:
-    """Entry point: FOLDER PIPE [--sidecars]."""
+    """Entry point: FOLDER PIPE [--sidecars] [--two-sites]."""
     try:
         sys.exit(
             asyncio.run(
                 run_lab_until_signalled(
-                    Path(sys.argv[1]), int(sys.argv[2]), add_sidecar_workloads="--sidecars" in sys.argv[3:]
+                    Path(sys.argv[1]),
+                    int(sys.argv[2]),
+                    add_sidecar_workloads="--sidecars" in sys.argv[3:],
+                    site_count=2 if "--two-sites" in sys.argv[3:] else 3,
                 )
             )
         )

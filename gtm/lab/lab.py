@@ -61,6 +61,7 @@ class Lab:
 
     With `declare_service_capacity`, its services declare a capacity.
     With `add_sidecar_workloads`, it also runs three sidecars.
+    With a `site_count` of 2, `has_tie_breaker` adds a third etcd member and a witness.
     """
 
     gateway_memory_bytes = 2 << 30
@@ -75,13 +76,15 @@ class Lab:
         *,
         declare_service_capacity: bool = False,
         add_sidecar_workloads: bool = False,
+        site_count: int = 3,
+        has_tie_breaker: bool = False,
     ) -> None:
         directory = directory.absolute()  # The processes run in other directories.
         self._with_capacity = declare_service_capacity
         self._token = secrets.token_hex(8)
         self.paths = LabPaths(root=directory, data_dir=data_dir(self._token))
         ports = FreePorts()
-        self.topology: Topology = make_topology(ports)
+        self.topology: Topology = make_topology(ports, site_count=site_count, has_tie_breaker=has_tie_breaker)
         if add_sidecar_workloads:
             self.topology = with_sidecars(self.topology, ports)
         self.processes = ProcessTable(
@@ -161,14 +164,15 @@ class Lab:
     async def _start(self) -> None:
         self._on_progress("writing identities, settings and manifests")
         await asyncio.to_thread(self.write_files)
-        self._on_progress("starting etcd (3 members, mutual TLS, one role per agent)")
+        member_count = len(self.topology.etcd_members)
+        self._on_progress(f"starting etcd ({member_count} members, mutual TLS, one role per agent)")
         await asyncio.gather(*(self.start_etcd(member.name) for member in self.topology.etcd_members))
         for cluster in self.topology.clusters:  # Backends load while etcd elects a leader.
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
         await self._wait_until_ready("etcd", lambda: enable_etcd_auth(self.paths, self.topology))
-        self._on_progress("starting 2 managers, 2 DNS nodes, 3 agents, 4 Envoys, 6 backends")
-        for node in (*self.topology.managers, *self.topology.dns_nodes):
+        self._on_progress("starting the managers, DNS nodes, agents and Envoys")
+        for node in self.topology.nodes:
             await self.start_manager(node.name)
         await self._apply_documents()
         for cluster in self.topology.clusters:
@@ -209,11 +213,9 @@ class Lab:
         await self._launch(name, member.site, "etcd", command)
 
     async def start_manager(self, name: str) -> None:
-        """Start a manager or DNS node."""
-        node = {
-            candidate.name: candidate for candidate in (*self.topology.managers, *self.topology.dns_nodes)
-        }[name]
-        subcommand = ["serve"] if node.xds_address else ["dns", "node"]
+        """Start a manager, DNS node or witness."""
+        node = {candidate.name: candidate for candidate in self.topology.nodes}[name]
+        subcommand = ["dns", "node"] if node.dns_address else ["serve"]
         command = [
             sys.executable,
             "-m",
@@ -222,7 +224,7 @@ class Lab:
             "--config",
             str(self.paths.config(name)),
         ]
-        await self._launch(name, node.site, "manager" if node.xds_address else "dns", command)
+        await self._launch(name, node.site, node.role, command)
 
     async def start_agent(self, cluster: ClusterLayout) -> None:
         name = f"agent-{cluster.name}"
@@ -463,7 +465,7 @@ async def enable_etcd_auth(paths: LabPaths, topology: Topology) -> bool:
         await bootstrap_etcd(
             connection.channel,
             clusters=[cluster.name for cluster in topology.clusters],
-            dns_nodes=[node.name for node in topology.dns_nodes],
+            dns_nodes=[node.name for node in (*topology.dns_nodes, *topology.witnesses)],
         )
     finally:
         await connection.channel.close()

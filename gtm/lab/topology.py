@@ -4,6 +4,8 @@
 There are three sites, each a region and a cluster. eu runs etcd-1, manager-1 and dns-1; us runs etcd-2 and
 manager-2; ap runs etcd-3 and dns-2. eu has two gateways and the others have one. Each site has two zones,
 each with one backend process that serves two endpoint addresses: one of version v1 and one of v2.
+
+With two sites, dns-2 runs in us. ap is then absent, or is a tie-breaker with only etcd-3 and a witness.
 """
 
 from collections.abc import Callable
@@ -108,7 +110,7 @@ class EtcdMemberLayout:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManagerLayout:
-    """A manager (`xds_address` set) or a DNS node (`dns_address` set). Its dashboard uses plain HTTP."""
+    """A manager, DNS node or witness. Its dashboard uses plain HTTP."""
 
     name: str
     site: str
@@ -118,6 +120,12 @@ class ManagerLayout:
     xds_address: str = ""
     dns_address: str = ""
 
+    @property
+    def role(self) -> str:
+        if self.xds_address:
+            return "manager"
+        return "dns" if self.dns_address else "witness"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
@@ -125,6 +133,17 @@ class Topology:
     etcd_members: tuple[EtcdMemberLayout, ...]
     managers: tuple[ManagerLayout, ...]
     dns_nodes: tuple[ManagerLayout, ...]
+    witnesses: tuple[ManagerLayout, ...] = ()
+    """The processes that only check other sites and vote."""
+
+    @property
+    def nodes(self) -> tuple[ManagerLayout, ...]:
+        """The managers, DNS nodes and witnesses."""
+        return (*self.managers, *self.dns_nodes, *self.witnesses)
+
+    @property
+    def subnet_by_site(self) -> dict[str, str]:
+        return {member.site: f"{member.address.rpartition('.')[0]}.0/24" for member in self.etcd_members}
 
     def cluster(self, name: str) -> ClusterLayout:
         """By name; raises KeyError."""
@@ -150,8 +169,11 @@ _SITES = (
 )
 
 
-def make_topology(pick_port: PickPort) -> Topology:
-    """Return the lab's layout. `pick_port` returns a free port on an address."""
+def make_topology(pick_port: PickPort, *, site_count: int = 3, has_tie_breaker: bool = False) -> Topology:
+    """Return the layout of two or three sites. `pick_port` returns a free port on an address."""
+    cluster_sites = _SITES[:site_count]
+    etcd_sites = _SITES if has_tie_breaker else cluster_sites
+    last_site = cluster_sites[-1][0]
 
     def listen_address(subnet_octet: int, host_octet: int) -> str:
         address = f"127.0.{subnet_octet}.{host_octet}"
@@ -174,7 +196,7 @@ def make_topology(pick_port: PickPort) -> Topology:
     return Topology(
         clusters=tuple(
             _cluster(name, net, coordinates, gateway_count, pick_port)
-            for name, net, coordinates, gateway_count in _SITES
+            for name, net, coordinates, gateway_count in cluster_sites
         ),
         etcd_members=tuple(
             EtcdMemberLayout(
@@ -184,10 +206,11 @@ def make_topology(pick_port: PickPort) -> Topology:
                 client_port=pick_port(f"127.0.{net}.7"),
                 peer_port=pick_port(f"127.0.{net}.7"),
             )
-            for number, (name, net, _, _) in enumerate(_SITES, start=1)
+            for number, (name, net, _, _) in enumerate(etcd_sites, start=1)
         ),
         managers=(node("manager-1", "eu", 5, serves_xds=True), node("manager-2", "us", 5, serves_xds=True)),
-        dns_nodes=(node("dns-1", "eu", 6, serves_dns=True), node("dns-2", "ap", 6, serves_dns=True)),
+        dns_nodes=(node("dns-1", "eu", 6, serves_dns=True), node("dns-2", last_site, 6, serves_dns=True)),
+        witnesses=(node("witness-ap", "ap", 6),) if has_tie_breaker else (),
     )
 
 

@@ -305,7 +305,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             lambda: self._follower.world,
             witness_timing(self._settings.witness),
             self._registry,
-            tuple(role for role, is_enabled in roles.items() if is_enabled),
+            tuple(role for role, is_enabled in roles.items() if is_enabled) or ("witness",),
             check_settings=self._settings.checks,
         )
 

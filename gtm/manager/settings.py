@@ -328,6 +328,8 @@ class ManagerSettings(SettingsPart):
     """Maximum age of the saved state that a starting process may serve until it reaches etcd."""
     log: LogSettings = LogSettings()
     """Logging."""
+    witness_only: bool = False
+    """Serve neither agents nor DNS, and only check other sites and vote, as a tie-breaker does."""
 
     @model_validator(mode="after")
     def _has_a_role(self) -> Self:
@@ -335,7 +337,9 @@ class ManagerSettings(SettingsPart):
             raise ValueError("bundle_endpoints: only a manager can serve them; add xds, or remove them")
         if self.notifications.destinations and self.xds is None:
             raise ValueError("notifications: only a manager can send them; add xds, or remove them")
-        if self.xds is None and self.dns is None:
+        if self.witness_only and (self.xds or self.dns):
+            raise ValueError("witness_only: cannot be set together with xds or dns")
+        if self.xds is None and self.dns is None and not self.witness_only:
             raise ValueError("has neither xds nor dns, so it would serve nothing; add one of them")
         return self
 

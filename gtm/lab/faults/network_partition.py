@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
 from gtm.lab.process import LabError
-from gtm.lab.topology import ClusterLayout, Topology
+from gtm.lab.topology import Topology
 
 _NET_ADMIN, _SETGID = 12, 6
 """Numbers of capabilities, from capabilities(7)."""
@@ -45,11 +45,11 @@ class NetworkPartitioner:
     """Cuts the links of one lab. `lab_id` is the lab's hexadecimal ID."""
 
     def __init__(self, topology: Topology, lab_id: str) -> None:
-        self._sites = {site.name: site for site in topology.clusters}
+        self._subnets = topology.subnet_by_site
         self._lab_id = lab_id
         self._cut_count = 0
         first_group_id = _FIRST_GROUP_ID + (int(lab_id[:6], 16) << 4)
-        self._group_id_by_site = {name: first_group_id + number for number, name in enumerate(self._sites)}
+        self._group_id_by_site = {name: first_group_id + number for number, name in enumerate(self._subnets)}
         self.unsupported_reason = partition_unsupported_reason()
 
     def unix_group_id(self, site: str) -> int | None:
@@ -78,17 +78,17 @@ class NetworkPartitioner:
 
         try:
             async with asyncio.timeout(_NFT_TIMEOUT_S):
-                await _load_rules(process, table, self._rules(table, self._sites[cluster], peer_clusters))
+                await _load_rules(process, table, self._rules(table, cluster, peer_clusters))
         except BaseException:
             await heal()
             raise
         return heal
 
-    def _rules(self, nft_table: str, site: ClusterLayout, peer_clusters: Collection[str]) -> str:
+    def _rules(self, nft_table: str, site: str, peer_clusters: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
-        nets = ", ".join(f"127.0.{self._sites[peer].subnet_octet}.0/24" for peer in peer_clusters)
+        nets = ", ".join(self._subnets[peer] for peer in peer_clusters)
         groups = ", ".join(str(self._group_id_by_site[peer]) for peer in peer_clusters)
-        site_group = self._group_id_by_site[site.name]
+        site_group = self._group_id_by_site[site]
         drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
         flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
         return (
@@ -97,7 +97,7 @@ class NetworkPartitioner:
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
             f"meta skgid {site_group} ip daddr {{ {nets} }} {drop_flow}; "
-            f"meta skgid {{ {groups} }} ip daddr 127.0.{site.subnet_octet}.0/24 {drop_flow}; "
+            f"meta skgid {{ {groups} }} ip daddr {self._subnets[site]} {drop_flow}; "
             f"meta skgid {{ {site_group}, {groups} }} "
             f"ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
         )

@@ -152,7 +152,7 @@ def write_lab(paths: LabPaths, topology: Topology, *, declare_service_capacity: 
         paths.services(cluster.name).write_text(manifests.render_services(cluster))
         settings = _agent_settings(paths, topology, cluster) | _write_sidecars(paths, cluster)
         _write_yaml(paths.config(f"agent-{cluster.name}"), settings)
-    for node in (*topology.managers, *topology.dns_nodes):
+    for node in topology.nodes:
         _write_yaml(paths.config(node.name), _manager_settings(paths, topology, node))
     paths.load_config.write_bytes(msgspec.json.encode(_load_generator_config(paths, topology)))
 
@@ -223,7 +223,7 @@ def _write_identities(paths: LabPaths, topology: Topology) -> None:
             common_name="manager",
             dns_names=["manager.gtm.internal"],
         )
-    for node in topology.dns_nodes:
+    for node in (*topology.dns_nodes, *topology.witnesses):
         _issue(
             control_ca,
             paths.identity(node.name),
@@ -296,6 +296,8 @@ def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerLayout) 
         settings["xds"] = {"listen": node.xds_address}
     if node.dns_address:
         settings["dns"] = {"listen": [node.dns_address], "workers": 1}
+    if node in topology.witnesses:
+        settings["witness_only"] = True
     return settings
 
 

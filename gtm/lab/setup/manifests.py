@@ -33,22 +33,12 @@ def render_documents(topology: Topology, *, declare_service_capacity: bool = Fal
             _resource(
                 "Witness", node.name, {"site": node.site, "region": node.site, "ready": node.api_address}
             )
-            for node in (*topology.managers, *topology.dns_nodes)
+            for node in topology.nodes
         ),
         _zone(topology),
         _client_map(topology),
         _service("web", WEB_HOST, {"strategy": "nearest"}, limits),
-        _service(
-            "checkout",
-            CHECKOUT_HOST,
-            {
-                "strategy": "weighted",
-                "weights": {"eu": 60, "us": 40},
-                "order": ["ap"],
-                "grayFailure": {"action": "shift"},
-            },
-            limits,
-        ),
+        _service("checkout", CHECKOUT_HOST, _checkout_routing(topology), limits),
     ]
     return yaml.safe_dump_all(documents, sort_keys=False)
 
@@ -77,6 +67,17 @@ def render_services(cluster: ClusterLayout, *, use_replacement_backends: bool = 
         if sidecar.inbound_port
     ]
     return yaml.safe_dump({"services": services}, sort_keys=False)
+
+
+def _checkout_routing(topology: Topology) -> _ManifestFields:
+    if len(topology.clusters) == 2:
+        return {"strategy": "failover", "order": ["eu", "us"]}
+    return {
+        "strategy": "weighted",
+        "weights": {"eu": 60, "us": 40},
+        "order": ["ap"],
+        "grayFailure": {"action": "shift"},
+    }
 
 
 def _resource(kind: str, name: str, spec: _ManifestFields, namespace: str | None = None) -> _ManifestFields:
@@ -123,7 +124,7 @@ def _client_map(topology: Topology) -> _ManifestFields:
             "cidrs": [f"127.0.{cluster.subnet_octet}.0/24", documentation_cidr],
         }
         for cluster, documentation_cidr in zip(
-            topology.clusters, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"), strict=True
+            topology.clusters, ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"), strict=False
         )
     ]
     return _resource("ClientMap", "clients", {"localities": localities, "default": topology.clusters[0].name})

@@ -68,6 +68,9 @@ def up(
     sidecars: Annotated[
         bool, typer.Option("--sidecars", help="Also run two callers and a service with sidecars.")
     ] = False,
+    sites: Annotated[
+        int, typer.Option("--sites", min=2, max=3, help="With 2, eu is the primary and us is its standby.")
+    ] = 3,
 ) -> None:
     """Start the lab in the background and wait until it is ready.
 
@@ -86,6 +89,7 @@ def up(
             str(lab_dir),
             str(write_end),
             *(["--sidecars"] if sidecars else []),
+            *(["--two-sites"] if sites == 2 else []),
         ],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
