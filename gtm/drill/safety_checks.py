@@ -11,6 +11,7 @@ from gtm.drill.forecast import Forecast, affected_clusters, overrides_of, servin
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import RANDOM, DrainFault, WithdrawFault
 from gtm.model.override import DRILL_PREFIX, Override
+from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_override
@@ -61,7 +62,7 @@ def check_fresh(world: World, plan: RoutingPlan, cluster_filter: Collection[str]
         for name, verdict in verdicts.items()
         if verdict.active and verdict.sides_out
     ]
-    if world.held:
+    if fleet_pending_deletions(world).count:
         rejections.append("a bulk deletion is pending; accept or undo it first (`gtm status`)")
     if world.rejected:
         rejections.append("some records cannot be decoded; write them again first (`gtm status`)")

@@ -9,6 +9,7 @@ from msgspec import UNSET
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
@@ -51,13 +52,14 @@ def etcd_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[
             summary="no state has been loaded yet, so there is no plan and agents are waiting",
             next_step="Restore etcd: see docs/operations/etcd-outage.md.",
         )
-    if world.held:
+    if (pending := fleet_pending_deletions(world)).count:
+        where = f" in {', '.join(pending.processes)}" if pending.processes else ""
         yield Incident(
             id="deletion-pending",
             kind="deletion-pending",
             severity=IncidentSeverity.WARNING,
-            summary=f"{len(world.held)} keys were deleted in bulk",
-            reaction="They stay in effect until that is confirmed (see `gtm status --output json`).",
+            summary=f"{pending.count} keys were deleted in bulk",
+            reaction=f"They stay in effect{where} until that is confirmed (see `gtm status --output json`).",
             next_step="Restore them with `gtm apply`, or accept the deletion with `gtm confirm`.",
         )
     for key, reason in sorted(world.rejected.items()):

@@ -95,6 +95,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         self._witness = self._make_witness()
         self._follower.change_callbacks.append(self._witness.checker.on_state_change)
         self._witness.heartbeat_lease.task_alerts = self.supervisor.heartbeat_alerts
+        self._witness.heartbeat_lease.pending_deletions = lambda: self._follower.world.held
         self._assignments = assignment_output
         self._dns = self._make_dns(geography_cache) if settings.dns else None
         self._answers = self._dns.answers if self._dns else None

@@ -49,7 +49,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     wall_time_s: UnixTime = 0.0
     version: str = ""
     roles: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The process's other roles (`manager`, `dns`). An agent has none."""
+    """The process's other roles (`manager`, `dns`), or else `witness`. An agent has none."""
     identity_from_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time from which its certificate is valid."""
     identity_until_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
@@ -76,6 +76,10 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Why an agent's signal queries keep giving no data, for up to 50 services."""
     removed_names: dict[DnsName, QueryCount] | msgspec.UnsetType = msgspec.UNSET
     """Query counts of the names that a DNS node has stopped answering and that are still in use."""
+    pending_deletions: dict[str, int] | msgspec.UnsetType = msgspec.UNSET
+    """Up to 50 deleted keys that stay in effect in this process, each with the revision of its deletion."""
+    pending_deletion_count: int | msgspec.UnsetType = msgspec.UNSET
+    """The total number of those keys."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

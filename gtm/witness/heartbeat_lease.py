@@ -6,9 +6,10 @@ newer one has taken over. The lease is never revoked, so a stopped witness looks
 """
 
 import asyncio
+import heapq
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import structlog
 from msgspec import UNSET
@@ -62,6 +63,8 @@ class HeartbeatLease:
         """Returns why an agent's signal queries keep giving no data, by service."""
         self.pods_without_sidecar: Callable[[], tuple[str, ...]] = tuple
         """Returns the pods that injection missed in an agent's cluster."""
+        self.pending_deletions: Callable[[], Mapping[str, int]] = dict
+        """Returns the deleted keys that stay in effect in this process."""
         self.check_error = ""
         """Why some health checks of targets cannot run."""
         self.secondary_alerts: dict[str, str] = {}
@@ -161,6 +164,7 @@ class HeartbeatLease:
         self._sequence += 1
         since_s, until_s = self.identity_validity_s or (UNSET, UNSET)
         unserved_since_s = self.unserved_since_s()
+        pending_deletions = self.pending_deletions()
         heartbeat = WitnessHeartbeat(
             instance=self.instance,
             sequence=self._sequence,
@@ -180,6 +184,8 @@ class HeartbeatLease:
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,
             pods_without_sidecar=self.pods_without_sidecar() or UNSET,
+            pending_deletions=dict(heapq.nsmallest(_MAX_LISTED, pending_deletions.items())) or UNSET,
+            pending_deletion_count=len(pending_deletions) or UNSET,
             check_error=self.check_error or UNSET,
             withheld_assignments=tuple(self.withheld_assignments()[:_MAX_LISTED]) or UNSET,
         )

@@ -32,6 +32,7 @@ from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ClusterName, RequestsPerSecond, ServiceKey, ServiceName, SourceName, UnixTime
+from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.routing import explain
@@ -101,7 +102,7 @@ class FleetHandlers:
             ),
             "overrides": fleet.override_views(world),
             "services": len(plan.services),
-            "held": dict(sorted(world.held.items())),
+            "held": fleet_pending_deletions(world).revision_by_key,
             "rejected": dict(sorted(world.rejected.items())),
             "next_change_at": plan.next_change_at,
         }

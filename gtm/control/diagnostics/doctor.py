@@ -27,6 +27,7 @@ from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
 from gtm.model.document import Cluster
 from gtm.model.ids import RuleId, Sentence, UnixTime
+from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.plan_diff import compare_with_baseline, comparison_baseline
@@ -400,8 +401,8 @@ def versions(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """etcd has all the state that the fleet runs on. A process that starts fresh has no other source."""
-    if fleet.world.held:
-        problem = f"{len(fleet.world.held)} keys were deleted in bulk and exist only in running processes"
+    if pending_count := fleet_pending_deletions(fleet.world).count:
+        problem = f"{pending_count} keys were deleted in bulk and exist only in running processes"
         yield problem, "restore them with `gtm apply`, or accept the deletion with `gtm confirm`"
     if fleet.world.rejected:
         key, reason = min(fleet.world.rejected.items())

@@ -16,6 +16,7 @@ from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
 from gtm.model.override import Override
+from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
 from gtm.retry import Backoff
@@ -387,11 +388,12 @@ async def require_unlocked(store: Store, actor: Actor) -> list[Compare]:
 
 
 async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
-    """Confirm the pending bulk deletion, and return the number of its keys."""
-    if not world.held:
+    """Confirm the pending deletions of every process, and return their number."""
+    count = fleet_pending_deletions(world).count
+    if not count:
         raise ConfigError(["no deletion is pending; see `gtm status`"])
-    await accept_deletions(store, world, world.position.revision, actor, len(world.held))
-    return len(world.held)
+    await accept_deletions(store, world, world.position.revision, actor, count)
+    return count
 
 
 async def accept_deletions(
