@@ -43,6 +43,7 @@ from gtm.model.ids import (
     WitnessName,
 )
 from gtm.model.ledger import ClusterLedger, ServiceLedger
+from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
@@ -96,6 +97,10 @@ class World:
     position: Position = Position(0, 0)
     epoch_cluster_id: int = 0
     """The ID of the etcd cluster in which the current epoch began."""
+    lineage: Lineage = field(default_factory=Lineage)
+    """The store's history, with its last takeover."""
+    rivals: tuple[Lineage, ...] = ()
+    """The histories of other stores whose takeovers conflict with this store's."""
     clock: PlanTime = 0.0
     """Plan time, in seconds."""
     documents: Map[DocumentKey, Document] = field(default_factory=Map)

@@ -21,6 +21,7 @@ from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
 from gtm.model.ids import ProcessInstanceId, Sentence, ServiceKey, StoreRevision
 from gtm.model.ledger import ClusterLedger, ServiceLedger
+from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
@@ -30,11 +31,15 @@ from gtm.model.vote import UNRESOLVED, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.store.protocol import Entry
 
 
-class Epoch(msgspec.Struct, frozen=True, kw_only=True):
+class Epoch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`epoch`: identifies the store's current history. Incremented each time the store loses history."""
 
     number: int
     cluster_id: int
+    lineage: Lineage = Lineage()
+    """The ID and ancestors of this history, after a takeover or restore."""
+    rivals: tuple[Lineage, ...] = ()
+    """The histories of other stores whose takeovers conflict with this store's."""
 
 
 class DeletionApproval(msgspec.Struct, frozen=True, kw_only=True):

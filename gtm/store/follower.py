@@ -23,6 +23,7 @@ from gtm.store.bulk.stored_format import UNDO
 from gtm.store.bulk.view import BulkView
 from gtm.store.codec import Epoch
 from gtm.store.fold import changed_keys, fold_batch, fold_listing, listed_epoch
+from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Compare, Entry, Listing, Put, RevisionBatch, Store, StoreKeyChange
 
 OnWorld = Callable[[World, frozenset[str]], None]
@@ -46,10 +47,16 @@ class Follower:
     """
 
     def __init__(
-        self, store: Store, *, initial_world: World | None = None, registry: CollectorRegistry
+        self,
+        store: Store,
+        *,
+        initial_world: World | None = None,
+        registry: CollectorRegistry,
+        lineages: KnownLineages | None = None,
     ) -> None:
         self._store = store
         self._world = initial_world or World()
+        self._lineages = lineages or KnownLineages()
         self.change_callbacks: list[Callable[[], None]] = []
         """Called after each change of `world`, before it is planned."""
         self._bulk = BulkView()
@@ -68,6 +75,17 @@ class Follower:
     def connected(self) -> bool:
         """Whether the store has been listed and the last request to it succeeded."""
         return self._listed and self._store.reachable()
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether the state comes from a store that a takeover or restore has replaced."""
+        return self._lineages.is_superseded(self._world.lineage)
+
+    @property
+    def is_disputed(self) -> bool:
+        """Whether the state is superseded, or another site has also taken over."""
+        world = self._world
+        return self.is_superseded or bool(world.rivals or self._lineages.rivals_of(world.lineage))
 
     def is_included(self, revision: int, world: World) -> bool:
         """Return whether `world`, which this follower produced, includes all changes up to `revision`.

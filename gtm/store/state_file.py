@@ -15,6 +15,7 @@ from immutables import Map
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey, StoreKey, StoreRevision
+from gtm.model.lineage import Lineage
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import StoreRecord
@@ -45,6 +46,8 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     """The keys that are pending deletion, each with the revision of its deletion."""
     created: dict[StoreKey, StoreRevision] = {}
     """The creation revision of each resource, by store key."""
+    lineage: Lineage = Lineage()
+    rivals: tuple[Lineage, ...] = ()
 
 
 def dump_world(world: World) -> bytes:
@@ -78,6 +81,8 @@ class WorldEncoder:
             "held": dict(world.held),
             "created": {keys.document(key): revision for key, revision in world.created.items()},
         }
+        if world.lineage.id:
+            other_fields |= {"lineage": world.lineage, "rivals": world.rivals}
         records = b",".join(record_parts)
         revisions = b",".join(_json_parts(world.revisions.items()))
         others = b",".join(_json_parts(other_fields.items()))
@@ -153,6 +158,8 @@ def load_world(data: bytes) -> World:
     world = World(
         position=Position(saved.epoch, saved.revision),
         epoch_cluster_id=saved.epoch_cluster_id,
+        lineage=saved.lineage,
+        rivals=saved.rivals,
         clock=saved.clock,
         revisions=Map(saved.revisions),
         rejected=Map(rejected),

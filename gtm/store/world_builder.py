@@ -64,6 +64,8 @@ class WorldBuilder:
         self._finished_maps: dict[str, Map[object, object]] = {}
         self._epoch = world.position.epoch
         self._epoch_cluster_id = world.epoch_cluster_id
+        self._lineage = world.lineage
+        self._rivals = world.rivals
         self._clock = world.clock
 
     def put(self, key: str, value: bytes, mod_revision: int, create_revision: int = 0) -> None:
@@ -138,6 +140,8 @@ class WorldBuilder:
         return self._world.evolve(
             position=Position(self._epoch, revision),
             epoch_cluster_id=self._epoch_cluster_id,
+            lineage=self._lineage,
+            rivals=self._rivals,
             clock=self._clock,
             **self._finished_maps,
         )
@@ -148,6 +152,7 @@ class WorldBuilder:
         elif isinstance(record, Epoch):
             if record.number >= self._epoch:
                 self._epoch, self._epoch_cluster_id = record.number, record.cluster_id
+                self._lineage, self._rivals = record.lineage, record.rivals
         elif parsed_key.kind in _FIELDS:
             if isinstance(record, SignalReport):
                 self._index_signals(parsed_key, record)

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides what to write to the `epoch` key after a takeover or a loss of history. Pure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from gtm.model.ids import Position
+from gtm.model.lineage import Lineage, Takeover, descend_from
+from gtm.store import codec, keys
+from gtm.store.codec import Epoch
+from gtm.store.fold import listed_epoch
+from gtm.store.protocol import Compare, Listing, Put
+
+
+@dataclass(frozen=True, slots=True)
+class EpochWrite:
+    """A new `epoch` record, and the parts of the transaction that writes it."""
+
+    epoch: Epoch
+    compares: tuple[Compare, ...]
+    operations: tuple[Put, ...]
+
+
+def epoch_write(listing: Listing, epoch: Epoch) -> EpochWrite:
+    """Return the write that replaces the listing's `epoch` record."""
+    revision = next((entry.mod_revision for entry in listing.entries if entry.key == keys.EPOCH), 0)
+    return EpochWrite(epoch, (Compare(keys.EPOCH, revision),), (Put(keys.EPOCH, codec.encode(epoch)),))
+
+
+def listed_lineage(listing: Listing) -> Lineage:
+    epoch = listed_epoch(listing)
+    return epoch.lineage if epoch else Lineage()
+
+
+def takeover_write(
+    listing: Listing,
+    *,
+    lineage_id: str,
+    site: str,
+    lost_sites: Sequence[str],
+    fork_revision: int | None = None,
+    known: Sequence[Lineage] = (),
+) -> EpochWrite:
+    """Return the write that makes a fully listed store supersede its past, its rivals and `known`.
+
+    `lineage_id` must be random. `fork_revision` defaults to the listing's revision.
+    """
+    listed = listed_epoch(listing) or Epoch(number=1, cluster_id=0)
+    parents = (listed.lineage, *listed.rivals, *known)
+    highest = max(listed.number, *(parent.epoch for parent in parents))
+    number = Position(highest, listing.revision).next_epoch
+    takeover = Takeover(
+        id=lineage_id,
+        site=site,
+        lost_sites=tuple(sorted(lost_sites)),
+        fork_revision=listing.revision if fork_revision is None else fork_revision,
+        lacks_reports=not any(entry.key.startswith("clusters/") for entry in listing.entries),
+    )
+    lineage = descend_from(
+        parents,
+        lineage_id=lineage_id,
+        epoch=number,
+        takeover=takeover,
+        cluster_ids=(listing.cluster_id, listed.cluster_id),
+    )
+    return epoch_write(listing, Epoch(number=number, cluster_id=listing.cluster_id, lineage=lineage))
