@@ -66,7 +66,7 @@ def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVe
         clusters=(cluster,),
         effect=f"gtm would not see the backends of {cluster} fail.",
         reaction="Its last report stays in effect, so no traffic moves.",
-        next_step=f"Restart the agent, or move traffic with `gtm drain {cluster}`.",
+        next_step=f"Restart the agent, or move traffic with `gtm drain {cluster} --reason agent-silent`.",
     )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.health.target_quorum import ServiceVotes, target_voters
+from gtm.incidents.advice import scope_flags
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
 from gtm.model.ids import ServiceKey
@@ -29,6 +30,10 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         if not services:
             continue
         shares = describe_traffic_split(FleetTrafficSplits(world, plan), services)
+        commands = " and ".join(
+            f"`gtm override clear {cluster} force-up {flag} --reason unhealthy`"
+            for flag in scope_flags(world, cluster, Action.FORCE_UP, services)
+        )
         yield Incident(
             id=f"forced-up-failing/{cluster}",
             kind="forced-up-failing",
@@ -38,8 +43,7 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             clusters=(cluster,),
             effect=f"Requests that go to {cluster} probably fail.",
             reaction=f"The override prevents a failover. {shares}",
-            next_step=f"To let the traffic fail over, run "
-            f"`gtm override clear {cluster} force-up --reason unhealthy`.",
+            next_step=f"To let the traffic fail over, run {commands}.",
         )
 
 

@@ -57,6 +57,11 @@ def is_address_or_host_name(cluster_or_address: str) -> bool:
     return "." in cluster_or_address or ":" in cluster_or_address
 
 
+def scope_flag(service: ServiceName) -> str:
+    """Return the option that limits `gtm undrain` and `gtm override clear` to an override's scope."""
+    return f"--service {service}" if service else "--cluster-wide"
+
+
 class ClearedOverrides(msgspec.Struct, frozen=True, kw_only=True):
     """`cleared/<cluster>`: the plan time at which the cluster's last override was removed or expired.
 

@@ -22,7 +22,7 @@ async def test_a_drain_waits_until_traffic_is_gone_and_undrain_brings_it_back(la
     )
     assert drained.code == 0, drained.out + drained.err
     lines = drained.out.splitlines()
-    assert lines[-1].endswith("end it with: gtm undrain ap")
+    assert lines[-1].endswith("end it with: gtm undrain ap --cluster-wide")
     assert lines[-2].endswith("gone")
     assert any("DNS answers that name ap expire in" in line for line in lines)
     # Gone means gone: from here on nothing reaches it, by DNS or through gateways.

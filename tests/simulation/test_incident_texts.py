@@ -43,12 +43,15 @@ def test_no_drain_is_suggested_if_residency_leaves_no_other_cluster():
 
 def test_errors_of_a_primary_name_its_healthy_standby():
     [incident] = incidents_at(110, Incident("5xx", 80, 40, "eu"), **FAILOVER)
-    assert "If us can carry the traffic, run `gtm drain eu --service shop/web`" in incident.next_step
+    assert (
+        "If us can carry the traffic, run `gtm drain eu --service shop/web --reason errors`"
+        in incident.next_step
+    )
 
 
 def test_errors_of_the_last_cluster_name_the_drained_one():
     [incident] = incidents_at(110, Incident("drain", 10, 120, "us"), Incident("5xx", 80, 40, "eu"))
-    assert "`gtm undrain us`" in incident.next_step
+    assert "`gtm undrain us --cluster-wide`" in incident.next_step
     assert "gtm drain" not in incident.next_step
 
 

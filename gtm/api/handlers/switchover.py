@@ -45,6 +45,8 @@ class Switch(DryRunRequest):
     """The fraction of its share that a drained cluster loses in each step, from 0 to 1. 1 is all at once."""
     every_s: float = 5.0
     """Seconds between two steps."""
+    cluster_wide: bool = False
+    """Keep the overrides that the clusters in `on` have for single services."""
 
 
 class Lock(msgspec.Struct, forbid_unknown_fields=True):
@@ -70,7 +72,9 @@ class Switches:
         removed_ids = [
             name
             for name, override in sorted(world.overrides.items())
-            if override.cluster in body.on and override.action in _OFF_ACTIONS
+            if override.cluster in body.on
+            and override.action in _OFF_ACTIONS
+            and not (body.cluster_wide and override.service)
         ]
         owner = caller_of(request).name
         drains = [_drain_override(cluster, body, owner, world.clock) for cluster in body.off]

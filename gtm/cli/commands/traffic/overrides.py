@@ -12,6 +12,13 @@ from rich.text import Text
 from gtm.api.client import ApiClient
 from gtm.cli.commands.inspect.status import overrides_table
 from gtm.cli.commands.traffic.drain_wait import AddressDrainTracker, ClusterDrainTracker
+from gtm.cli.commands.traffic.override_scope import (
+    ScopeOptions,
+    confirm_several_scopes,
+    describe_removal,
+    fetch_overrides,
+    ids_in_scopes,
+)
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import (
@@ -28,7 +35,7 @@ from gtm.cli.output import (
 from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.ids import Side
-from gtm.model.override import Action, is_address_or_host_name
+from gtm.model.override import Action, is_address_or_host_name, scope_flag
 from gtm.model.syntax.quantity import parse_fraction
 
 app = typer.Typer(no_args_is_help=True)
@@ -55,6 +62,18 @@ ServiceOption = Annotated[
         autocompletion=complete_service,
         help="Affect only this service.",
     ),
+]
+ServicesOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--service",
+        metavar="[NAMESPACE/]NAME",
+        autocompletion=complete_service,
+        help="End only the overrides that were set for this service. Can be repeated.",
+    ),
+]
+ClusterWideOption = Annotated[
+    bool, typer.Option("--cluster-wide", help="End only the overrides that were set without --service.")
 ]
 ForceOption = Annotated[
     bool, typer.Option("--force", help=("Override the safety checks. Requires --reason and is audited."))
@@ -160,7 +179,9 @@ async def drain(
             show(response, output, partial(show_drain_advice, response))
         if wait:
             await _wait_until_drained(progress, timeout_s)
-    show_line(response, output, f"{response['id']} is set; end it with: gtm undrain {cluster}")
+    show_line(
+        response, output, f"{response['id']} is set; end it with: gtm undrain {cluster} {scope_flag(service)}"
+    )
 
 
 async def _demand_advice(
@@ -199,29 +220,52 @@ async def undrain(
     dry_run: DryRunOption = False,
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
+    service: ServicesOption = None,
+    cluster_wide: ClusterWideOption = False,
+    namespace: NamespaceOption = "",
 ) -> None:
     """End the drain of a cluster or an address.
 
-    A cluster's traffic ramps up again.
+    A cluster's traffic ramps up again. Without --service or --cluster-wide, the command ends every drain of
+    the cluster. At a terminal, it asks first if they have different scopes.
 
-    Example: gtm undrain us
+    Examples:
+
+    gtm undrain us --cluster-wide
+
+    gtm undrain us --service shop/web
     """
+    scope = ScopeOptions(service or (), namespace, cluster_wide)
     await _remove_overrides(
-        access, cluster, Action.DRAIN, output, reason=reason, force=force, dry_run=dry_run
+        access, cluster, Action.DRAIN, scope, output, reason=reason, force=force, dry_run=dry_run
     )
 
 
 async def _remove_overrides(
-    access: ApiAccess, cluster_or_address: str, action: Action | None, output: Output, **options: object
+    access: ApiAccess,
+    cluster_or_address: str,
+    action: Action | None,
+    scope: ScopeOptions,
+    output: Output,
+    **options: object,
 ) -> None:
     async with access.connect() as client:
+        overrides = await fetch_overrides(client, [cluster_or_address])
+        matching = [override for override in overrides if action in (None, override.action)]
+        # With IDs, the request cannot end an override that was set while the operator read the question.
+        ids = [override.id for override in matching]
+        if scopes := await scope.resolve(client):
+            ids = ids_in_scopes(cluster_or_address, matching, scopes)
+        elif not options["dry_run"]:
+            confirm_several_scopes(matching)
         response = await client.delete(
-            "overrides", {"cluster": cluster_or_address, "action": action, **options}
+            "overrides", {"ids": ids, "cluster": cluster_or_address, "action": action, **options}
         )
     if options["dry_run"]:
         show_dry_run(response, output)
-    else:
-        show_line(response, output, f"removed: {', '.join(response['removed'])}")
+        return
+    lines = [f"removed: {', '.join(response['removed'])}", *describe_removal(overrides, response["removed"])]
+    show_line(response, output, "\n".join(lines))
 
 
 @app.command("set")
@@ -310,12 +354,21 @@ async def clear(
     dry_run: DryRunOption = False,
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
+    service: ServicesOption = None,
+    cluster_wide: ClusterWideOption = False,
+    namespace: NamespaceOption = "",
 ) -> None:
     """Remove a cluster's overrides.
 
-    Example: gtm override clear eu force-down --reason "release rolled back"
+    Without --service or --cluster-wide, the command removes the overrides of every scope. At a terminal, it
+    asks first if there are several scopes.
+
+    Example: gtm override clear eu force-down --cluster-wide --reason "release rolled back"
     """
-    await _remove_overrides(access, cluster, action, output, reason=reason, force=force, dry_run=dry_run)
+    scope = ScopeOptions(service or (), namespace, cluster_wide)
+    await _remove_overrides(
+        access, cluster, action, scope, output, reason=reason, force=force, dry_run=dry_run
+    )
 
 
 @app.command("switch")
@@ -338,19 +391,28 @@ async def switch(
     every: Annotated[str, typer.Option("--every", help="Time between steps.")] = "5s",
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
+    cluster_wide: ClusterWideOption = False,
 ) -> None:
     """Turn several clusters on and off in one transaction. Safety checks apply to the combined result.
 
-    Example: gtm override switch --on us --off eu --reason "back to us"
+    Example: gtm override switch --on us --off eu --cluster-wide --reason "back to us"
     """
     ramp = _ramp_fields(step, every)
     body = {"on": on or [], "off": off or [], "reason": reason, "force": force, "dry_run": dry_run, **ramp}
     async with access.connect() as client:
+        overrides = await fetch_overrides(client, on or ())
+        if cluster_wide:  # Older managers reject the field, so it is sent only if needed.
+            body["cluster_wide"] = True
+        elif not dry_run:
+            confirm_several_scopes(
+                [override for override in overrides if override.action in (Action.DRAIN, Action.FORCE_DOWN)]
+            )
         response = await client.post("overrides/switch", body)
     if dry_run:
         show_dry_run(response, output)
         return
-    show_line(response, output, f"{len(response['set'])} set, {len(response['removed'])} removed, at once")
+    summary = f"{len(response['set'])} set, {len(response['removed'])} removed, at once"
+    show_line(response, output, "\n".join([summary, *describe_removal(overrides, response["removed"])]))
 
 
 @app.command("lock")

@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Selects the overrides that a command ends. An override's scope is one service, or the whole cluster."""
+
+import sys
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+import msgspec
+
+from gtm.api.client import ApiClient
+from gtm.cli.names import resolve_service
+from gtm.cli.output import invalid_value, print_stderr
+from gtm.cli.prompt import ask_yes_or_no
+from gtm.model.errors import ConfigError, GtmError
+from gtm.model.override import Action, is_address_or_host_name
+from gtm.model.syntax.target_address import canonical_ip_or_host_name
+
+
+class ListedOverride(msgspec.Struct, frozen=True):
+    """A row of `GET overrides`."""
+
+    id: str
+    cluster: str
+    action: Action
+    owner: str
+    reason: str
+    service: str = ""
+    remaining_s: float | None = None
+
+    def __str__(self) -> str:
+        scope = self.service or "all services"
+        return f"{self.action} of {self.cluster} for {scope} (by {self.owner}: {self.reason!r})"
+
+
+@dataclass(frozen=True, slots=True)
+class ScopeOptions:
+    """The values of --service, --namespace and --cluster-wide."""
+
+    services: Sequence[str]
+    namespace: str
+    cluster_wide: bool
+
+    def __post_init__(self) -> None:
+        if self.services and self.cluster_wide:
+            raise ConfigError(["--cluster-wide: cannot be combined with --service"])
+        if self.namespace and not self.services:
+            raise ConfigError(["--namespace: requires --service"])
+
+    async def resolve(self, client: ApiClient) -> list[str]:
+        """Return the named scopes as overrides store them, where '' is the whole cluster."""
+        if self.cluster_wide:
+            return [""]
+        return [str(await resolve_service(client, name, self.namespace)) for name in self.services]
+
+
+async def fetch_overrides(client: ApiClient, clusters_or_addresses: Iterable[str]) -> list[ListedOverride]:
+    """Return the overrides of these clusters or addresses."""
+    with invalid_value("ADDRESS"):
+        subjects = {
+            canonical_ip_or_host_name(name) if is_address_or_host_name(name) else name
+            for name in clusters_or_addresses
+        }
+    overrides = msgspec.convert(await client.get("overrides"), list[ListedOverride])
+    return [override for override in overrides if override.cluster in subjects]
+
+
+def ids_in_scopes(cluster: str, overrides: Sequence[ListedOverride], scopes: Collection[str]) -> list[str]:
+    """Return the IDs of the overrides with these scopes. Raises ConfigError if a scope has none."""
+    if missing := sorted(set(scopes) - {override.service for override in overrides}):
+        names = ", ".join(scope or "the whole cluster" for scope in missing)
+        others = [f"there is a {override}" for override in overrides]
+        raise ConfigError(
+            [f"{cluster}: no such override is set for {names}; see `gtm override list`", *others]
+        )
+    return [override.id for override in overrides if override.service in scopes]
+
+
+def confirm_several_scopes(overrides: Sequence[ListedOverride]) -> None:
+    """At a terminal, ask before overrides of several scopes end. Raises GtmError if the operator declines."""
+    active = [override for override in overrides if override.remaining_s != 0]
+    if len({override.service for override in active}) < 2 or not sys.stdin.isatty():
+        return
+    for override in active:
+        print_stderr(f"this ends the {override}")
+    if not ask_yes_or_no(f"End all {len(active)} overrides?"):
+        raise GtmError("Nothing was changed. --cluster-wide keeps the overrides of single services.")
+
+
+def describe_removal(overrides: Sequence[ListedOverride], removed_ids: Collection[str]) -> list[str]:
+    """Return a line for each override that has ended, and then for each that stays in effect."""
+    ended = [override for override in overrides if override.id in removed_ids]
+    kept = [override for override in overrides if override not in ended and override.remaining_s != 0]
+    return [*(f"ended: {override}" for override in ended), *(f"still set: {override}" for override in kept)]
