@@ -28,6 +28,9 @@ GATEWAY = "gateway"
 BUNDLE = "bundle"
 KINDS = (MANAGER, DNS, AGENT, OPERATOR, PERSON, ETCD, GATEWAY, BUNDLE)
 
+ETCD_MEMBER_NAME = "etcd.gtm.internal"
+"""The DNS name that opens etcd's peer port, because etcd cannot check a SPIFFE ID."""
+
 
 def check_trust_domain(name: str) -> str:
     """Return `name` if it is a valid trust domain name (SPIFFE-ID section 2.1), or raise WireError.

@@ -58,6 +58,10 @@ def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddress
             "identitySecret": "" if provider == "cert-manager" else "gtm-etcd-identity",
             "service": {"type": "LoadBalancer"},
         }
+        member_overrides = (overrides.get("etcd") or {}).get("member") or {}
+        if provider == "cert-manager" and not member_overrides.get("identitySecret"):
+            # The members' Certificates of every release have this name, so an upgrade awaits no reissue.
+            values["etcd"]["member"]["peerName"] = f"{MANAGER.name}-etcd.{fleet.namespace}.svc"
     return merge_values(values, overrides)
 
 

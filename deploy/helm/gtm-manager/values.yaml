@@ -48,8 +48,11 @@ etcd:
     image: quay.io/coreos/etcd:v3.6.16
     storage: 8Gi
     storageClassName: null
-    # -- Secret with tls.crt, tls.key, ca.crt (common name `etcd`). If empty, `identity.certManager` issues it.
+    # -- Secret with tls.crt, tls.key, ca.crt (DNS name `etcd.gtm.internal`). If empty, `identity.certManager` issues it.
     identitySecret: ""
+    # -- DNS name that a certificate needs on the peer port. All members must have it, and no other identity may.
+    # If empty, the chart chooses a name that members have already (docs/operations/security.md). `*` turns the check off.
+    peerName: ""
     service:
       # -- Use ClusterIP for evaluation, and LoadBalancer if members run in several clusters.
       type: ClusterIP

@@ -11,7 +11,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gtm.federation.ca.authority import DEFAULT_TTL_S, Authority, IssuedSvid, write_identity
-from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, ETCD, GATEWAY, MANAGER, OPERATOR, PERSON, SpiffeId
+from gtm.federation.spiffe_id import (
+    AGENT,
+    BUNDLE,
+    DNS,
+    ETCD,
+    ETCD_MEMBER_NAME,
+    GATEWAY,
+    MANAGER,
+    OPERATOR,
+    PERSON,
+    SpiffeId,
+)
 from gtm.model.errors import ConfigError
 
 ROOT = "root"
@@ -52,7 +63,7 @@ KINDS: dict[str, _IdentityKind] = {
     # People have no etcd user. The API authorizes their requests.
     PERSON: _IdentityKind(PERSON),
     ROOT: _IdentityKind(OPERATOR, "root"),
-    ETCD: _IdentityKind(ETCD, "", ("etcd.gtm.internal", "localhost")),
+    ETCD: _IdentityKind(ETCD, "", (ETCD_MEMBER_NAME, "localhost")),
     CLUSTER_AGENT: _IdentityKind(AGENT, "", ("agent.gtm.internal",)),
     GATEWAY: _IdentityKind(GATEWAY),
     BUNDLE: _IdentityKind(BUNDLE),

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 
+from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER
@@ -181,7 +182,12 @@ def _site_identities(fleet: FleetFile, manager_helm_values: HelmValues) -> dict[
         identities[name] = IdentitySpec(kind)
     member = manager_helm_values["etcd"]["member"]
     if member["enabled"]:
-        hosts = (member["address"], f"{MANAGER.name}-etcd.{fleet.namespace}.svc", "127.0.0.1")
+        hosts = (
+            ETCD_MEMBER_NAME,
+            member["address"],
+            f"{MANAGER.name}-etcd.{fleet.namespace}.svc",
+            "127.0.0.1",
+        )
         name = member["identitySecret"] or f"{MANAGER.name}-etcd-identity"
         identities[name] = IdentitySpec("etcd", tuple(filter(None, hosts)))
     return identities

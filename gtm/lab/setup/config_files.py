@@ -14,7 +14,7 @@ import yaml
 
 from gtm.api.auth.tokens import new_token
 from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import AGENT, DNS, ETCD, GATEWAY, MANAGER, OPERATOR, SpiffeId
+from gtm.federation.spiffe_id import AGENT, DNS, ETCD, ETCD_MEMBER_NAME, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.files.atomic import replacing
 from gtm.lab.load import EgressCaller, ExternalClient, LoadConfig
 from gtm.lab.setup import manifests, sidecars
@@ -174,6 +174,7 @@ def etcd_command(paths: LabPaths, topology: Topology, member: EtcdMemberLayout) 
         *(f"--{prefix}trusted-ca-file={identity / 'bundle.pem'}" for prefix in ("", "peer-")),
         "--client-cert-auth=true",
         "--peer-client-cert-auth=true",
+        f"--peer-cert-allowed-hostname={ETCD_MEMBER_NAME}",
     ]
     peers = ",".join(
         f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer_port}"
@@ -212,7 +213,7 @@ def _write_identities(paths: LabPaths, topology: Topology) -> None:
             ETCD,
             member.name,
             ips=[member.address],
-            dns_names=["localhost"],
+            dns_names=[ETCD_MEMBER_NAME, "localhost"],
         )
     for manager in topology.managers:
         _issue(

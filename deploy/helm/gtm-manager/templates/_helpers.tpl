@@ -58,6 +58,25 @@ priorityClassName: {{ . }}
 {{ .Values.etcd.member.identitySecret | default (printf "%s-etcd-identity" .Release.Name) }}
 {{- end }}
 
+{{/*
+The DNS name that etcd requires in its peers' certificates, or nothing. Sites upgrade one at a time, so the default
+must be a name that the other members have already. Before 0.4, the only name that all of this chart's etcd
+Certificates shared was localhost. None of its other Certificates has that name.
+*/}}
+{{- define "gtm.etcdPeerName" -}}
+{{- $member := .Values.etcd.member }}
+{{- if $member.peerName }}
+{{- if ne $member.peerName "*" }}{{ $member.peerName }}{{ end }}
+{{- else if and (eq .Values.identity.provider "cert-manager") (not $member.identitySecret) -}}
+localhost
+{{- else }}
+{{- $chain := lookup "v1" "Secret" .Release.Namespace (include "gtm.etcdSecret" .) | dig "data" "tls.crt" "" | b64dec }}
+{{- $leaf := regexFind "BEGIN CERTIFICATE-----[^-]+" $chain | trimPrefix "BEGIN CERTIFICATE-----" | nospace | b64dec }}
+{{- /* Another CA may have omitted the name. In DER, a DNS name follows the tag 0x82 and its length. */}}
+{{- if or (not $leaf) (contains "\x82\x11etcd.gtm.internal" $leaf) }}etcd.gtm.internal{{ end }}
+{{- end }}
+{{- end }}
+
 {{/* A member's address, formatted for a URL. */}}
 {{- define "gtm.host" -}}
 {{ contains ":" . | ternary (printf "[%s]" .) . }}

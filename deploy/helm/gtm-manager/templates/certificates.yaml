@@ -10,7 +10,7 @@
 {{- $names := list (printf "%s.gtm.internal" $role) }}
 {{- $addresses := list }}
 {{- if eq $role "etcd" }}
-{{- $names = list (printf "%s-etcd.%s.svc" $.Release.Name $.Release.Namespace) "localhost" }}
+{{- $names = list "etcd.gtm.internal" (printf "%s-etcd.%s.svc" $.Release.Name $.Release.Namespace) "localhost" }}
 {{- $addresses = list "127.0.0.1" }}
 {{- with $.Values.etcd.member.address }}
 {{- if regexMatch "^[0-9.]+$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}

@@ -51,6 +51,9 @@ spec:
             - --cert-file=/identity/tls.crt
             - --key-file=/identity/tls.key
             - --peer-client-cert-auth
+            {{- with include "gtm.etcdPeerName" . }}
+            - --peer-cert-allowed-hostname={{ . }}
+            {{- end }}
             # Peers connect through load balancers, so their source addresses cannot be listed in a certificate.
             - --peer-skip-client-san-verification
             - --peer-trusted-ca-file=/identity/ca.crt
