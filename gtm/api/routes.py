@@ -37,6 +37,7 @@ from gtm.control.views.dns_rates import DnsRates
 from gtm.control.views.flows import Flow
 from gtm.control.views.rollouts import RolloutRow
 from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
+from gtm.control.writes.failback import FailbackResult
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import State
 from gtm.forecast.results import DemandForecast, DrainAdvice
@@ -127,6 +128,8 @@ ROUTES: tuple[ApiRoute, ...] = (
              changes.Removal, (_IDS_OR_CLUSTER, _REASON_IF_FORCED)),
     ApiRoute("POST", "overrides/switch", Switches.switch, OPERATOR, (out.Switched, out.Foreseen),
              switchover.Switch, (_REASON_UNLESS_DRY_RUN, _REASON_IF_FORCED)),
+    ApiRoute("POST", "failback", Switches.failback, OPERATOR, FailbackResult, switchover.FailbackRequest,
+             (_REASON_IF_FORCED,)),
     ApiRoute("GET", "overrides/lock", FleetHandlers.lock, VIEWER, out.Locked),
     ApiRoute("POST", "overrides/lock", Switches.lock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),
     ApiRoute("DELETE", "overrides/lock", Switches.unlock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),

@@ -99,6 +99,11 @@ _SECTIONS: dict[str, CommandTable] = {
             "Move traffic off a cluster or one address. It remains a fallback of last resort.",
         ),
         "undrain": ("commands.traffic.overrides", "undrain", "End the drain of a cluster or an address."),
+        "failback": (
+            "commands.traffic.failback",
+            "failback",
+            "Return services to the clusters that have recovered and wait for failback.",
+        ),
         "override": ("commands.traffic.overrides", "app", "Force a cluster up or down, or set its weight."),
         "rollout": (
             "commands.traffic.rollout",

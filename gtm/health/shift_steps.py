@@ -11,6 +11,7 @@ import dataclasses
 from collections.abc import Mapping
 from functools import cached_property
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.health.gray_failure import (
@@ -210,7 +211,7 @@ class _ImpairmentTransitions:
         )
 
     def _enter(self, impairment: Impairment, state: ImpairmentState) -> Impairment:
-        return replace(impairment, state=state, since=self._now, unsure_since=None)
+        return replace(impairment, state=state, since=self._now, unsure_since=None, failback_approved=UNSET)
 
     def _has_waited(self, impairment: Impairment, wait_started_at: float, base_wait_s: float) -> bool:
         return self._now - wait_started_at >= damped_wait_s(impairment, base_wait_s)

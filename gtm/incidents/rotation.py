@@ -29,7 +29,7 @@ _FAILURE_KINDS = frozenset(
 )
 """A ramp that follows one of these incidents belongs to a failure, and not to a drain."""
 FAILBACK_OVERRIDE_S = 10
-"""A failback needs one ledger write during the force-up. This leaves time for a slow planning cycle."""
+"""Deprecated: the length of the force-up that gtm suggested before `gtm failback` existed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,7 +264,7 @@ def _partial_rotation_state(
 ) -> _OutOfRotationState | None:
     shift, counts = (service.impaired or {}).get(cluster), service.clusters[cluster]
     if shift and shift.state is ImpairmentState.RECOVERING and shift.percent < 100:
-        if spec.routing.failback == "manual" and shift.percent <= shift.trickle:
+        if spec.routing.failback == "manual" and not shift.failback_approved:
             return _OutOfRotationState("awaiting-failback", shift.since, "")
         return _OutOfRotationState(
             "recovering", shift.since, f"at {shift.percent} % of its share after a gray failure"
@@ -330,11 +330,7 @@ def _incident(
         effect = "The traffic stays on the standby until you fail back."
         if is_standby:
             effect = f"No request is affected, but {cluster} is only a last resort until you fail back."
-        scope = f" --service {first}" if len(services) == 1 else ""
-        next_step = (
-            f"To fail back, run `gtm override set {cluster} force-up{scope} --for {FAILBACK_OVERRIDE_S}s "
-            f"--reason failback`. gtm ignores the health checks of {cluster} for that time."
-        )
+        next_step = f"To fail back, run `gtm failback {' '.join(services)} --cluster {cluster}`."
     elif incident_kind == "recovering":
         summary = f"{cluster} has recovered for {names}, and is {detail}"
         effect = "Some or all of its traffic is still served elsewhere."

@@ -122,6 +122,8 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's usual 90th percentile of latency, or null if it is unknown."""
     missing_receivers: tuple[str, ...] = ()
     """The other clusters that lacked their whole share when a shift last overloaded its receivers."""
+    failback_approved: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether an operator has ended the wait for failback. The approval ends with the state."""
 
     @property
     def is_confirmed(self) -> bool:

@@ -157,8 +157,10 @@ def _describe_wait(service: ServiceInputs, impairment: Impairment, signal: Signa
 def _failback_blocker(service: ServiceInputs, impairment: Impairment) -> str | None:
     """Return what a healthy cluster must wait for before it ramps up, or None if it need not wait."""
     routing = service.spec.routing
+    if impairment.failback_approved and impairment.state is ImpairmentState.RECOVERING:
+        return None
     if routing.failback == "manual":
-        return "a force-up, because routing.failback is manual"
+        return "`gtm failback`, because routing.failback is manual"
     shifted_at = impairment.penalty[0] if impairment.penalty is not None else impairment.since
     end_times = {
         "flap damping": reuse_at(impairment.penalty) or 0.0,

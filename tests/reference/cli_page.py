@@ -25,7 +25,7 @@ _GROUPS = {
         ),
     ),
     "resources": ("Resource commands", ("apply", "diff", "get", "delete", "analyze", "confirm", "sync")),
-    "overrides": ("Drain and override commands", ("drain", "undrain", "override")),
+    "overrides": ("Drain and override commands", ("drain", "undrain", "failback", "override")),
     "rollout": ("Rollout commands", ("rollout",)),
     "drill": ("Drill commands", ("drill",)),
     "audit": ("Audit and recovery commands", ("audit", "rollback", "backup", "restore")),

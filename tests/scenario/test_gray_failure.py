@@ -387,7 +387,7 @@ def test_manual_failback_holds_the_trickle():
     loop.run(200)
     assert (loop.shares()["eu"], loop.record().state) == (5, "recovering")
     texts = [line.text for line in explain_service(loop.world, loop.plan, WEB)]
-    assert "waiting for a force-up, because routing.failback is manual" in texts
+    assert "waiting for `gtm failback`, because routing.failback is manual" in texts
 
 
 def test_an_unclear_sample_names_the_time_until_the_share_doubles():

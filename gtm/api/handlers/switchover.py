@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Switches several clusters on and off at once, and locks and unlocks overrides.
+"""Switches several clusters on and off at once, fails services back, and locks and unlocks overrides.
 
 Switching off drains a cluster. Switching on removes its drains and force-downs. The safety checks see the
 combined change, so moving between two clusters never passes through a state with neither.
@@ -23,8 +23,9 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes.failback import fail_back
 from gtm.model.errors import ConfigError
-from gtm.model.ids import ClusterName, FractionOfOne
+from gtm.model.ids import ClusterName, FractionOfOne, ServiceName
 from gtm.model.override import Action, Override
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_switch
@@ -49,6 +50,15 @@ class Switch(DryRunRequest):
     """Keep the overrides that the clusters in `on` have for single services."""
 
 
+class FailbackRequest(DryRunRequest):
+    """Body of `POST failback`."""
+
+    services: list[ServiceName]
+    """The services whose wait ends, as `namespace/name`."""
+    cluster: ClusterName = ""
+    """Fail back only to this cluster. The default is every healthy cluster that waits."""
+
+
 class Lock(msgspec.Struct, forbid_unknown_fields=True):
     """Body of `POST overrides/lock` and `DELETE overrides/lock`."""
 
@@ -57,7 +67,7 @@ class Lock(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Switches:
-    """Handlers for switchovers and the override lock."""
+    """Handlers for switchovers, failbacks and the override lock."""
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
@@ -95,6 +105,14 @@ class Switches:
             details = {"overrides": [*drains_by_id], "removed": removed_ids, "overruled": failed_checks}
             await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", details)
         return json_response({"set": [*drains_by_id], "removed": removed_ids})
+
+    async def failback(self, request: web.Request) -> web.Response:
+        """End the wait for failback of healthy clusters. With `dry_run`, only report the effect."""
+        body = await read_body(request, FailbackRequest)
+        actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
+        if not body.services:
+            raise ConfigError(["services: name at least one service"])
+        return json_response(await fail_back(self._manager, body.services, body.cluster, actor))
 
     async def lock(self, request: web.Request) -> web.Response:
         """Lock overrides against changes. Running drills can still remove their own."""

@@ -149,6 +149,7 @@ ASKED: list[tuple[str, str, object]] = [
     ("POST", "overrides", {"cluster": "eu", "action": "drain", "reason": "r"}),
     ("GET", "overrides", None),
     ("GET", "services/{namespace}/{name}", None),
+    ("POST", "failback", {"services": ["shop/web"]}),
     ("POST", "overrides/switch", {"on": ["eu"], "reason": "r"}),
     ("POST", "drills/stop", {"reason": "r"}),
 ]

@@ -9,6 +9,7 @@ from gtm.model.plan import Source, SourceKind
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.manager.stage import WEB, Stage, documents, running
+from tests.support.command import Command
 from tests.support.records import report
 from tests.support.waiting import until
 
@@ -64,3 +65,30 @@ async def test_a_force_up_ends_a_manual_failback_for_good(stage: Stage) -> None:
         await until(lambda: not manager.world.overrides)
         await stage.settled(node)
         assert shares() == {"eu": 100}, answer
+
+
+async def test_the_failback_command_respects_health_and_the_lock(stage: Stage) -> None:
+    service = next(document for document in documents() if isinstance(document, GlobalService))
+    routing = Routing(strategy="failover", order=("eu", "us"), failback="manual")
+    service = service.model_copy(update={"spec": service.spec.model_copy(update={"routing": routing})})
+    await stage.store.commit([], [Put(keys.document(service.key), codec.encode(service))])
+    node = stage.node("m1", dns=None)
+    gtm = Command(stage.root, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
+    async with running(node) as manager:
+        for healthy, command, code, text, stays_out in [
+            (0, "failback web --force --reason r", 3, "0 of 4", True),
+            (4, "failback web shop/typo", 2, "no such service", True),
+            (4, "failback web --dry-run", 0, "shop/web would fail back to eu", True),
+            (4, "override lock --reason sale", 0, "locked", True),
+            (4, "failback web", 3, "locked", True),
+            (4, "failback web --force --reason r", 0, "shop/web fails back to eu", False),
+        ]:
+            await stage.store.commit(
+                [], [Put(keys.service_report("eu", WEB), codec.encode(report(healthy, 4)))]
+            )
+            await stage.settled(node)
+            result = await gtm(*command.split())
+            assert (result.code, text in result.out + result.err) == (code, True), result
+            await stage.settled(node)
+            assert bool(manager.world.service_ledgers[WEB].out) == stays_out, command
+        assert "failback" in [row["action"] for row in await stage.ask(node, "audit")]

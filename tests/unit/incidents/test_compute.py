@@ -111,7 +111,7 @@ def test_a_dead_standby_and_a_manual_failback():
     fleet.run(10)
     (incident,) = of(fleet)
     assert incident.id == "awaiting-failback/eu"
-    assert "gtm override set eu force-up --service shop/web" in incident.next_step
+    assert "`gtm failback shop/web --cluster eu`" in incident.next_step
 
     fleet = scripted()
     fleet.set_backends("us", healthy=False)
@@ -319,12 +319,11 @@ def force_up(cluster, now, **fields):
     )
 
 
-def test_the_suggested_override_is_long_enough_for_a_manual_failback():
+def test_a_short_force_up_also_ends_a_manual_failback():
     fleet = scripted(failback="manual")
     for healthy in (False, True):
         fleet.set_backends("eu", healthy=healthy)
         fleet.run(10)
-    assert "ignores the health checks of eu for that time" in of(fleet)[0].next_step
     now = fleet.world.clock
     override = force_up("eu", now, expires_at=now + FAILBACK_OVERRIDE_S)
     fleet.override("force-up-eu", override)

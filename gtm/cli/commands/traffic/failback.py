@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm failback`: returns traffic to clusters that have recovered and wait."""
+
+from typing import Annotated
+
+import typer
+from rich.console import Console
+
+from gtm.cli.commands.traffic.overrides import ForceOption, ReasonOption
+from gtm.cli.completion import complete_cluster, complete_service
+from gtm.cli.names import NamespaceOption, resolve_service
+from gtm.cli.output import ApiAccess, Output, OutputOption, break_glass_command, show
+from gtm.model.errors import GuardRefused
+
+
+@break_glass_command
+async def failback(
+    access: ApiAccess,
+    services: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="SERVICE...", autocompletion=complete_service, help="Names or hosts of services."
+        ),
+    ],
+    cluster: Annotated[
+        str,
+        typer.Option(
+            "--cluster",
+            metavar="CLUSTER",
+            autocompletion=complete_cluster,
+            help="Fail back only to this cluster.",
+        ),
+    ] = "",
+    reason: ReasonOption = "",
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show the effect without changing anything.")
+    ] = False,
+    force: ForceOption = False,
+    output: OutputOption = Output.TABLE,
+    namespace: NamespaceOption = "",
+) -> None:
+    """Return services to the clusters that have recovered and wait for failback.
+
+    The traffic ramps up as usual. Health checks and overrides stay in effect, even with --force. If they keep
+    a service from failing back, the other services still fail back, and the exit code is 3.
+
+    Example: gtm failback shop/web shop/db --reason "the replica has caught up"
+    """
+    async with access.connect() as client:
+        names = [str(await resolve_service(client, name, namespace)) for name in services]
+        body = {"services": names, "cluster": cluster, "reason": reason, "force": force, "dry_run": dry_run}
+        response = await client.post("failback", body)
+
+    def print_result(console: Console) -> None:
+        for service, clusters in response["returning"].items():
+            console.print(f"{service} {'would fail' if dry_run else 'fails'} back to {', '.join(clusters)}")
+        for note in response["notes"]:
+            console.print(note)
+
+    show(response, output, print_result)
+    if response["refused"]:
+        raise GuardRefused("\n".join(f"cannot fail back: {text}" for text in response["refused"]))
