@@ -153,6 +153,7 @@ class ApiClient:
                         )
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 reasons.append(f"{address}: {_describe_connection_error(error)}")
+                self._try_last(address)
             if has_yielded:
                 return
         raise ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
@@ -177,6 +178,7 @@ class ApiClient:
                 unavailable = error
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 reasons.append(f"{address}: {_describe_connection_error(error)}")
+                self._try_last(address)
                 if method != "GET" and not isinstance(error, _NEVER_CONNECTED):
                     raise ResponseLost(f"lost contact with the manager at {reasons[-1]}") from error
             else:
@@ -218,6 +220,7 @@ class ApiClient:
                 unavailable = unavailable or error
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
                 reasons[address] = f"{address}: {_describe_connection_error(error)}"
+                self._try_last(address)
                 if method != "GET" and not isinstance(error, _NEVER_CONNECTED):
                     if _tls_error(error) is None:  # TLS 1.3 rejects a certificate after the handshake
                         raise ResponseLost(f"lost contact with the manager at {reasons[address]}") from error
@@ -225,6 +228,10 @@ class ApiClient:
                 if isinstance(error, aiohttp.ConnectionTimeoutError) and not is_second_attempt:
                     attempts.append((address, True))
         raise unavailable or ApiUnreachable("no manager is reachable: " + "; ".join(reasons.values()))
+
+    def _try_last(self, failed_address: str) -> None:
+        """Move a manager to the end, so that a frozen one delays only one of a command's requests."""
+        self._addresses = tuple(sorted(self._addresses, key=lambda address: address == failed_address))
 
     async def _exchange(
         self,

@@ -16,6 +16,7 @@ from gtm.api.http.responses import Handler, error_response
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
 from gtm.control.manager_protocol import Manager, wait_for_revision
+from gtm.control.views.alerts import tracker_of
 from gtm.control.writes import audit_store
 from gtm.model.errors import StoreUnavailable
 
@@ -38,10 +39,10 @@ def readiness_middleware(manager: Manager) -> Middleware:
         if route is None or not route.needs_state:
             return await handler(request)
         if not (manager.ready or await _becomes_ready(manager)):
-            return _not_ready_response(f"{manager.name} has not loaded any state yet")
+            return _not_ready_response(manager, f"{manager.name} has not loaded any state yet")
         if await _is_change(request, route):
             if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
-                return _not_ready_response(f"{problem}. Nothing was changed")
+                return _not_ready_response(manager, f"{problem}. Nothing was changed")
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)
         return await handler(request)
@@ -73,9 +74,13 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
         return False  # the handler rejects this body
 
 
-def _not_ready_response(problem: str) -> web.Response:
+def _not_ready_response(manager: Manager, problem: str) -> web.Response:
     """Return a 503 whose `Retry-After` tells a client that it can safely repeat the request."""
-    response = error_response(503, "unavailable", [f"{problem}. Try again, or check `gtm status` and etcd"])
+    message = f"{problem}. Try again, or check `gtm status` and etcd"
+    for incident in tracker_of(manager).latest:
+        if incident.kind == "etcd-unreachable":
+            message += f"\n{incident.summary}. {incident.next_step}"
+    response = error_response(503, "unavailable", [message])
     response.headers["Retry-After"] = "1"
     return response
 

@@ -19,6 +19,7 @@ from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.cli.output import Output, print_stderr, render
 from gtm.cli.terminal import write_rendered
 from gtm.model.errors import GtmError
+from gtm.model.outage import ClusterChecks
 from gtm.model.syntax.printable import escape_controls
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.retry import Backoff
@@ -157,7 +158,15 @@ def status_lines(status: Row) -> dict[str, str]:
 
 def describe_agent(cluster: Row) -> str:
     """Return the agent's liveness, or `none` if the cluster has only targets."""
-    return (cluster["liveness"] or "-") if cluster.get("has_agent", True) else "none"
+    if not cluster.get("has_agent", True):
+        return "none"
+    return "unknown" if cluster.get("stale") else cluster["liveness"] or "-"
+
+
+def describe_own_checks(cluster: Row) -> str:
+    """Describe the checks that the responding process runs while etcd is unreachable."""
+    checks = cluster.get("own_checks")
+    return str(msgspec.convert(checks, ClusterChecks)) if checks else "no result"
 
 
 def describe_gateways(cluster: Row) -> str:
@@ -170,8 +179,8 @@ def describe_gateways(cluster: Row) -> str:
 
 
 def is_cluster_report_stale(cluster: Row) -> bool:
-    """Return whether the cluster's numbers are from the last report of a silent agent."""
-    return cluster["liveness"] in ("STALE", "LOST")
+    """Return whether the cluster's numbers are from the last report before its agent or etcd was lost."""
+    return cluster["liveness"] in ("STALE", "LOST") or bool(cluster.get("stale"))
 
 
 def describe_endpoints(cluster: Row, *, with_age: bool = True) -> str:
@@ -201,6 +210,7 @@ def cluster_lines(rows: list[Row]) -> dict[str, str]:
         row["name"]: ", ".join(
             [
                 row["state"] if row["state"] == "active" else f"{row['state']} (receives no traffic)",
+                *([f"own checks {describe_own_checks(row)}"] if row.get("stale") else []),
                 f"agent {describe_agent(row)}",
                 f"gateways {describe_gateways(row)}",
                 f"endpoints {describe_endpoints(row, with_age=False)}",

@@ -28,7 +28,14 @@ SharesBySource = Mapping[str, Mapping[str, int]]
 _CLUSTER_PROCESSES = {"gateway", "backend", "agent"}
 _HARMLESS_KINDS = {"recovering", "rollout-paused", "rollout-rolled-back", "resource-warning", "signal-empty"}
 """Incidents that neither block nor abort a drill. Admission has its own checks for ramps and rollouts."""
-_PROCESS_KINDS = {"etcd-unreachable", "etcd-space", "no-state", "process-down", "agent-unserved"}
+_PROCESS_KINDS = {
+    "etcd-unreachable",
+    "etcd-member-down",
+    "etcd-space",
+    "no-state",
+    "process-down",
+    "agent-unserved",
+}
 
 
 class GatewayConfigSyncStatus(msgspec.Struct, frozen=True, kw_only=True):

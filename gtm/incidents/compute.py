@@ -58,7 +58,7 @@ def compute_incidents(
     """Return the active incidents: the most severe first, then the oldest."""
     blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
     incidents = [
-        *etcd_incidents(world, process_facts),
+        *etcd_incidents(world, process_facts, plan),
         *_traffic_incidents(world, plan, process_facts),
         *rollout_incidents(world),
         *unknown_cluster_incidents(world, plan),

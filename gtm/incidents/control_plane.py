@@ -7,6 +7,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.quorum import member_incidents, outage_incident
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.pending_deletions import fleet_pending_deletions
@@ -23,7 +24,9 @@ RETIRED_AFTER_S = 24 * 3600.0
 """A manager or DNS node that has been silent for this long counts as retired."""
 
 
-def etcd_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
+def etcd_incidents(
+    world: World, process_facts: LocalProcessHealth, plan: RoutingPlan | None = None
+) -> Iterator[Incident]:
     """Yield the incidents of etcd and of the records in it."""
     if shortage := process_facts.etcd_shortage:
         yield Incident(
@@ -34,16 +37,8 @@ def etcd_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[
             next_step=as_sentence(shortage.fix),
         )
     if not process_facts.is_etcd_connected:
-        yield Incident(
-            id="etcd-unreachable",
-            kind="etcd-unreachable",
-            severity=IncidentSeverity.CRITICAL,
-            started_s=world.clock if process_facts.has_loaded_state else None,
-            summary="etcd is unreachable",
-            effect="Routing is frozen at the last known state; traffic is still being served.",
-            reaction="No failover can be recorded until etcd returns.",
-            next_step="Restore etcd: see docs/operations/etcd-outage.md.",
-        )
+        yield outage_incident(world, plan, process_facts)
+    yield from member_incidents(process_facts)
     if not process_facts.has_loaded_state:
         yield Incident(
             id="no-state",
@@ -60,7 +55,8 @@ def etcd_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[
             severity=IncidentSeverity.WARNING,
             summary=f"{pending.count} keys were deleted in bulk",
             reaction=f"They stay in effect{where} until that is confirmed (see `gtm status --output json`).",
-            next_step="Restore them with `gtm apply`, or accept the deletion with `gtm confirm`.",
+            next_step="Restore them with `gtm apply`, or accept the deletion with "
+            "`gtm confirm --reason intended`.",
         )
     for key, reason in sorted(world.rejected.items()):
         hint = " with `gtm apply`" if key.startswith("config/") else f": see {RUNBOOK}"

@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The inputs of the incident list that are not part of the fleet state."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.model.incident import Incident
+from gtm.model.outage import ClusterChecks, MemberHealth
+from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.policy.finding import Finding
 
@@ -16,6 +18,16 @@ class EtcdSpaceAlert:
     problem: str
     fix: str
     is_full: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OutageChecks:
+    """A process's own health checks while etcd is unreachable."""
+
+    clusters: Mapping[str, ClusterChecks]
+    """The results by cluster. A cluster without any result is missing."""
+    dns_plan: RoutingPlan
+    """The plan by which a DNS node with these results answers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +44,8 @@ class LocalProcessHealth:
     has_loaded_state: bool = True
     """Whether any state has been loaded."""
     etcd_shortage: EtcdSpaceAlert | None = None
+    etcd_members: Sequence[MemberHealth] = ()
+    outage_checks: OutageChecks | None = None
     errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""
     forecast_alerts: Sequence[str] = ()

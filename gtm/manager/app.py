@@ -26,7 +26,9 @@ from gtm.federation.identity.workload_api import WorkloadSource, own_svid_select
 from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
+from gtm.incidents.facts import OutageChecks
 from gtm.manager.node import PlanningNode, serve_http
+from gtm.manager.outage import OutageMonitor
 from gtm.manager.outputs.sharding import ManagerShard, live_managers, withheld_assignment_messages
 from gtm.manager.outputs.xds import AssignmentOutput, assignment_view_name
 from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
@@ -37,14 +39,17 @@ from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
 from gtm.model.ids import Position
+from gtm.model.outage import MemberHealth
 from gtm.routing.arrays import load_numpy
 from gtm.settings.client_options import etcd_options
 from gtm.store.etcd.compaction import EtcdMaintenance
+from gtm.store.etcd.member_health import MemberMonitor
 from gtm.store.etcd.space import Database
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.leader_election import Election
 from gtm.supervision import Task
 from gtm.telemetry.process import register_process_metrics
+from gtm.witness.settings import witness_timing
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.server.grpc_server import XdsServer
@@ -114,7 +119,15 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._identity_metrics = IdentityMetrics(registry)
         self._federation = self._make_federation() if settings.xds else None
         self._witness.heartbeat_lease.withheld_assignments = self._withheld_assignments
+        self._members = MemberMonitor(etcd.pool)
+        self._outage = self._make_outage_monitor()
         registry.register(FleetMetrics(self))
+
+    def etcd_members(self) -> tuple[MemberHealth, ...]:
+        return self._members.members
+
+    def outage_checks(self) -> OutageChecks | None:
+        return self._outage.checks
 
     def database(self) -> Database | None:
         return self._maintenance.database
@@ -162,6 +175,14 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         yield from super()._tasks()
         yield Task("saving", self._saver.run)
         yield Task("etcd maintenance", self._maintenance.run)
+        yield Task("etcd members", self._members.run)
+        yield Task("outage checks", self._outage.run)
+        if self._notifier:
+            loops = self._notifier.outage_loops(
+                lambda: self._outage.incidents_to_send(self.incident_tracker.latest, self.etcd_members()),
+                self._settings.state_dir,
+            )
+            yield from (Task(name, run) for name, run in loops)
         yield Task("identity", self._watch_identity)
         for source in identity_sources(self._settings):
             yield Task("identity source", source.run)
@@ -191,6 +212,15 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         if self._xds and self._settings.xds:
             stack.push_async_callback(self._xds.stop)
             await self._xds.start(str(self._settings.xds.listen), grpc_server_credentials(self._identity))
+
+    def _make_outage_monitor(self) -> OutageMonitor:
+        return OutageMonitor(
+            self.name,
+            self._witness,
+            witness_timing(self._settings.witness),
+            get_cycle=lambda: self._planner.cycle,
+            is_etcd_connected=lambda: self.connected,
+        )
 
     def _make_xds(self, settings: XdsSettings) -> XdsServer:
         placement = PlacementService(

@@ -121,7 +121,10 @@ class BreakGlassBackend:
     async def wait_for_first_plan(self) -> None:
         """Wait for the first plan. Raises StoreUnavailable if etcd does not respond in time."""
         if not await wait_for_event(self._planned, _INITIAL_READ_TIMEOUT_S):
-            raise StoreUnavailable("etcd is unreachable; check GTM_ETCD and --identity")
+            raise StoreUnavailable(
+                "etcd is unreachable; check GTM_ETCD and --identity. If a lost site took etcd's quorum "
+                "with it, run `gtm takeover SITE` with the surviving site"
+            )
 
     async def run(self) -> None:
         """Watch the store and plan until cancelled."""

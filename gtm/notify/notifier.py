@@ -6,6 +6,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Protocol
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -13,7 +14,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.recorder import ListIncidents, Recorder
+from gtm.notify.direct import DirectSender, ListOutage
+from gtm.notify.recorder import MAX_GROUP_WAITS, ListIncidents, Recorder
 from gtm.notify.records import CURSORS, DeliveryCursor, decode
 from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.sender import Sender
@@ -68,7 +70,7 @@ class Notifier:
         """Earlier states with the result of a rollout that the latest state has lost."""
         self.faults: list[str] = []
         """One alert for each destination that fails, whichever manager sends to it."""
-        outcomes = Counter(
+        self._outcomes = Counter(
             "gtm_notifications",
             "Deliveries, failed attempts, and messages that were dropped or set aside",
             ["destination", "result"],
@@ -78,15 +80,16 @@ class Notifier:
             "gtm_notifications_pending", "Messages not yet delivered", ["destination"], registry=registry
         )
         self._senders = {}
+        self._webhooks: dict[str, WebhookClient] = {}
         for destination in settings.destinations:
-            webhook = WebhookClient(destination, allowed_networks)
+            webhook = self._webhooks[destination.name] = WebhookClient(destination, allowed_networks)
             try:
                 webhook.read_files()
             except NotDelivered as error:
                 raise ConfigError([f"notifications.destinations: {destination.name}: {error}"]) from None
             election = make_election(f"notify-{destination.name}")
             self._senders[destination.name] = Sender(
-                store, destination.name, webhook, election, outcomes, Backoff(1.0, 60.0)
+                store, destination.name, webhook, election, self._outcomes, Backoff(1.0, 60.0)
             )
 
     def publish(self, cycle: PlannedState) -> None:
@@ -99,6 +102,23 @@ class Notifier:
         """Yield the name and entry point of each background task."""
         yield "notification log", self._record
         yield from ((f"notifications to {name}", sender.run) for name, sender in self._senders.items())
+
+    def outage_loops(
+        self, list_outage: ListOutage, state_dir: Path
+    ) -> Iterator[tuple[str, Callable[[], Awaitable[None]]]]:
+        """Yield the background tasks that report an outage of the store."""
+        wait_s = self._settings.group_wait
+        for name, webhook in self._webhooks.items():
+            sender = DirectSender(
+                name,
+                webhook,
+                list_outage,
+                self._outcomes,
+                state_dir=state_dir,
+                wait_s=wait_s,
+                quiet_s=MAX_GROUP_WAITS * wait_s,
+            )
+            yield f"outage notifications to {name}", sender.run
 
     async def _record(self) -> None:
         while True:

@@ -26,6 +26,7 @@ from gtm.control.views import fleet
 from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
+from gtm.control.views.outage import explain_outage, mark_stale_clusters
 from gtm.control.views.share_history import ShareHistory
 from gtm.control.writes.transactions import overrides_lock_text
 from gtm.incidents.wording import alert_text
@@ -128,7 +129,8 @@ class FleetHandlers:
     async def _cluster_rows(self, world: World, plan: RoutingPlan) -> list[fleet.ApiJsonObject]:
         """Sum all reports on a dedicated thread, which delays no assignment and waits for no forecast."""
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._status_thread, fleet.cluster_views, world, plan)
+        rows = await loop.run_in_executor(self._status_thread, fleet.cluster_views, world, plan)
+        return mark_stale_clusters(self._manager, rows)
 
     async def clusters(self, _request: web.Request) -> web.Response:
         """List the clusters."""
@@ -188,6 +190,7 @@ class FleetHandlers:
         deviations = local_answer_alerts(self._manager, str(key))
         return json_response(
             [
+                *explain_outage(self._manager, str(key), _service_plan(plan, key).clusters),
                 *lines,
                 *(
                     explain.ExplanationLine(step="local", subject=str(key), text=alert)

@@ -29,6 +29,7 @@ from gtm.model.ids import (
 )
 from gtm.model.incident import Activity, Incident
 from gtm.model.ledger import ClusterAndSideText, SourceClusterName
+from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
 from gtm.model.report import GatewayTrafficByListener, ServiceReport
@@ -77,9 +78,13 @@ class ClusterRow(Struct):
     services_out: list[ServiceName] = []
     """The services for which the cluster is out of rotation, because of a failure or an override."""
     data_age_s: float | None = None
-    """Seconds since the agent was found silent, or null if it is reporting. While it is not null, the counts
-    are from the last report and belong in no total.
+    """Seconds since the agent was found silent or etcd was lost, or null if the data is current. While it is
+    not null, the counts are from the last report and belong in no total.
     """
+    stale: bool = False
+    """True while etcd is unreachable. All fields but `own_checks` then show the last known state."""
+    own_checks: ClusterChecks | None = None
+    """While `stale` is true, the responding process's current checks, or null if it has no result."""
 
 
 class WitnessRow(Struct):

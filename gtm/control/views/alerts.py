@@ -20,6 +20,7 @@ from gtm.control.diagnostics.etcd_space import etcd_database_of, etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.local_answers import local_answer_deviations_of
+from gtm.control.views.outage import etcd_members_of, outage_checks_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
@@ -61,7 +62,7 @@ class IncidentTracker:
                 analyzed_documents = world.documents
             if self._manager.ready and is_small_state(world):
                 self.update()
-            elif self._manager.ready:
+            elif self._manager.ready or outage_checks_of(self._manager):
                 await self.update_in_thread()
             pause_s = min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - started_s))
             await asyncio.sleep(max(until_tick_s(UPDATE_EVERY_S), pause_s))
@@ -111,6 +112,8 @@ class IncidentTracker:
             is_etcd_connected=manager.connected,
             has_loaded_state=manager.ready,
             etcd_shortage=etcd_shortage(database or etcd_database_of(manager)),
+            etcd_members=etcd_members_of(manager),
+            outage_checks=outage_checks_of(manager),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),
             answers_differing_from_plan=local_answer_deviations_of(manager),

@@ -43,6 +43,7 @@ class Screen:
     url: str
     token: str
     operator: str
+    etcd: EtcdCluster | None = None
 
     async def show(self, view: str, token: str = "") -> None:
         """Go to a view, as somebody who is logged in."""
@@ -69,7 +70,7 @@ async def open_screen(root: Path) -> AsyncIterator[Screen]:
         node = stage.node("m1", dns=None, api={**api, "access_file": str(access)})
         async with running(node):
             await stage.settled(node)
-            yield Screen(browser, store, f"http://127.0.0.1:{port}", token, operator)
+            yield Screen(browser, store, f"http://127.0.0.1:{port}", token, operator, etcd)
         await store.close()
 
 

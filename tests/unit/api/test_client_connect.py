@@ -29,7 +29,7 @@ async def manager(pki, *, silent_connections):
         with suppress(OSError, asyncio.IncompleteReadError):
             await writer.start_tls(context)
             requests.append(await reader.readuntil(b"{}"))
-            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+            writer.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}")
 
     def accept(reader, writer):
         writer.transport.pause_reading()
@@ -53,6 +53,17 @@ async def test_a_change_reaches_a_busy_manager_exactly_once(pki):
         client.connect_s = 0.05
         assert await client.delete("documents", {}) == {}
     assert len(requests) == 1
+
+
+async def test_later_requests_skip_a_manager_that_did_not_respond(pki):
+    async with (
+        manager(pki, silent_connections=1) as (first, requests),
+        manager(pki, silent_connections=0) as (second, _),
+        ApiClient([first, second], pki.operator().directory) as client,
+    ):
+        for _ in range(2):
+            await client.delete("documents", {})
+    assert not requests
 
 
 async def test_a_manager_that_stays_silent_is_reported_once(pki):

@@ -75,7 +75,9 @@ function draw() {
     const act = (path, body, send = "post") => api[send](path, body).then(
       () => { api.forget(); choose({ refused: "" }); return true; },
       (error) => { choose({ refused: error.message }); return false; });
-    render($("main"), state.fault && h("p", { class: "alarm", role: "alert" }, state.fault), view({ status, entries, ready, path, data: shown()?.data, choice: choices[name] ?? {}, choose, act, mayAct: mayAct(), width }));
+    render($("main"), state.fault && h("p", { class: "alarm", role: "alert" }, state.fault),
+      !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step.")),
+      view({ status, entries, ready, path, data: shown()?.data, choice: choices[name] ?? {}, choose, act, mayAct: mayAct(), width }));
     // If rendering removed the focused element, move the focus to the heading, which describes the new content.
     if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
     const count = status.incidents.length;

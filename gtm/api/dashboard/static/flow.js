@@ -13,9 +13,9 @@ function gathered(flows, clusters, overrides) {
   const region = new Map(clusterNodes.map((cluster) => [cluster.name, cluster.region]));
   const targets = [...new Set(region.values())].sort().map((name) => {
     const regionClusters = clusterNodes.filter((cluster) => cluster.region === name);
-    const well = regionClusters.filter((cluster) => cluster.tone === "good").length;
+    const well = regionClusters.filter((cluster) => cluster.tone === "good" || cluster.word === "reachable").length;
     const alike = regionClusters.every((cluster) => cluster.tone === regionClusters[0].tone);
-    return { name, tone: alike ? regionClusters[0].tone : "held", word: `${well} of ${regionClusters.length} healthy` };
+    return { name, tone: alike ? regionClusters[0].tone : "held", word: `${well} of ${regionClusters.length} ${clusters[0].stale ? "reachable" : "healthy"}` };
   });
   const of = (source) => source.replace(/^cluster:(.*)/, (_, name) => `cluster:${region.get(name) ?? name}`);
   return { flows: flows.map((flow) => ({ ...flow, source: of(flow.source), cluster: region.get(flow.cluster) ?? flow.cluster })), targets };

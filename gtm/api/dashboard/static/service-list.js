@@ -2,7 +2,7 @@
 // The list of services, with health, request rate, errors and latency. Any column sorts it.
 
 import { h } from "/dashboard/dom.js";
-import { HEALTH, errors, millis, noSignals, rate, table, tag } from "/dashboard/words.js";
+import { HEALTH, errors, millis, noSignals, rate, serviceHealth, table } from "/dashboard/words.js";
 
 const MAX_ROWS = 100;
 const WORST_FIRST = Object.keys(HEALTH);
@@ -44,7 +44,7 @@ export function view({ status, data, choice, choose }) {
       all.length > 0 && all.every((row) => row.requests_per_s === null) && h("p", { class: "quiet" }, noSignals(status)),
       rows.length ? table("Current traffic of each service, in the clusters that report. Rates include retries.", Object.entries(COLUMNS).map(head), rows.slice(0, MAX_ROWS).map((row) => [
         h("a", { href: `#/services/${row.service}` }, row.service),
-        [tag(HEALTH[row.health], row.health), row.affected.length > 0 && h("span", { class: "quiet small" }, ` in ${row.affected.slice(0, 3).join(", ")}${row.affected.length > 3 ? ` and ${row.affected.length - 3} more` : ""}`)],
+        [serviceHealth(row.health, status), row.affected.length > 0 && h("span", { class: "quiet small" }, ` in ${row.affected.slice(0, 3).join(", ")}${row.affected.length > 3 ? ` and ${row.affected.length - 3} more` : ""}`)],
         `${row.healthy} of ${row.total}`, rate(row.requests_per_s), errors(row.error_ratio), millis(row.p50_ms), millis(row.p99_ms)]))
         : h("p", { class: "quiet" }, all.length ? "No matching services." : "No services are defined yet."),
       rows.length > MAX_ROWS && h("p", { class: "quiet" }, `Showing the first ${MAX_ROWS} of ${rows.length} services. Sort or search to see others.`)),

@@ -9,7 +9,7 @@ import { currentRollout, rolloutCard } from "/dashboard/rollouts.js";
 import * as list from "/dashboard/service-list.js";
 import { eventList, loadEvents, marksOf } from "/dashboard/timeline.js";
 import { responses, subsets, traffic } from "/dashboard/traffic.js";
-import { FEW, HEALTH, ageNote, colour, duration, few, isSilent, mix, number, sourceName, table, tag } from "/dashboard/words.js";
+import { FEW, ageNote, colour, duration, few, isSilent, mix, number, serviceHealth, sourceName, table, tag } from "/dashboard/words.js";
 
 const LISTED_EVENTS = 5;
 const MARKED_EVENTS = 100;
@@ -46,7 +46,7 @@ export function view(page) {
   if (!path[1]) return list.view(page);
   const plan = data?.service?.plan;
   const head = h("div", { class: "head" }, h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, path.slice(0, 2).join("/")),
-    plan && h("p", { class: "quiet" }, tag(HEALTH[data.measured.summary.health], data.measured.summary.health), " ", plan.hosts.join(", ") || "no hosts in DNS", ` · DNS TTL ${plan.ttl_s} s`, plan.next_change_at === null ? "" : ` · next scheduled change in ${duration(plan.next_change_at - status.plan_time)}`)),
+    plan && h("p", { class: "quiet" }, serviceHealth(data.measured.summary.health, status), " ", plan.hosts.join(", ") || "no hosts in DNS", ` · DNS TTL ${plan.ttl_s} s`, plan.next_change_at === null ? "" : ` · next scheduled change in ${duration(plan.next_change_at - status.plan_time)}`)),
     plan && rangePicker(choice, choose));
   if (!data) return [head, h("p", { class: "quiet" }, "Loading…")];
   if (!data.rows) return [head, h("p", {}, "This service does not exist.")];

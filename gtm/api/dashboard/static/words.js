@@ -26,8 +26,9 @@ export function moment(seconds) {
   return date.toDateString() === new Date().toDateString() ? clock(seconds) : `${date.toLocaleDateString([], { month: "short", day: "numeric" })} ${clock(seconds)}`;
 }
 
-// A silent cluster's numbers are old. Show them in grey, with their age, and leave them out of totals.
-export const isSilent = (cluster) => ["STALE", "LOST"].includes(cluster.liveness);
+// A cluster's numbers are old if its agent is silent or etcd is unreachable.
+// Show them in grey, with their age, and leave them out of totals.
+export const isSilent = (cluster) => cluster.stale || ["STALE", "LOST"].includes(cluster.liveness);
 export const age = ({ data_age_s: seconds }) => (seconds === null ? "age unknown" : `${duration(seconds)} old`);
 export const ageNote = (cluster) => h("span", { class: "old small" }, `last report, ${age(cluster)}`);
 
@@ -60,9 +61,23 @@ export const TROUBLE = {
 export const noSignals = (status) =>
   status.standalone ? "gtm up has no gateways, so it does not measure request rates, errors or latency." : "No agent reports request rates, errors or latency for this selection.";
 
+// Without etcd, only the manager's own checks are current.
+function ownChecks({ own_checks: checks }) {
+  if (!checks) return { tone: "idle", word: "unknown", text: "This manager has no check result for the cluster." };
+  if (!checks.failed) return { tone: "idle", word: "reachable", text: "It passes this manager's own checks. The health of its endpoints is unknown." };
+  const text = `It fails ${checks.failed} of ${checks.passed + checks.failed} checks by this manager${checks.reason && `: ${checks.reason}`}.`;
+  return checks.passed ? { tone: "held", word: "degraded", text } : { tone: "bad", word: "unreachable", text };
+}
+
+export const serviceHealth = (health, status) => (status.etcd_connected ? tag(HEALTH[health], health) : tag("idle", `was ${health}`));
+
 // Describe a cluster's traffic state as a color tone, one word and a sentence.
 export function standing(cluster, overrides = []) {
   const forced = overrides.find((override) => override.cluster === cluster.name && !override.service && override.remaining_s !== 0);
+  if (cluster.stale) {
+    const checked = ownChecks(cluster);
+    return forced ? { ...checked, text: `${checked.text} The ${forced.action} by ${forced.owner} stays in effect.` } : checked;
+  }
   if (cluster.liveness === "LOST") return { tone: "bad", word: "LOST", text: "The agent is silent and witnesses cannot reach the cluster, so it is out of rotation." };
   if (cluster.sides_out.length) return { tone: "bad", word: "unreachable", text: `No witness can reach its ${cluster.sides_out.join(" and ")} ${cluster.sides_out.length > 1 ? "listeners" : "listener"}.` };
   if (forced && forced.action !== "weight") {

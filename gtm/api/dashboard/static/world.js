@@ -5,7 +5,7 @@ import { h } from "/dashboard/dom.js";
 import { flowPicture } from "/dashboard/flow.js";
 import { activityList, headline, incidentList } from "/dashboard/incidents.js";
 import { eventList, loadEvents } from "/dashboard/timeline.js";
-import { FEW, TROUBLE, ageNote, isSilent, number, sourceName, standing, table, tag } from "/dashboard/words.js";
+import { FEW, TROUBLE, ageNote, duration, isSilent, number, sourceName, standing, table, tag } from "/dashboard/words.js";
 
 const RECENT_EVENTS = 4;
 
@@ -22,10 +22,13 @@ export function view({ status: reported, data, mayAct, width }) {
   const total = flows.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
   const active = status.clusters.filter((cluster) => cluster.state === "active");
   const well = active.filter((cluster) => standing(cluster, status.overrides).tone === "good").length;
+  const reached = active.filter((cluster) => cluster.own_checks?.passed).length;
+  const health = status.etcd_connected ? `${well} of ${active.length} clusters healthy`
+    : `Stored health is ${duration(status.state_age_s)} old${active.some((cluster) => cluster.own_checks) ? ` · ${status.name} reaches ${reached} of ${active.length} clusters` : ""}`;
   return [
     h("div", { class: "lead" },
       h("h1", { tabindex: "-1" }, headline(status.incidents)),
-      h("p", { class: "quiet" }, `${well} of ${active.length} clusters healthy · ${status.services} ${status.services === 1 ? "service" : "services"}`, total ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
+      h("p", { class: "quiet" }, `${health} · ${status.services} ${status.services === 1 ? "service" : "services"}`, total && status.etcd_connected ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
         status.settled ? "" : " · changes in progress")),
     incidentList(status.incidents),
     activityList(status.activity),

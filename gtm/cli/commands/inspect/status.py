@@ -30,6 +30,7 @@ from gtm.cli.watch import (
     describe_endpoints,
     describe_gateways,
     describe_out_of_rotation,
+    describe_own_checks,
     is_cluster_report_stale,
     print_lines,
     service_lines,
@@ -160,15 +161,18 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, cluster_lines(rows))
         return
-    table = make_table("cluster", "region", "state", "agent", "gateways", "endpoints", "out of rotation")
+    is_stale = any(row.get("stale") for row in rows)
+    if is_stale:
+        console.print("Without etcd, only the responding process's own checks are current.", style="yellow")
+    health = "own checks" if is_stale else "agent"
+    table = make_table("cluster", "region", "state", health, "gateways", "endpoints", "out of rotation")
     for row in rows:
-        liveness = describe_agent(row)
         style = "dim" if is_cluster_report_stale(row) else ""
         table.add_row(
             row["name"],
             row["region"],
             row["state"],
-            Text(liveness, style=_COLOURS.get(liveness, "")),
+            _health_cell(row),
             Text(describe_gateways(row), style=style),
             Text(describe_endpoints(row), style=style),
             ", ".join(describe_out_of_rotation(row)) or "-",
@@ -181,6 +185,14 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
             "To activate one, set spec.state: active in its Cluster resource.",
             style="yellow",
         )
+
+
+def _health_cell(cluster: Row) -> Text:
+    if cluster.get("stale"):
+        has_failure = cluster["own_checks"] and cluster["own_checks"]["failed"]
+        return Text(describe_own_checks(cluster), style="red" if has_failure else "")
+    liveness = describe_agent(cluster)
+    return Text(liveness, style=_COLOURS.get(liveness, ""))
 
 
 def gateways_table(rows: list[Row]) -> Table:

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Marks stored health as out of date while etcd is unreachable, and adds the process's own checks."""
+
+from collections.abc import Iterable, Iterator
+from typing import Protocol, runtime_checkable
+
+from gtm.control.manager_protocol import Manager
+from gtm.control.views.fleet import ApiJsonObject
+from gtm.incidents.facts import OutageChecks
+from gtm.model.outage import MemberHealth
+from gtm.model.syntax.quantity import humanize_duration
+from gtm.routing.explain import ExplanationLine
+
+
+@runtime_checkable
+class _MonitorsOutages(Protocol):
+    def etcd_members(self) -> tuple[MemberHealth, ...]: ...
+
+    def outage_checks(self) -> OutageChecks | None: ...
+
+
+def etcd_members_of(manager: object) -> tuple[MemberHealth, ...]:
+    """Return etcd's members, or nothing if the process does not probe them."""
+    return manager.etcd_members() if isinstance(manager, _MonitorsOutages) else ()
+
+
+def outage_checks_of(manager: Manager) -> OutageChecks | None:
+    """Return the process's own checks, or None if it has none or reaches etcd."""
+    return (
+        manager.outage_checks() if not manager.connected and isinstance(manager, _MonitorsOutages) else None
+    )
+
+
+def mark_stale_clusters(manager: Manager, rows: list[ApiJsonObject]) -> list[ApiJsonObject]:
+    """Return the cluster rows, which are unchanged while etcd is reachable."""
+    if manager.connected:
+        return rows
+    checks, age_s = outage_checks_of(manager), manager.state_age_s()
+    return [
+        {
+            **row,
+            "stale": True,
+            "own_checks": checks.clusters.get(row["name"]) if checks else None,
+            "data_age_s": round((row["data_age_s"] or 0.0) + age_s, 1),
+            "why": "etcd is unreachable, so this is the last known state",
+        }
+        for row in rows
+    ]
+
+
+def explain_outage(manager: Manager, service: str, clusters: Iterable[str]) -> Iterator[ExplanationLine]:
+    """Yield the lines that precede a service's explanation while etcd is unreachable."""
+    if manager.connected:
+        return
+    age = humanize_duration(round(manager.state_age_s()))
+    text = f"etcd is unreachable, so the stored health below is {age} old. See `gtm status`"
+    yield ExplanationLine(step="fact", subject=service, text=text)
+    checks = outage_checks_of(manager)
+    for cluster in sorted(clusters):
+        if checks and cluster in checks.clusters:
+            text = f"current checks by {manager.name}: {checks.clusters[cluster]}"
+            yield ExplanationLine(step="fact", subject=cluster, text=text)

@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents of etcd's quorum: a member that is down, and an outage with the way to regain control."""
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+
+from gtm.incidents.facts import LocalProcessHealth, OutageChecks
+from gtm.incidents.wording import abbreviate_names
+from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.plan import RoutingPlan, SourceKind
+from gtm.model.world import World
+
+CHECKING_SITES = "gtm is checking the sites. The status shows the next step in a few seconds."
+_RUNBOOK = "docs/operations/etcd-outage.md"
+
+
+def member_incidents(facts: LocalProcessHealth) -> Iterator[Incident]:
+    """Yield an incident for each member that is down while the others have a quorum."""
+    members = facts.etcd_members
+    healthy = sum(member.has_leader for member in members)
+    if not (facts.is_etcd_connected and healthy):
+        return
+    risk = " One more failure would freeze routing." if healthy <= len(members) // 2 + 1 else ""
+    for member in members:
+        if member.is_down:
+            problem = "is not part of the quorum" if member.responds else "is unreachable"
+            yield Incident(
+                id=f"etcd-member-down/{member.name}",
+                kind="etcd-member-down",
+                severity=IncidentSeverity.WARNING,
+                summary=f"etcd member {member.name} {problem}",
+                effect=f"{facts.process_name} can use {healthy} of {len(members)} members.{risk}",
+                reaction="gtm uses the other members.",
+                next_step="Start the member, or repair its address or network. Restart no other member "
+                "until then.",
+            )
+
+
+def outage_incident(world: World, plan: RoutingPlan | None, facts: LocalProcessHealth) -> Incident:
+    """Describe the loss of etcd, from this process's own observations."""
+    checks, observer = facts.outage_checks, facts.process_name or "this process"
+    results = checks.clusters if checks else {}
+    failing = sorted(name for name, result in results.items() if not result.passed)
+    summary = "etcd is unreachable"
+    effect = "Routing is frozen, and all stored health is out of date."
+    reaction = "No failover can be recorded until etcd returns."
+    stranded: list[str] = []
+    if checks and failing:
+        verb = "fails" if len(failing) == 1 else "fail"
+        summary += f", and {_name_clusters(world, failing)} {verb} the health checks of {observer}"
+        stranded = _services_routed_to(checks.dns_plan, failing)
+        if stranded:
+            verb = "sends" if len(stranded) == 1 else "send"
+            effect = f"{abbreviate_names(stranded)} still {verb} clients there. {effect}"
+        if plan and (moved := sorted(set(_services_routed_to(plan, failing)) - set(stranded))):
+            reaction += f" DNS nodes that see the same failures move {abbreviate_names(moved)} by themselves."
+    elif results:
+        effect += f" {observer} still reaches {abbreviate_names(sorted(results))}."
+    return Incident(
+        id="etcd-unreachable",
+        kind="etcd-unreachable",
+        severity=IncidentSeverity.CRITICAL,
+        started_s=world.clock if facts.has_loaded_state else None,
+        summary=summary,
+        services=tuple(stranded),
+        clusters=tuple(failing),
+        effect=effect,
+        reaction=reaction,
+        next_step=_next_step(world, facts),
+    )
+
+
+def sites_by_cluster(world: World) -> dict[str, str]:
+    """Return each cluster's site. A cluster without a resource is its own site."""
+    declared = world.clusters()
+    return {name: declared[name].site if name in declared else name for name in world.cluster_names()}
+
+
+def _name_clusters(world: World, clusters: Sequence[str]) -> str:
+    sites = sites_by_cluster(world)
+    return ", ".join(
+        name if sites.get(name, name) == name else f"{name} (site {sites[name]})" for name in clusters
+    )
+
+
+def _services_routed_to(plan: RoutingPlan, clusters: Collection[str]) -> list[str]:
+    return sorted(
+        name
+        for name, service in plan.services.items()
+        if any(
+            target.cluster in clusters
+            for route in service.routes
+            if route.source.kind is SourceKind.CLIENTS
+            for target in route.targets
+        )
+    )
+
+
+def _next_step(world: World, facts: LocalProcessHealth) -> str:
+    members, observer = facts.etcd_members, facts.process_name
+    if not members:
+        return f"Restore etcd: see {_RUNBOOK}."
+    if any(member.has_leader for member in members):
+        return f"An etcd member still has a leader. If this lasts, check the log of {observer}."
+    if facts.outage_checks is None:
+        return CHECKING_SITES
+    passing, failing = _passing_and_failing_sites(world, facts.outage_checks)
+    survivor = _surviving_site(world, facts, passing)
+    takeover = f"gtm takeover {shlex.quote(survivor or 'SITE')}"
+    caution = "An unreachable site may still be running."
+    has_lost_site = bool(failing - {survivor})
+    if not any(member.responds for member in members):
+        if has_lost_site and passing:
+            return (
+                f"No etcd member responds. To regain control, run `{takeover}`, with --snapshot FILE or "
+                f"--backup FILE if no member's data survives. {caution}"
+            )
+        return (
+            f"{observer} reaches no etcd member. Check its network, its certificate and etcd: see {_RUNBOOK}."
+        )
+    if all(member.responds for member in members) and not has_lost_site:
+        return f"etcd's members respond, but have no leader. Check the network between them: see {_RUNBOOK}."
+    if passing - {survivor} and not has_lost_site:
+        silent = abbreviate_names([member.name for member in members if not member.responds])
+        return (
+            f"No site fails its checks, so start or reconnect these etcd members: {silent}. "
+            f"If they cannot return, `{takeover} --dry-run` shows how to continue without them."
+        )
+    return f"To regain control and take the lost sites out of rotation, run `{takeover}`. {caution}"
+
+
+def _passing_and_failing_sites(world: World, checks: OutageChecks) -> tuple[set[str], set[str]]:
+    sites = sites_by_cluster(world)
+    passing = {sites.get(name, name) for name, result in checks.clusters.items() if result.passed}
+    return passing, {sites.get(name, name) for name in checks.clusters} - passing
+
+
+def _surviving_site(world: World, facts: LocalProcessHealth, passing_sites: set[str]) -> str:
+    """Prefer a site that has a cluster, then one whose member responds, then this process's own."""
+    witness = world.witnesses().get(facts.process_name)
+    own = {witness.site} if witness else set()
+    with_cluster = set(sites_by_cluster(world).values())
+    responding = {member.name for member in facts.etcd_members if member.responds}
+    return min(
+        passing_sites | own,
+        key=lambda site: (site not in with_cluster, site not in responding, site not in own, site),
+        default="",
+    )
