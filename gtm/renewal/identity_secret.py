@@ -2,7 +2,7 @@
 """An identity as it is stored in a Kubernetes Secret: how it is issued, when it is due, and its renewal.
 
 Reads no clock or file. Keys and serial numbers are random. A renewed certificate keeps the names of the
-previous one, so renewal needs no list of names or addresses.
+previous one, so renewal needs no list of names or addresses. It loses a name that is reserved for etcd.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.ca.certificates import BACKDATE_S, alternative_names, build_subject, new_leaf
+from gtm.federation.ca.certificates import (
+    BACKDATE_S,
+    alternative_names,
+    build_subject,
+    is_reserved_name,
+    new_leaf,
+)
 from gtm.federation.ca.operations import identity_request
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import SECRET_NAMES, chains_to_anchor, check_authority, check_leaf, load_pem_chain
@@ -137,7 +143,11 @@ class IdentitySecret:
         if not identity.is_due(ca, now):
             return identity
         previous = self.chain[0]
-        names = previous.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = x509.SubjectAlternativeName(
+            name
+            for name in previous.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+            if not (isinstance(name, x509.DNSName) and is_reserved_name(name.value, self.spiffe_id))
+        )
         leaf = new_leaf(previous.subject, names, ca.signer(now), *_validity(ca, now, lifetime))
         return replace(identity, chain=(leaf.certificate,), key=leaf.key, pending_key=None)
 

@@ -4,6 +4,7 @@
 Reads no clock or file. Keys and serial numbers are random. authority.py validates the requests.
 """
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -16,9 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.spiffe_id import ETCD, SpiffeId
 
 BACKDATE_S = 300
+_ETCD_PEER_NAME = re.compile(r"((etcd|\*)\.gtm\.internal|gtm-etcd\.[^.]+\.svc)\.?", re.IGNORECASE)
+"""Every spelling of ETCD_MEMBER_NAME that etcd accepts, and the installer's name for cert-manager."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +77,20 @@ def build_subject(common_name: str) -> x509.Name:
 def alternative_names(
     spiffe_id: SpiffeId, dns_names: Sequence[str], ip_addresses: Sequence[str]
 ) -> x509.SubjectAlternativeName:
-    """Build the URI, DNS and IP SANs. Raises ValueError for an invalid address or a non-ASCII name."""
+    """Build the URI, DNS and IP SANs. Raises ValueError for an invalid or reserved name or address."""
+    for name in dns_names:
+        if is_reserved_name(name, spiffe_id):
+            raise ValueError(f"{name!r} opens etcd's peer port, so only the kind etcd may have it")
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(str(spiffe_id))]
     names += [x509.DNSName(name) for name in dns_names]
     names += [x509.IPAddress(ip_address(address)) for address in ip_addresses]
     return x509.SubjectAlternativeName(names)
+
+
+def is_reserved_name(dns_name: str, holder: SpiffeId) -> bool:
+    """Return whether the name would let another kind of identity act as an etcd member."""
+    kind, _ = holder.role() or ("", "")
+    return kind != ETCD and _ETCD_PEER_NAME.fullmatch(dns_name) is not None
 
 
 def _authority_builder(subject: x509.Name, domain_id: SpiffeId, path_length: int) -> x509.CertificateBuilder:

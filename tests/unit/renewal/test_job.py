@@ -102,10 +102,11 @@ async def test_a_request_that_etcd_lost_is_sent_again(fleet: Fleet) -> None:
 
 @pytest.mark.parametrize(("user", "path"), [("root", "/gtm/manager/eu"), ("agent-eu", "/gtm/agent/eu")])
 async def test_the_names_in_a_request_are_ignored(fleet: Fleet, user: str, path: str) -> None:
+    sans = [*alternative_names(SpiffeId("control.test", path), [], []), x509.DNSName("etcd.gtm.internal")]
     request = (
         x509.CertificateSigningRequestBuilder()
         .subject_name(build_subject(user))
-        .add_extension(alternative_names(SpiffeId("control.test", path), ["etcd.gtm.internal"], []), False)
+        .add_extension(x509.SubjectAlternativeName(sans), False)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), True)
         .sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
     )
