@@ -37,7 +37,7 @@ GrpcRouteVersion = Literal["gateway.networking.k8s.io/v1", "gateway.networking.k
 QueryName = Annotated[str, Field(min_length=1, max_length=256)]
 HostnamePattern = Annotated[str, Field(pattern=r"^(\*\.)?[a-z0-9][a-z0-9.-]*$", max_length=253)]
 _ORIGIN = r"^(\*|[a-z][a-z0-9+.-]*://(\*|(\*\.)?[A-Za-z0-9.-]+)(:[0-9]{1,5})?)$"
-_GROUPS = {
+BACKEND_GROUPS = {
     "Service": ("core", ""),
     "ServiceImport": ("multicluster.x-k8s.io",),
     "GlobalService": ("", "core", "gtm.internal"),
@@ -86,11 +86,11 @@ class BackendRefPart(Part):
     @property
     def has_known_kind(self) -> bool:
         """Whether gateways can route to this kind of backend."""
-        return self.kind in _GROUPS
+        return self.kind in BACKEND_GROUPS
 
     @model_validator(mode="after")
     def _check_group(self) -> Self:
-        groups = _GROUPS.get(self.kind, (self.group,))
+        groups = BACKEND_GROUPS.get(self.kind, (self.group,))
         if self.group not in groups:
             raise ValueError(f"group: must be {groups[-1] or 'empty'} for a {self.kind}")
         return self

@@ -4,9 +4,9 @@
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
-from pydantic import Field
+from pydantic import Field, model_validator
 
-from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP
+from gtm.model.document.gateway_api.http_route import BACKEND_GROUPS, GATEWAY_GROUP
 from gtm.model.document_base import Label, NamespacedBase, Part
 
 GrantVersion = Literal[
@@ -28,7 +28,7 @@ class GrantFromPart(Part):
     """Routes that may reference this namespace."""
 
     group: str = GATEWAY_GROUP
-    """API group of the routes."""
+    """API group of the routes. Grants for other groups have no effect."""
     kind: str = Field(min_length=1, max_length=63)
     """Kind of the routes, such as `HTTPRoute`."""
     namespace: Label
@@ -39,11 +39,19 @@ class GrantToPart(Part):
     """Services that may be referenced."""
 
     group: str = ""
-    """API group. Empty for services."""
+    """API group of `kind`: empty for a Service, `multicluster.x-k8s.io` for a ServiceImport. The default
+    matches the kind. Grants for other groups have no effect."""
     kind: str = Field(min_length=1, max_length=63)
     """`Service` or `ServiceImport`. Grants for other kinds have no effect."""
     name: Label | None = None
     """Name of one service. The default is all services in the namespace."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _default_group(cls, fields: object) -> object:
+        if isinstance(fields, dict) and fields.get("kind") == "ServiceImport":
+            return {"group": BACKEND_GROUPS["ServiceImport"][0], **fields}
+        return fields
 
 
 class ReferenceGrantSpec(Part):
@@ -67,6 +75,11 @@ class ReferenceGrant(NamespacedBase):
         """The references that this resource allows."""
         for source in self.spec.source:
             for target in self.spec.to:
-                if target.kind in {"Service", "ServiceImport", "GlobalService"}:
+                if source.group == GATEWAY_GROUP and _is_service(target):
                     own_namespace = self.metadata.namespace or ""
                     yield CrossNamespaceGrant(source.kind, source.namespace, own_namespace, target.name or "")
+
+
+def _is_service(target: GrantToPart) -> bool:
+    is_service_kind = target.kind in {"Service", "ServiceImport", "GlobalService"}
+    return is_service_kind and target.group in BACKEND_GROUPS[target.kind]
