@@ -2,11 +2,12 @@
 """The API's listener, authentication and retention settings, and the format of the access file."""
 
 import re
-from datetime import date
+from contextlib import suppress
+from datetime import date, datetime
 from typing import Annotated, Self
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, Field, PlainValidator, TypeAdapter, model_validator
 
 from gtm.api.roles import Role
 from gtm.model.document_base import Label
@@ -106,6 +107,17 @@ class ApiSettings(ListenSettings):
         return self.access_file is not None or self.oidc is not None
 
 
+def _parse_expiry(value: object) -> date:
+    """A union of the two types would read midnight as a date, which lasts a day longer."""
+    with suppress(ValueError):
+        if (instant := datetime.fromisoformat(str(value))).tzinfo:
+            return instant
+    try:
+        return TypeAdapter(date).validate_python(value)
+    except ValueError:
+        raise ValueError("must be a date, or a time with its zone, such as 2027-03-17T09:30:00Z") from None
+
+
 class TokenGrant(SettingsPart):
     """A bearer token. Only its hash is stored."""
 
@@ -113,8 +125,8 @@ class TokenGrant(SettingsPart):
     """viewer, operator or admin."""
     sha256: Annotated[str, AfterValidator(_validate_digest)]
     """SHA-256 of the token, in hexadecimal."""
-    expires: date | None = None
-    """The last day (UTC) on which the token is accepted. By default it does not expire."""
+    expires: Annotated[datetime | date, PlainValidator(_parse_expiry)] | None = None
+    """The time at which the token expires, or its last valid day (UTC). By default it does not expire."""
 
 
 class AccessFile(SettingsPart):

@@ -95,7 +95,16 @@ class Authenticator:
                     "/api/v1/session returns its value"
                 )
         request[_CALLER] = caller
+        request[_AUTHENTICATOR] = self
         return await handler(request)
+
+    async def accepts(self, request: web.Request) -> bool:
+        """Return whether the request's credential is valid now."""
+        try:
+            await self._identify(request)
+        except Unauthenticated:
+            return False
+        return True
 
     async def _identify(self, request: web.Request) -> tuple[Caller, str]:
         """Return the caller, and the cookie's value if a cookie authenticated it."""
@@ -116,9 +125,7 @@ class Authenticator:
         if not token or len(token) > _MAX_TOKEN_LENGTH:
             raise Unauthenticated("the bearer token is empty or too long")
         if token.startswith(PREFIX):
-            caller = (
-                self._access_file.by_token(token, datetime.now(UTC).date()) if self._access_file else None
-            )
+            caller = self._access_file.by_token(token, datetime.now(UTC)) if self._access_file else None
             if caller is None:
                 raise Unauthenticated("the token is unknown or has expired; create one with `gtm token new`")
             return caller
@@ -149,6 +156,16 @@ class Authenticator:
             self._next_slot_by_caller.popitem(last=False)
         if wait_s is None:
             raise RateLimited(f"more than {rate_limit.streams_per_s:g} requests a second; wait a moment")
+
+
+_AUTHENTICATOR = web.RequestKey("authenticator", Authenticator)
+
+
+async def is_still_authenticated(request: web.Request) -> bool:
+    """Check a stream's token again, because it may have expired or been removed since the request."""
+    if caller_of(request).auth_method is AuthMethod.CERTIFICATE:
+        return True
+    return await request[_AUTHENTICATOR].accepts(request)
 
 
 class OwnerAuthenticator(Authenticator):

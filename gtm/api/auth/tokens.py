@@ -7,7 +7,7 @@ logged.
 
 import hashlib
 import secrets
-from datetime import date
+from datetime import UTC, date, datetime, time
 from pathlib import Path
 
 import structlog
@@ -49,13 +49,16 @@ class AccessFileWatcher:
         return self._load_error
 
     def by_token(self, token: str, today: date) -> Caller | None:
-        """Return the token's caller, or None if the token is unknown or has expired."""
+        """Return the token's caller, or None if the token is unknown or has expired.
+
+        `today` is the current time, with its zone. A plain date means the end of that day.
+        """
         self._reload_if_changed()
         grant = self._grant_by_hash.get(_hash(token))
         if grant is None:
             return None
         name, role, expires = grant
-        if expires is not None and today > expires:
+        if expires is not None and _as_instant(today) > _as_instant(expires):
             return None
         return Caller(name=name, role=role, auth_method=AuthMethod.BEARER)
 
@@ -81,6 +84,10 @@ class AccessFileWatcher:
         else:
             self._load_error = ""
             _log.info("access_file_read", path=str(self._path), tokens=len(self._grant_by_hash))
+
+
+def _as_instant(day_or_time: date) -> datetime:
+    return day_or_time if isinstance(day_or_time, datetime) else datetime.combine(day_or_time, time.max, UTC)
 
 
 def _hash(token: str) -> str:

@@ -11,6 +11,7 @@ import time
 import msgspec
 from aiohttp import web
 
+from gtm.api.auth.middleware import is_still_authenticated
 from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, query_choice
 from gtm.control.manager_protocol import Manager
@@ -68,7 +69,7 @@ class Events:
                 await _write(response, b"event: reset\ndata: {}\n\n")
             else:
                 last_sent = resume_after
-            while time.monotonic() < deadline:
+            while time.monotonic() < deadline and await is_still_authenticated(request):
                 changed.clear()
                 entries = decisions.after(last_sent)
                 last_sent = decisions.last_number

@@ -227,6 +227,22 @@ async def test_people_come_with_certificates_and_the_command_line_says_what_is_m
     assert shown.json() == {"name": "ci", "role": "viewer", "proof": "token"}
 
 
+async def test_an_event_stream_ends_when_its_token_expires(door: Door) -> None:
+    token, digest = new_token()
+    entry = {"role": "viewer", "sha256": digest}
+    door.grant({"tokens": {"ci": entry}})
+    bearer = {"Authorization": f"Bearer {token}"}
+    context = bundle_client_context(door.anchors / "bundle.pem", "manager")
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(f"https://{door.node.api}/api/v1/events", headers=bearer, ssl=context) as stream,
+    ):
+        assert (await stream.content.readline()).startswith(b"data:")
+        door.grant({"tokens": {"ci": {**entry, "expires": datetime.now(UTC).isoformat()}}})
+        assert (await door.ask("GET", "/api/v1/session", bearer))[0] == 401
+        await until(stream.content.is_eof)
+
+
 async def test_a_long_session_outlives_its_first_certificate(door: Door, tmp_path: Path) -> None:
     authority, folder = door.stage.pki.root / "authorities" / CONTROL, tmp_path / "ann"
     brief = issue_identity(authority, "person", "ann", folder, ttl_s=6)

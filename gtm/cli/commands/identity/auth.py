@@ -66,11 +66,11 @@ def new(
             ]
         )
     try:
-        expires = (datetime.now(UTC) + timedelta(seconds=parse_duration(lifetime))).date()
+        expires = datetime.now(UTC) + timedelta(seconds=parse_duration(lifetime))
     except (ValueError, OverflowError) as error:
         raise ConfigError([f"--for: {error}"]) from error
     if out.exists():
         raise ConfigError([f"--out: {out}: already exists; overwriting it could lose a token that is in use"])
     token, digest = new_token()
     replace_file(out, f"{token}\n".encode(), 0o600)
-    emit(f'  {name}: {{role: {role.value}, sha256: "{digest}", expires: {expires}}}\n')
+    emit(f'  {name}: {{role: {role.value}, sha256: "{digest}", expires: "{expires:%Y-%m-%dT%H:%M:%SZ}"}}\n')
