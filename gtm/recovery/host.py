@@ -13,6 +13,7 @@ from typing import Protocol
 
 from gtm.model.errors import GtmError
 from gtm.store.etcd.channel import EtcdClientConfig
+from gtm.store.keys import DEFAULT_PREFIX
 
 
 class RecoveryError(GtmError):
@@ -65,7 +66,7 @@ class MemberHost(SiteMember, Protocol):
         ...
 
     async def resume(self) -> None:
-        """Restart the member with its usual addresses, and without `--force-new-cluster`."""
+        """Run the member with its usual addresses and without `--force-new-cluster`, unless it does."""
         ...
 
     async def join(self, peer_urls: Mapping[str, str]) -> None:
@@ -90,6 +91,7 @@ class RecoverySite:
     snapshot_dir: Path
     """A local directory for the snapshots that a takeover saves."""
     rejoin_command: str = "gtm rejoin {site}"
+    prefix: str = DEFAULT_PREFIX
     probe_timeout_s: float = 2.0
     """How long a member may take to respond, including `connect`, before it counts as unreachable."""
     start_timeout_s: float = 120.0

@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Controls the member that deploy/systemd/gtm-etcd.service runs. Members are named after their sites."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from gtm.model.errors import ConfigError
+from gtm.recovery.host import RecoveryError, RecoverySite
+from gtm.recovery.local_member import DirectMember, LocalMember, read_environment_file
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
+from gtm.store.keys import DEFAULT_PREFIX
+
+UNIT = "gtm-etcd.service"
+SETTINGS = Path("/etc/gtm/etcd.env")
+STATE_DIR = Path("/var/lib/gtm/etcd-recovery")
+ROOT_IDENTITY = Path("/etc/gtm/root")
+_REQUIRED = (
+    "ETCD_NAME",
+    "ETCD_DATA_DIR",
+    "ETCD_LISTEN_CLIENT_URLS",
+    "ETCD_ADVERTISE_CLIENT_URLS",
+    "ETCD_INITIAL_ADVERTISE_PEER_URLS",
+    "ETCD_INITIAL_CLUSTER",
+)
+
+
+class _SystemdMember(LocalMember):
+    async def stop(self) -> None:
+        await _systemctl("stop")
+
+    async def start(self) -> None:
+        await _systemctl("start")
+
+
+@contextmanager
+def open_site(
+    site: str, tls: TlsFiles, settings_file: Path = SETTINGS, state_dir: Path = STATE_DIR
+) -> Iterator[RecoverySite]:
+    """Yield this machine's member. Raises ConfigError unless it is the member of `site`."""
+    settings = read_environment_file(settings_file)
+    if missing := [name for name in _REQUIRED if not settings.get(name)]:
+        raise ConfigError([f"{settings_file}: {name} is not set" for name in missing])
+    if site != settings["ETCD_NAME"]:
+        raise ConfigError(
+            [f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run the command at {site}"]
+        )
+    client_url = settings["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0]
+    prefix = settings.get("GTM_ETCD_PREFIX", DEFAULT_PREFIX).rstrip("/") + "/"
+
+    def client(url: str) -> EtcdClientConfig:
+        host = urlsplit(url).netloc.rpartition(":")[0]
+        if not host:
+            raise ConfigError([f"{settings_file}: {url!r} is not https://HOST:PORT"])
+        return EtcdClientConfig((f"{host}:{client_url.rpartition(':')[2]}",), prefix, tls)
+
+    member = _SystemdMember(
+        site=site,
+        name=site,
+        client=client(client_url),
+        peer_url=settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
+        listen_client_urls=tuple(settings["ETCD_LISTEN_CLIENT_URLS"].split(",")),
+        data_dir=Path(settings["ETCD_DATA_DIR"]),
+        state_dir=state_dir,
+    )
+    peers = (peer.partition("=") for peer in settings["ETCD_INITIAL_CLUSTER"].split(","))
+    others = [DirectMember(site=name, client=client(url)) for name, _, url in peers if name != site]
+    with member.locked():
+        yield RecoverySite(host=member, others=others, snapshot_dir=state_dir, prefix=prefix, probe_timeout_s=5)
+
+
+async def _systemctl(verb: str) -> None:
+    process = await asyncio.create_subprocess_exec(
+        "systemctl", verb, UNIT, stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
+    )
+    _, errors = await process.communicate()
+    if process.returncode:
+        raise RecoveryError(f"systemctl {verb} {UNIT} failed: {errors.decode(errors='replace').strip()}")
