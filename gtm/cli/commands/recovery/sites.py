@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the place that runs a site's etcd member: the lab, this machine or the saved Kubernetes fleet."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from gtm.cli.output import split_addresses
+from gtm.lab import recovery as lab_recovery
+from gtm.lab.context import default_lab_dir, read_context
+from gtm.model.errors import ConfigError
+from gtm.recovery import systemd
+from gtm.recovery.host import RecoverySite
+from gtm.store.etcd.channel import TlsFiles
+
+RootIdentityOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--identity",
+        metavar="DIR",
+        help=f"On a machine, the directory of etcd's root identity. The default is {systemd.ROOT_IDENTITY}.",
+    ),
+]
+
+
+@asynccontextmanager
+async def find_site(name: str, root_identity: Path | None) -> AsyncIterator[RecoverySite | None]:
+    """Yield the site, or None if gtm does not manage its etcd. Raises ConfigError for an unknown site."""
+    managers = set(split_addresses([os.environ.get("GTM_API", "")]))
+    # `gtm lab up --dir` has the user export an identity inside the lab's directory.
+    lab_dirs = [*Path(os.environ.get("GTM_IDENTITY", "")).parents[1:2], default_lab_dir()]
+    for lab_dir in lab_dirs:
+        if (context := read_context(lab_dir)) and managers <= set(context.managers):
+            with lab_recovery.open_site(lab_dir, context, name) as site:
+                yield site
+            return
+    if _has_local_member():
+        with systemd.open_site(name, root_tls(root_identity)) as site:
+            yield site
+    else:
+        async with _kubernetes_site(name) as kubernetes_site:
+            yield kubernetes_site
+
+
+def _has_local_member() -> bool:
+    try:
+        return systemd.SETTINGS.exists()
+    except PermissionError as error:
+        raise ConfigError([f"{systemd.SETTINGS}: {error.strerror}; run the command as root"]) from error
+
+
+@asynccontextmanager
+async def _kubernetes_site(_name: str) -> AsyncIterator[RecoverySite | None]:
+    yield None
+
+
+def root_tls(directory: Path | None) -> TlsFiles:
+    """Raises ConfigError unless the directory holds a valid identity of etcd's user `root`."""
+    from cryptography import x509  # lazy: the lab does not need it
+
+    from gtm.federation.identity.svid_files import IdentityFiles
+
+    files = IdentityFiles(directory or systemd.ROOT_IDENTITY)
+    advice = f"pass --identity, or run `gtm ca issue CA_DIR root root --out {systemd.ROOT_IDENTITY}`"
+    try:
+        subject = x509.load_pem_x509_certificate(files.load().chain_pem).subject
+    except ConfigError as error:
+        raise ConfigError([*error.faults, f"this command needs etcd's root identity; {advice}"]) from error
+    if [name.value for name in subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)] != ["root"]:
+        raise ConfigError([f"{files.directory}: is not etcd's root identity; {advice}"])
+    return TlsFiles(files.bundle_path, files.svid_path, files.key_path)

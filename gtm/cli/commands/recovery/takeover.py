@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`gtm takeover`: regain control at a surviving site after etcd has lost its quorum."""
+
+import getpass
+import os
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+from rich.console import Console
+
+from gtm.cli.commands.fleet.options import YesOption, confirm, print_progress
+from gtm.cli.commands.recovery.sites import RootIdentityOption, find_site, root_tls
+from gtm.cli.commands.recovery.unmanaged import takeover_steps
+from gtm.cli.output import EXIT_FAILED, Output, command, dial_address, emit, fail, make_table, show
+from gtm.cli.render.forecasts import show_addresses, show_shares
+from gtm.control.writes.transactions import Actor
+from gtm.model.errors import ConfigError
+from gtm.model.world import World
+from gtm.recovery.host import RecoverySite
+from gtm.recovery.local_member import DirectMember
+from gtm.recovery.lost_sites import clusters_at
+from gtm.recovery.member_state import MemberState
+from gtm.recovery.record import Decision, override_changes
+from gtm.recovery.seed import read_backup, read_snapshot
+from gtm.recovery.takeover import (
+    Stage,
+    TakeoverPlan,
+    plan_keep,
+    plan_takeover,
+    record_takeover,
+    require_force,
+    take_over,
+)
+from gtm.recovery.unmanaged import plan_unmanaged
+from gtm.routing.simulation.impact import forecast
+from gtm.routing.simulation.scenarios import with_override_changes
+from gtm.store.etcd.channel import EtcdClientConfig
+from gtm.store.keys import DEFAULT_PREFIX
+from gtm.telemetry.log import configure_logging
+
+_Force = Annotated[bool, typer.Option("--force", help="Take over although a lost site still responds.")]
+_DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")]
+_Keep = Annotated[bool, typer.Option("--keep", help="After takeovers at two sites, keep the store of SITE.")]
+_Snapshot = Annotated[
+    Path | None, typer.Option("--snapshot", metavar="FILE", help="Start from this etcd snapshot.")
+]
+_Backup = Annotated[
+    Path | None, typer.Option("--backup", metavar="FILE", help="Start from this file of `gtm backup`.")
+]
+_Reason = Annotated[str, typer.Option("--reason", help="The reason, for the audit log.")]
+_Endpoint = Annotated[
+    str,
+    typer.Option(
+        "--endpoint", metavar="HOST:PORT", help="Only record the takeover, in an etcd that you have recovered."
+    ),
+]
+_Lost = Annotated[
+    list[str] | None, typer.Option("--lost", metavar="SITE", help="With --endpoint, a lost site. Repeatable.")
+]
+_EtcdCa = Annotated[
+    Path | None, typer.Option("--etcd-ca", metavar="FILE", help="With --endpoint, the CA of etcd's certificate.")
+]
+_Prefix = Annotated[str, typer.Option("--prefix", help="With --endpoint, the prefix of gtm's keys.")]
+
+
+@command
+async def takeover(
+    name: Annotated[str, typer.Argument(metavar="SITE", help="The surviving site.")],
+    yes: YesOption = False,
+    force: _Force = False,
+    dry_run: _DryRun = False,
+    keep: _Keep = False,
+    snapshot: _Snapshot = None,
+    backup: _Backup = None,
+    reason: _Reason = "",
+    identity: RootIdentityOption = None,
+    endpoint: _Endpoint = "",
+    lost: _Lost = None,
+    etcd_ca: _EtcdCa = None,
+    prefix: _Prefix = DEFAULT_PREFIX,
+) -> None:
+    """Regain control at a surviving site after etcd has lost its quorum.
+
+    Saves a snapshot, makes the site's etcd member a cluster of one, and takes the other members' sites out of
+    rotation. If it is interrupted, run it again.
+
+    Examples: gtm takeover us; gtm takeover us --backup gtm-backup.json; gtm takeover us --keep
+    """
+    if sum(map(bool, (snapshot, backup, keep or endpoint))) > 1:
+        raise ConfigError(["--snapshot and --backup exclude each other, --keep and --endpoint"])
+    if not endpoint and (lost or etcd_ca or prefix != DEFAULT_PREFIX):
+        raise ConfigError(["--lost, --etcd-ca and --prefix need --endpoint"])
+    configure_logging("error")
+    actor = Actor(name=_user_name(), reason=reason or f"takeover by {name}", forced=force, auth_method="etcd")
+    if endpoint:
+        tls = root_tls(identity)
+        tls = replace(tls, ca=etcd_ca or tls.ca)
+        client = EtcdClientConfig((dial_address("--endpoint", endpoint),), prefix.rstrip("/") + "/", tls)
+        member = DirectMember(site=name, client=client)
+        plan = await plan_unmanaged(member, lost or (), keep=keep)
+        if _review(plan, actor, yes=yes, dry_run=dry_run):
+            await record_takeover(member, plan, actor)
+            _show_result(plan, "gtm rejoin {site}")
+        return
+    async with find_site(name, identity) as site:
+        if site is None:
+            emit(takeover_steps(name, keep=keep))
+            fail(EXIT_FAILED, "Nothing was changed.")
+        plan = await plan_keep(site) if keep else await _plan(site, snapshot, backup)
+        if not _review(plan, actor, yes=yes, dry_run=dry_run):
+            return
+        if keep:
+            await record_takeover(site.host, plan, actor)
+        else:
+            await take_over(site, plan, actor, print_progress)
+        _show_result(plan, site.rejoin_command)
+
+
+async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) -> TakeoverPlan:
+    if snapshot:
+        return await plan_takeover(site, read_snapshot(snapshot, site.prefix))
+    return await plan_takeover(site, await read_backup(backup) if backup else None)
+
+
+def _user_name() -> str:
+    try:
+        return os.environ.get("SUDO_USER") or getpass.getuser()
+    except (KeyError, OSError):  # A container's user may have no name.
+        return f"uid {os.getuid()}"
+
+
+def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bool:
+    """Show the plan, ask the operator, and return whether to carry it out."""
+    show(None, Output.TABLE, lambda console: _show_plan(plan, actor, console))
+    require_force(plan, actor)
+    if dry_run:
+        print_progress("This was a dry run. Nothing was changed.")
+    elif plan.stage is not Stage.COMMITTED:
+        confirm(f"Take over at {plan.decision.site}?", yes)
+    return not dry_run
+
+
+def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console) -> None:
+    decision = plan.decision
+    table = make_table("site", "role", "etcd member")
+    table.add_row(decision.site, "survivor", _describe_member(plan.own))
+    for name in decision.lost_sites:
+        table.add_row(name, "lost", _describe_member(plan.others.get(name)))
+    console.print(table, "")
+    if plan.stage is Stage.COMMITTED:
+        console.print(f"{decision.site} has already taken over.")
+    elif plan.world is None:
+        console.print("The data is unreadable until the member restarts, so gtm cannot forecast the change")
+        console.print("or check the lost sites' gateways. All clusters at the lost sites leave rotation.")
+    else:
+        _show_traffic(plan.world, decision, actor, console)
+    if plan.stage is Stage.UNFINISHED:
+        console.print("This finishes an interrupted takeover.")
+    console.print(
+        "\nWarning: an unreachable site may still be running and serving clients. Stop it or its database "
+        f"before you promote a standby. Changes that did not reach {decision.site} are lost."
+    )
+
+
+def _describe_member(state: MemberState | None) -> str:
+    if state is None:
+        return "not reached"
+    if not state.responds:
+        return f"does not respond; its disk has revision {state.listing.revision}"
+    return f"responds {'with' if state.has_quorum else 'without'} a quorum, at revision {state.listing.revision}"
+
+
+def _show_traffic(world: World, decision: Decision, actor: Actor, console: Console) -> None:
+    removed, added = override_changes(world, decision, actor)
+    console.print(f"Forced out of rotation: {', '.join(clusters_at(world, decision.lost_sites)) or 'no cluster'}")
+    for override_id in removed:
+        console.print(f"The earlier takeover's force-down of {world.overrides[override_id].cluster} ends.")
+    if not world.profiles and not world.target_clusters():
+        console.print("The data has no agent reports, so gtm cannot forecast the change or check gateways.")
+        return
+    outlook = msgspec.to_builtins(forecast(world, with_override_changes(world, removed, added.values())))
+    show_shares(outlook, console)
+    show_addresses(outlook, console)
+    for outcome in outlook["outcomes"]:
+        console.print(f"warning: {outcome}")
+
+
+def _show_result(plan: TakeoverPlan, rejoin_command: str) -> None:
+    print_progress(f"{plan.decision.site} is in control. Check the fleet with `gtm status`.")
+    for name in plan.decision.lost_sites:
+        print_progress(f"When {name} is back, run `{rejoin_command.format(site=shlex.quote(name))}`.")

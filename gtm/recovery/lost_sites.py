@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the clusters at lost sites, and checks whether their gateways and targets still respond."""
+
+import asyncio
+from collections.abc import Collection, Iterator
+from contextlib import closing, suppress
+from itertools import islice
+
+from gtm.model.world import World
+
+_MAX_ADDRESSES = 32
+"""The most addresses to check in one cluster."""
+
+
+def clusters_at(world: World, sites: Collection[str]) -> list[str]:
+    """Return the clusters at these sites. A cluster that only `targets` name is a site of its own."""
+    site_of = {name: cluster.site for name, cluster in world.clusters().items()}
+    return [name for name in world.cluster_names() if site_of.get(name, name) in sites]
+
+
+async def signs_of_life(world: World, sites: Collection[str], timeout_s: float) -> list[str]:
+    """Return a sentence for each cluster at these sites that responds."""
+    checks = [
+        (cluster, host, port)
+        for cluster in clusters_at(world, sites)
+        for host, port in islice(dict.fromkeys(_addresses(world, cluster)), _MAX_ADDRESSES)
+    ]
+    results = await asyncio.gather(*(_responds(host, port, timeout_s) for _, host, port in checks))
+    sentences = {
+        cluster: f"{cluster} still serves at {host}, port {port}"
+        for (cluster, host, port), responds in zip(checks, results, strict=True)
+        if responds
+    }
+    return list(sentences.values())
+
+
+def _addresses(world: World, cluster: str) -> Iterator[tuple[str, int]]:
+    for gateway in world.profiles[cluster].gateways if cluster in world.profiles else ():
+        for port in filter(None, (gateway.ports.public, gateway.ports.ingress)):
+            yield from ((address, port) for address in gateway.addresses)
+    for service in world.global_services().values():
+        check = service.spec.health_check
+        for target in service.spec.targets or ():
+            target_port = target.port or (check.default_port if check else None)
+            if target.cluster == cluster and target.check and target_port:
+                yield target.name, target_port
+
+
+async def _responds(host: str, port: int, timeout_s: float) -> bool:
+    """Return whether a process reacts, in any protocol. The kernel accepts connections for a frozen one."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            reader, writer = await asyncio.open_connection(host, port)
+            with closing(writer), suppress(ConnectionResetError):
+                writer.write(b"GET /.gtm/ready HTTP/1.0\r\n\r\n")
+                await reader.read(1)
+    except OSError:
+        return False
+    return True

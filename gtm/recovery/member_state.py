@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Connects to one etcd member and reads its own state, with or without a quorum. Never changes the member."""
+
+import asyncio
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+import grpc
+import grpc.aio
+from etcd3 import etcdrpc
+from prometheus_client import CollectorRegistry
+
+from gtm.files.atomic import replacing, sync_to_disk
+from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
+from gtm.model.lineage import Lineage
+from gtm.model.world import World
+from gtm.recovery.database import entry_of, read_database
+from gtm.recovery.host import RecoveryError, RecoverySite, SiteMember
+from gtm.recovery.membership import EtcdMembershipClient
+from gtm.retry import Backoff
+from gtm.store import keys
+from gtm.store.bulk.view import BulkView
+from gtm.store.epochs import listed_lineage
+from gtm.store.etcd.pagination import prefix_range, subtract_ranges
+from gtm.store.etcd.store import EtcdStore
+from gtm.store.fold import fold_listing
+from gtm.store.protocol import Entry, Listing
+
+_T = TypeVar("_T")
+_PAGE_KEYS = 500
+_READ_TIMEOUT_S = 30.0
+_SNAPSHOT_TIMEOUT_S = 1800.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberState:
+    listing: Listing
+    voters: frozenset[str]
+    """The peer URLs of the voting members. A running learner reports none."""
+    responds: bool = False
+    has_quorum: bool = False
+
+    @property
+    def lineage(self) -> Lineage:
+        return listed_lineage(self.listing)
+
+
+def world_of(listing: Listing) -> World:
+    return fold_listing(World(), BulkView().filter_listing(listing))
+
+
+def has_resources(listing: Listing) -> bool:
+    return any(entry.key.startswith("config/") for entry in listing.entries)
+
+
+class MemberClient:
+    def __init__(self, store: EtcdStore) -> None:
+        self.store = store
+        self.prefix = store.pool.options.prefix
+        self.channel = store.pool.get_channel("requests").channel
+        self.membership = EtcdMembershipClient(self.channel)
+        self._kv = etcdrpc.KVStub(self.channel)
+
+    async def read(self, prefix: str = "", skip_prefixes: Sequence[str] = ()) -> Listing:
+        """List the member's own copy of the keys."""
+        whole, *skipped = (prefix_range((self.prefix + part).encode()) for part in (prefix, *skip_prefixes))
+        pending = subtract_ranges(whole, skipped)
+        entries: list[Entry] = []
+        revision = cluster_id = 0
+        while pending:
+            key, end = pending.pop(0)
+            request = etcdrpc.RangeRequest(
+                key=key, range_end=end, limit=_PAGE_KEYS, revision=revision, serializable=True
+            )
+            page = await self._kv.Range(request, timeout=_READ_TIMEOUT_S)
+            revision, cluster_id = revision or page.header.revision, page.header.cluster_id
+            entries += [entry_of(record, self.prefix) for record in page.kvs]
+            if page.more:
+                pending.insert(0, (page.kvs[-1].key + b"\0", end))
+        return Listing(tuple(entries), revision, cluster_id)
+
+    async def require_quorum(self, timeout_s: float) -> None:
+        """Make a linearizable read, which fails at once if the member knows no leader."""
+        request = etcdrpc.RangeRequest(key=(self.prefix + keys.EPOCH).encode())
+        await self._kv.Range(request, timeout=timeout_s, metadata=(("hasleader", "true"),))
+
+    async def voters(self) -> frozenset[str]:
+        try:
+            return frozenset(url for url, has_vote in (await self.membership.voters()).items() if has_vote)
+        except grpc.aio.AioRpcError as error:
+            if "not supported for learner" not in (error.details() or ""):
+                raise
+            return frozenset()
+
+    async def save_snapshot(self, path: Path) -> None:
+        snapshot = etcdrpc.MaintenanceStub(self.channel).Snapshot
+        with replacing(path, ".partial-snapshot") as temporary:
+            temporary.touch(0o600)
+            with temporary.open("wb") as file:
+                async for part in snapshot(etcdrpc.SnapshotRequest(), timeout=_SNAPSHOT_TIMEOUT_S):
+                    file.write(part.blob)
+            sync_to_disk(temporary)
+
+
+class _Denied(ConfigError):
+    """The member responds, and rejects the caller."""
+
+
+@asynccontextmanager
+async def open_client(member: SiteMember) -> AsyncIterator[MemberClient]:
+    """Connect to a member, and turn gRPC errors into StoreUnavailable or ConfigError."""
+    async with member.connect() as config:
+        store = EtcdStore(config, CollectorRegistry())
+        try:
+            yield MemberClient(store)
+        except grpc.aio.AioRpcError as error:
+            text = f"{member.site}: {error.details()}"
+            if error.code() is grpc.StatusCode.PERMISSION_DENIED or "CERTIFICATE_VERIFY_FAILED" in text:
+                raise _Denied([f"{text}; check etcd's certificate and the `root` identity"]) from error
+            raise StoreUnavailable(text) from error
+        finally:
+            await store.close()
+
+
+async def probe(member: SiteMember, timeout_s: float, prefix: str = keys.EPOCH) -> MemberState | None:
+    """Return a member's state with the keys under `prefix`, or None if it does not respond."""
+    try:
+        async with asyncio.timeout(timeout_s) as deadline, open_client(member) as client:
+            voters = await client.voters()
+            deadline.reschedule(None)
+            has_quorum = False
+            with suppress(grpc.aio.AioRpcError):
+                await client.require_quorum(timeout_s)
+                has_quorum = True
+            listing = await client.read(prefix, keys.HISTORY_PREFIXES if voters else ())
+            return MemberState(listing=listing, voters=voters, responds=True, has_quorum=has_quorum)
+    except _Denied:
+        raise
+    except (GtmError, TimeoutError):
+        return None
+
+
+async def probe_others(site: RecoverySite) -> dict[str, MemberState]:
+    """Return the state of each other site's member that responds. A lost site cannot make this fail."""
+
+    async def probe_other(member: SiteMember) -> MemberState | None:
+        with suppress(_Denied):
+            return await probe(member, site.probe_timeout_s)
+        return None
+
+    states = await asyncio.gather(*map(probe_other, site.others))
+    return {member.site: state for member, state in zip(site.others, states, strict=True) if state}
+
+
+async def own_state(site: RecoverySite) -> MemberState | None:
+    """Return the state of the site's member from its API or else its disk, or None if neither is readable."""
+    if state := await probe(site.host, site.probe_timeout_s, ""):
+        return state
+    with tempfile.TemporaryDirectory() as directory, suppress(ConfigError):
+        copy = Path(directory) / "db"
+        if await site.host.copy_database(copy):
+            listing, voters = await asyncio.to_thread(read_database, copy, site.prefix)
+            return MemberState(listing=listing, voters=voters)
+    return None
+
+
+async def retry(site: RecoverySite, goal: str, attempt: Callable[[], Awaitable[_T]]) -> _T:
+    """Repeat a request that fails while a member starts or catches up."""
+    try:
+        return await Backoff(0.05, 0.25).call(attempt, retry_on=GtmError, timeout_s=site.start_timeout_s)
+    except GtmError as error:
+        raise RecoveryError(
+            f"the etcd member of {site.host.site} did not {goal} within {site.start_timeout_s:g} s "
+            f"({error}). Check its log, and run the command again"
+        ) from error
+
+
+async def wait_for_quorum(site: RecoverySite, *, alone: bool = False) -> None:
+    """Wait until the site's member serves linearizable reads."""
+
+    async def attempt() -> None:
+        async with open_client(site.host) as client:
+            await client.require_quorum(site.probe_timeout_s)
+            if alone and len(await client.voters()) > 1:
+                raise StoreUnavailable("it still has other members")
+
+    await retry(site, "start", attempt)

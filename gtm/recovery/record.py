@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Commits a takeover: the new lineage and epoch, the force-downs and the audit record, in one transaction."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from gtm.control.writes import transactions
+from gtm.model.errors import StaleWrite
+from gtm.model.lineage import Lineage
+from gtm.model.override import Action, Override
+from gtm.model.world import World
+from gtm.recovery.lost_sites import clusters_at
+from gtm.recovery.member_state import world_of
+from gtm.retry import Backoff
+from gtm.store import codec, keys
+from gtm.store.epochs import listed_lineage, takeover_write
+from gtm.store.protocol import Delete, Put, Store
+
+_OVERRIDE_PREFIX = "takeover-"
+_ATTEMPTS = 10
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Decision:
+    """The site whose store prevails, and the sites that leave rotation."""
+
+    lineage_id: str
+    site: str
+    lost_sites: tuple[str, ...]
+    fork_revision: int | None = None
+    known_lineages: Sequence[Lineage] = ()
+    """Lineages to supersede that the store itself may not know."""
+
+
+def override_changes(
+    world: World, decision: Decision, actor: transactions.Actor
+) -> tuple[list[str], dict[str, Override]]:
+    """Return the IDs of the overrides to remove, and the overrides to set.
+
+    An earlier takeover's force-down of the surviving site ends, because no site would be left otherwise.
+    """
+    survivors = clusters_at(world, [decision.site])
+    earlier = {
+        override.cluster: override_id
+        for override_id, override in world.overrides.items()
+        if override_id.startswith(_OVERRIDE_PREFIX)
+    }
+    added = {
+        f"{_OVERRIDE_PREFIX}{cluster}-{decision.lineage_id[:8]}": Override(
+            cluster=cluster,
+            action=Action.FORCE_DOWN,
+            owner=actor.name,
+            reason=actor.reason,
+            created_at=world.clock,
+        )
+        for cluster in clusters_at(world, decision.lost_sites)
+        if cluster not in earlier
+    }
+    return [earlier[cluster] for cluster in survivors if cluster in earlier], added
+
+
+async def commit_takeover(store: Store, decision: Decision, actor: transactions.Actor) -> None:
+    """Commit the takeover unless the store has it. The override lock and the safety checks do not apply."""
+
+    async def attempt() -> None:
+        listing = await store.list(skip_prefixes=keys.HISTORY_PREFIXES)
+        if listed_lineage(listing).takeover_id == decision.lineage_id:
+            return
+        world = world_of(listing)
+        epoch = takeover_write(
+            listing,
+            lineage_id=decision.lineage_id,
+            site=decision.site,
+            lost_sites=decision.lost_sites,
+            fork_revision=decision.fork_revision,
+            known=decision.known_lineages,
+        )
+        removed, added = override_changes(world, decision, actor)
+        compares, bump = transactions.overrides_guard(world)
+        operations = [
+            *epoch.operations,
+            *transactions.override_removal_operations(world, removed),
+            *(Put(keys.override(name), codec.encode(override)) for name, override in added.items()),
+            bump,
+            # A restart renews every lease, so a lost leader would keep its role for a whole lease period.
+            *(Delete(entry.key) for entry in listing.entries if entry.key.startswith(keys.election(""))),
+        ]
+        details = {
+            "site": decision.site,
+            "lost_sites": decision.lost_sites,
+            "overrides": list(added),
+            "removed": removed,
+        }
+        await transactions.commit(
+            store, world, [*epoch.compares, *compares], operations, actor, "takeover", details
+        )
+
+    await Backoff(0.05, 1.0).call(attempt, retry_on=StaleWrite, max_attempts=_ATTEMPTS)

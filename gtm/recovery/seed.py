@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Fills an empty member from a snapshot or a backup, when no member's data has survived."""
+
+import asyncio
+import time
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+
+import msgspec
+
+from gtm.control.writes.transactions import Actor, write_documents
+from gtm.model.errors import ConfigError
+from gtm.store.memory import MemoryStore
+from gtm.model.world import World
+from gtm.recovery.database import read_database
+from gtm.recovery.member_state import MemberClient, has_resources, world_of
+from gtm.store import codec, keys
+from gtm.store.bulk.stored_format import BATCH_OPERATIONS, CHUNK_BYTES
+from gtm.store.etcd.rbac import bootstrap_etcd
+from gtm.store.protocol import Entry, Listing, Put
+
+_REVISION_BOUND_KEYS = (keys.CONFIRM, keys.NOTIFICATIONS + "head")
+"""Their values name revisions, which mean nothing in the new store."""
+
+
+def read_snapshot(path: Path, prefix: str) -> Listing:
+    """Raises ConfigError."""
+    listing, _ = read_database(path, prefix)
+    if not has_resources(listing):
+        raise ConfigError([f"{path}: holds no gtm resources under {prefix}"])
+    return listing
+
+
+async def read_backup(path: Path) -> Listing:
+    """Return the keys that restoring a `gtm backup` file writes to an empty store. Raises ConfigError."""
+    from gtm.api.handlers.backup import Backup, plan_restore  # lazy: it loads the API and the Envoy builders
+
+    try:
+        backup = msgspec.json.decode(await asyncio.to_thread(path.read_bytes), type=Backup)
+        epoch, revision = map(int, backup.position.split("."))
+    except OSError as error:
+        raise ConfigError([f"{path}: {error.strerror}"]) from error
+    except (msgspec.DecodeError, ValueError) as error:
+        raise ConfigError([f"{path}: is not a file of `gtm backup`: {error}"]) from error
+    plan = plan_restore(World(clock=backup.plan_time), backup, time.time())
+    if not plan.resource_change.documents:
+        raise ConfigError([f"{path}: holds no resources"])
+    store = MemoryStore()
+    actor = Actor(name="takeover", reason=f"from the backup {path.name}")
+    await write_documents(store, World(), plan.resource_change.documents, [], actor, "restore")
+    for put in (
+        *plan.missing_records,
+        Put(keys.EPOCH, codec.encode(codec.Epoch(number=epoch, cluster_id=0))),
+        Put(keys.CLOCK, codec.encode(CLOCKRECORD)),
+    ):
+        await store.commit([], [put])
+    listing = await store.list()
+    return Listing(listing.entries, revision, 0)
+
+
+async def write_seed(client: MemberClient, seed: Listing) -> None:
+    """Create etcd's users and roles, turn on authentication, and write the keys."""
+    world = world_of(seed)
+    # A Witness does not say whether it is a manager or a DNS node.
+    await bootstrap_etcd(client.channel, client.prefix, world.clusters(), dns_nodes=world.planners())
+    for batch in _batches(seed):
+        await client.store.commit([], batch)
+
+
+def _batches(seed: Listing) -> Iterator[list[Put]]:
+    """Keep the order in which resources were created, because the older resource wins a conflict."""
+
+    def age(entry: Entry) -> int:
+        return entry.create_revision if entry.key.startswith("config/") else 0
+
+    entries = [entry for entry in seed.entries if not entry.lease and entry.key not in _REVISION_BOUND_KEYS]
+    for _, group in groupby(sorted(entries, key=age), key=age):
+        batch: list[Put] = []
+        size = 0
+        for entry in group:
+            if batch and (len(batch) == BATCH_OPERATIONS or size + len(entry.value) > CHUNK_BYTES):
+                yield batch
+                batch, size = [], 0
+            batch.append(Put(entry.key, entry.value))
+            size += len(entry.value)
+        yield batch

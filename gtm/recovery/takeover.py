@@ -1,0 +1,246 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Plans and carries out a takeover. Planning changes nothing, and an interrupted takeover can be repeated.
+
+The member is isolated until the takeover is committed, so the fleet never uses a cluster of one that still
+has the old lineage.
+"""
+
+import asyncio
+import secrets
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from pathlib import Path
+
+import msgspec
+
+from gtm.control.writes.transactions import Actor
+from gtm.files.atomic import replace_file, replacing
+from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.lineage import Lineage
+from gtm.model.world import World
+from gtm.recovery.host import RecoverySite
+from gtm.recovery.journal import Journal, read_journal, write_journal
+from gtm.recovery.lost_sites import signs_of_life
+from gtm.recovery.member_state import (
+    MemberState,
+    has_resources,
+    open_client,
+    own_state,
+    probe_others,
+    wait_for_quorum,
+    world_of,
+)
+from gtm.recovery.record import Decision, commit_takeover
+from gtm.recovery.seed import write_seed
+from gtm.store.protocol import Listing
+
+_SEED_ADVICE = "take over at a site that has its data, or pass --snapshot FILE or --backup FILE"
+
+
+class Stage(Enum):
+    """How far an earlier run got."""
+
+    NEW = auto()
+    UNFINISHED = auto()
+    COMMITTED = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TakeoverPlan:
+    stage: Stage
+    decision: Decision
+    own: MemberState | None
+    others: Mapping[str, MemberState]
+    """The other sites' members that respond."""
+    world: World | None
+    """The state that the site starts from, or None if it is unreadable until the member has restarted."""
+    seed: Listing | None = None
+    failed_checks: Sequence[str] = ()
+    """The reasons why the takeover needs --force."""
+    snapshot_file: str = ""
+    """The snapshot that an earlier run saved."""
+
+
+async def plan_takeover(site: RecoverySite, seed: Listing | None = None) -> TakeoverPlan:
+    """Raises GuardRefused while a quorum exists, and ConfigError if there is no data to start from."""
+    host = site.host
+    lost_sites = tuple(sorted(member.site for member in site.others))
+    journal = await read_journal(host)
+    (own, world, serving), others = await asyncio.gather(_survey(site, seed, lost_sites), probe_others(site))
+    stage = _stage(site, own, journal)
+    decision = Decision(lineage_id=secrets.token_hex(8), site=host.site, lost_sites=lost_sites)
+    plan = TakeoverPlan(stage=stage, decision=decision, own=own, others=others, world=world)
+    if stage is Stage.COMMITTED:
+        return plan
+    if journal and stage is Stage.UNFINISHED:
+        decision = replace(decision, lineage_id=journal.lineage.id)
+        plan = replace(plan, snapshot_file=journal.snapshot_file)
+        if seed is None and journal.seed_file:
+            seed = _load_seed(Path(journal.seed_file))
+    else:
+        _refuse_with_quorum(site, own, others, journal)
+        failed_checks = [*serving, *(f"the etcd member of {name} still responds" for name in others)]
+        is_usable = await _has_usable_data(site, own, journal)
+        if seed is None and not is_usable:
+            raise ConfigError([f"{host.site}: its etcd member lacks the fleet's data; {_SEED_ADVICE}"])
+        if seed and own and is_usable:
+            failed_checks.append(f"the etcd member of {host.site} has data that may be newer than the file")
+        if seed is None and own and host.peer_url not in own.voters:
+            seed = own.listing  # etcd cannot force a learner to be a cluster.
+        plan = replace(plan, failed_checks=failed_checks)
+    if seed:
+        known = [state.lineage for state in (own, *others.values()) if state]
+        known = [lineage for lineage in known if lineage.id != decision.lineage_id]
+        decision = replace(decision, fork_revision=seed.revision, known_lineages=known)
+        plan = replace(plan, seed=seed, world=world_of(seed))
+    return replace(plan, decision=decision)
+
+
+async def _survey(
+    site: RecoverySite, seed: Listing | None, lost_sites: Sequence[str]
+) -> tuple[MemberState | None, World | None, list[str]]:
+    own = await own_state(site)
+    listing = seed or (own.listing if own else None)
+    if listing is None:
+        return own, None, []
+    world = await asyncio.to_thread(world_of, listing)
+    return own, world, await signs_of_life(world, lost_sites, site.probe_timeout_s)
+
+
+def _stage(site: RecoverySite, own: MemberState | None, journal: Journal | None) -> Stage:
+    is_alone = own is not None and own.voters == {site.host.peer_url}
+    if journal:
+        is_untouched = own is not None and own.responds and not is_alone
+        return Stage.UNFINISHED if journal.procedure == "takeover" and not is_untouched else Stage.NEW
+    takeover = own.lineage.takeover if own else None
+    return Stage.COMMITTED if is_alone and takeover and takeover.site == site.host.site else Stage.NEW
+
+
+def _refuse_with_quorum(
+    site: RecoverySite, own: MemberState | None, others: Mapping[str, MemberState], journal: Journal | None
+) -> None:
+    name = site.host.site
+    if own and own.has_quorum and not (journal and len(own.voters) == 1):
+        raise GuardRefused(
+            f"etcd has a quorum at {name}, so no takeover is needed. To move traffic, see `gtm drain --help`"
+        )
+    for other, state in others.items():
+        if state.has_quorum and not (own and own.lineage.supersedes(state.lineage)):
+            raise GuardRefused(
+                f"etcd has a quorum at {other}, so a takeover would split the fleet. To bring {name} back, "
+                f"run `{site.rejoin_command.format(site=name)}`"
+            )
+
+
+async def _has_usable_data(site: RecoverySite, own: MemberState | None, journal: Journal | None) -> bool:
+    if own is None:
+        return await site.host.has_data()
+    is_catching_up = journal and journal.lost_changes is not None and journal.lineage.supersedes(own.lineage)
+    return has_resources(own.listing) and not is_catching_up
+
+
+def _load_seed(path: Path) -> Listing:
+    try:
+        return msgspec.msgpack.decode(path.read_bytes(), type=Listing)
+    except (OSError, msgspec.DecodeError) as error:
+        raise ConfigError([f"{path}: the interrupted takeover's data is gone; {_SEED_ADVICE}"]) from error
+
+
+def require_force(plan: TakeoverPlan, actor: Actor) -> None:
+    """Raise GuardRefused if a safety check failed and the takeover is not forced."""
+    if plan.failed_checks and not actor.forced:
+        advice = f"To take over anyway, run `gtm takeover {plan.decision.site} --force`"
+        raise GuardRefused("\n".join([*plan.failed_checks, advice]))
+
+
+async def take_over(site: RecoverySite, plan: TakeoverPlan, actor: Actor, report: Callable[[str], None]) -> None:
+    """Make the site's member a serving cluster of one, with the lost sites out of rotation."""
+    require_force(plan, actor)
+    if plan.stage is not Stage.COMMITTED:
+        await _commit_in_isolation(site, plan, actor, report)
+    report("opening the etcd member to the fleet")
+    await site.host.resume()
+    await wait_for_quorum(site)
+
+
+async def _commit_in_isolation(
+    site: RecoverySite, plan: TakeoverPlan, actor: Actor, report: Callable[[str], None]
+) -> None:
+    host = site.host
+    site.snapshot_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    seed_file = site.snapshot_dir.absolute() / f"{host.site}.seed"
+    snapshot_file = plan.snapshot_file
+    if plan.seed:
+        replace_file(seed_file, msgspec.msgpack.encode(plan.seed), 0o600)
+    elif plan.own and not snapshot_file:
+        snapshot_file = await _save_snapshot(site, report, responds=plan.own.responds)
+    journal = Journal(
+        procedure="takeover",
+        lineage=Lineage(id=plan.decision.lineage_id),
+        snapshot_file=snapshot_file,
+        seed_file=str(seed_file) if plan.seed else "",
+    )
+    await write_journal(host, journal)
+    report(f"restarting the etcd member of {host.site} as a cluster of one")
+    await host.isolate(empty=plan.seed is not None)
+    await wait_for_quorum(site, alone=True)
+    async with open_client(host) as client:
+        if plan.seed:
+            report("writing the data, and creating etcd's users")
+            await write_seed(client, plan.seed)
+        elif not has_resources(await client.store.list("config/", limit=1)):
+            raise ConfigError([f"{host.site}: its etcd member lacks the fleet's data; {_SEED_ADVICE}"])
+        elif not snapshot_file:
+            await _save_snapshot(site, report, responds=True)
+        await commit_takeover(client.store, plan.decision, actor)
+    await write_journal(host, None)
+    seed_file.unlink(missing_ok=True)
+
+
+async def _save_snapshot(site: RecoverySite, report: Callable[[str], None], *, responds: bool) -> str:
+    path = site.snapshot_dir / f"{site.host.site}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.db"
+    if responds:
+        async with open_client(site.host) as client:
+            await client.save_snapshot(path)
+    else:
+        with replacing(path, ".partial-snapshot") as temporary:
+            await site.host.copy_database(temporary)
+    report(f"saved a snapshot to {path}")
+    return str(path)
+
+
+async def plan_keep(site: RecoverySite) -> TakeoverPlan:
+    """Plan to make the site's store supersede the stores of conflicting takeovers. Raises GuardRefused."""
+    name = site.host.site
+    own, others = await asyncio.gather(own_state(site), probe_others(site))
+    takeover = own.lineage.takeover if own else None
+    if own is None or takeover is None or not own.has_quorum:
+        raise GuardRefused(
+            f"--keep chooses between two finished takeovers, and {name} has none. See `gtm takeover {name}`"
+        )
+    world = world_of(own.listing)
+    lineages = [*world.rivals, *(state.lineage for state in others.values())]
+    if any(lineage.supersedes(own.lineage) for lineage in lineages):
+        command = site.rejoin_command.format(site=name)
+        raise GuardRefused(f"another site's store has already replaced the store of {name}. Run `{command}`")
+    rivals = [lineage for lineage in lineages if lineage.conflicts_with(own.lineage)]
+    rejoined = {other for other, state in others.items() if state.lineage.id == own.lineage.id}
+    lost_sites = {*takeover.lost_sites, *(rival.takeover.site for rival in rivals if rival.takeover)}
+    decision = Decision(
+        lineage_id=secrets.token_hex(8),
+        site=name,
+        lost_sites=tuple(sorted(lost_sites - rejoined - {name})),
+        fork_revision=takeover.fork_revision,
+        known_lineages=rivals,
+    )
+    stage = Stage.NEW if rivals else Stage.COMMITTED
+    return TakeoverPlan(stage=stage, decision=decision, own=own, others=others, world=world)
+
+
+async def keep_store(site: RecoverySite, plan: TakeoverPlan, actor: Actor) -> None:
+    """Carry out the result of `plan_keep`. The member keeps running."""
+    if plan.stage is not Stage.COMMITTED:
+        async with open_client(site.host) as client:
+            await commit_takeover(client.store, plan.decision, actor)
