@@ -136,6 +136,16 @@ _SECTIONS: dict[str, CommandTable] = {
                 "with 1."
             ),
         ),
+        "takeover": (
+            "commands.recovery.takeover",
+            "takeover",
+            "Regain control at a surviving site after etcd has lost its quorum.",
+        ),
+        "rejoin": (
+            "commands.recovery.rejoin",
+            "rejoin",
+            "Bring a site's etcd member back after a takeover or the loss of its disk.",
+        ),
     },
     "DNS and gateways": {
         "dns": ("commands.dns.group", "app", "Query, check, sign and serve DNS zones."),

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from gtm.model.errors import ConfigError
 from gtm.model.ids import DirectoryPath, FilePath
 
 ClockTicksSinceBoot = str
@@ -15,6 +16,16 @@ SocketPath = str
 """The path of a Unix socket."""
 UrlWithToken = str
 """A URL that includes the lab's token."""
+
+
+class LabMember(msgspec.Struct, frozen=True, kw_only=True):
+    """The etcd member of one of the lab's sites."""
+
+    name: str
+    site: str
+    endpoint: str
+    peer_url: str
+    data_dir: DirectoryPath
 
 
 class LabContext(msgspec.Struct, frozen=True):
@@ -35,6 +46,18 @@ class LabContext(msgspec.Struct, frozen=True):
     """The start time of the process `owner_pid`, in clock ticks since boot."""
     faults: SocketPath = ""
     dashboard: UrlWithToken = ""
+    control: SocketPath = ""
+    """The socket of gtm.lab.control."""
+    etcd: tuple[LabMember, ...] = ()
+
+    def member_at(self, site: str) -> LabMember:
+        """Raises ConfigError if the lab has no such site."""
+        members = {member.site: member for member in self.etcd}
+        if not members:
+            raise ConfigError(["an older release started this lab; run `gtm lab down` and `gtm lab up`"])
+        if site not in members:
+            raise ConfigError([f"{site}: the lab has no such site (known: {', '.join(members)})"])
+        return members[site]
 
 
 def process_start_time(pid: int) -> str:

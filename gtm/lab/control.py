@@ -9,13 +9,13 @@ from typing import Literal
 import msgspec
 
 from gtm.lab.process import LabError, ProcessTable
-from gtm.model.errors import ConfigError, GtmError
+from gtm.model.errors import GtmError
 
 
 class ControlRequest(msgspec.Struct, frozen=True):
     """An action on the processes of one site. An empty `role` selects all of them."""
 
-    action: Literal["start", "stop", "kill"]
+    action: Literal["start", "kill"]
     site: str
     role: str = ""
 
@@ -28,13 +28,14 @@ class _Response(msgspec.Struct, frozen=True):
 class ControlServer:
     """Carries out one request at a time, and finishes it even if the client has gone."""
 
-    def __init__(self, processes: ProcessTable) -> None:
+    def __init__(self, processes: ProcessTable, socket_path: Path) -> None:
+        self.socket_path = socket_path
         self._processes = processes
         self._lock = asyncio.Lock()
         self._server: asyncio.Server | None = None
 
-    async def start(self, socket_path: Path) -> None:
-        self._server = await asyncio.start_unix_server(self._serve, socket_path)
+    async def start(self) -> None:
+        self._server = await asyncio.start_unix_server(self._serve, self.socket_path)
 
     async def close(self) -> None:
         if self._server is not None:
@@ -66,17 +67,13 @@ class ControlServer:
             case "start":
                 for name in names:
                     await processes.restart(name)
-            case "stop":
-                await processes.stop(*names)
             case "kill":
                 await processes.kill(*names, with_descendants=True)
         return names
 
 
 async def send_request(socket_path: str, request: ControlRequest) -> tuple[str, ...]:
-    """Return the names of the processes that the request changed. Raises ConfigError and LabError."""
-    if not socket_path:
-        raise ConfigError(["an older release started this lab; run `gtm lab down` and `gtm lab up`"])
+    """Return the names of the processes that the request changed. Raises LabError."""
     try:
         reader, writer = await asyncio.open_unix_connection(socket_path)
         with closing(writer):

@@ -8,6 +8,7 @@ import shutil
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -22,12 +23,14 @@ from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
 from gtm.lab.context import LabContext, UnexpectedExitRecord, process_start_time, record_exit
+from gtm.lab.control import ControlServer
 from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.kept_logs import copy_logs
 from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
 from gtm.lab.readiness import is_cluster_serving, unsteady_reasons
 from gtm.lab.reaper import LabCleanupProcess, data_dir, start_reaper
+from gtm.lab.recovery import describe_members, override_flags
 from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
@@ -96,6 +99,7 @@ class Lab:
         self._on_progress = on_progress
         self._reaper: LabCleanupProcess | None = None
         self._faults = FaultServer(self)
+        self._control = ControlServer(self.processes, self.paths.data_dir / "control.sock")
 
     async def __aenter__(self) -> Self:
         check_binaries()
@@ -190,10 +194,12 @@ class Lab:
                 )
         await self.start_load()
         await self._faults.start(self.paths.fault_socket)
+        await self._control.start()
         self._write_context()
 
     async def _shut_down(self) -> None:
         """Stop all processes and remove the directories. The reaper does so if this process dies first."""
+        await self._control.close()
         await self._faults.close()
         members = self.names(role="etcd")
         await self.processes.stop(*(name for name in self.processes.specs if name not in members))
@@ -210,7 +216,8 @@ class Lab:
         """Start an etcd member, with its existing data if it has run before."""
         member = {candidate.name: candidate for candidate in self.topology.etcd_members}[name]
         command = etcd_command(self.paths, self.topology, member)
-        await self._launch(name, member.site, "etcd", command)
+        flags = partial(override_flags, self.paths.data_dir / name)
+        await self._launch(name, member.site, "etcd", command, extra_arguments=flags)
 
     async def start_manager(self, name: str) -> None:
         """Start a manager, DNS node or witness."""
@@ -300,6 +307,7 @@ class Lab:
         role: str,
         command: Sequence[str],
         environment: Mapping[str, str] | None = None,
+        extra_arguments: Callable[[], Sequence[str]] = tuple,
     ) -> None:
         log = self.paths.log(process_name)
         group = self.links.unix_group_id(site)
@@ -312,6 +320,7 @@ class Lab:
                 log=log,
                 unix_group_id=group,
                 environment=environment or {},
+                extra_arguments=extra_arguments,
             )
         )
 
@@ -450,6 +459,8 @@ class Lab:
             owner_started=process_start_time(os.getpid()),
             faults=str(self.paths.fault_socket),
             dashboard=self.dashboard_url(self.topology.managers[0]),
+            control=str(self._control.socket_path),
+            etcd=describe_members(self.topology, self.paths.data_dir),
         )
         (self.paths.root / "context.json").write_bytes(msgspec.json.encode(context))
 

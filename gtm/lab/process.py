@@ -38,6 +38,8 @@ class ProcessSpec:
     log: Path
     environment: Mapping[str, str] = field(default_factory=dict)
     unix_group_id: int | None = None
+    extra_arguments: Callable[[], Sequence[str]] = tuple
+    """Returns arguments to append. It is called at every start."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,7 +108,7 @@ class ProcessTable:
             LAB_ID_VARIABLE: self._lab_id,
             NAME_VARIABLE: spec.name,
         }
-        command = spec.command
+        command: Sequence[str] = (*spec.command, *spec.extra_arguments())
         if spec.unix_group_id is not None:
             # subprocess's `group` argument would fork this process, and gRPC doesn't survive that.
             command = ("setpriv", f"--regid={spec.unix_group_id}", "--keep-groups", "--", *command)

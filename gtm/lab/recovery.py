@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lets `gtm takeover` and `gtm rejoin` control the lab's etcd members."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from gtm.lab.context import LabContext, LabMember
 from gtm.lab.control import ControlRequest, send_request
+from gtm.lab.topology import Topology
 from gtm.recovery.host import RecoverySite
 from gtm.recovery.local_member import DirectMember, LocalMember, read_overrides
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
@@ -28,11 +29,23 @@ class _LabMemberHost(LocalMember):
         await send_request(self.control_socket, ControlRequest("start", self.site, "etcd"))
 
 
-def with_overrides(data_dir: Path, command: Sequence[str]) -> list[str]:
-    """Append the flags that a takeover or rejoin has set. etcd uses the last value of a repeated flag."""
+def override_flags(data_dir: Path) -> list[str]:
+    """Return the flags that a takeover or rejoin has set. etcd uses the last value of a repeated flag."""
     overrides = read_overrides(data_dir / _STATE_DIR).items()
-    flags = (f"--{name.removeprefix('ETCD_').lower().replace('_', '-')}={value}" for name, value in overrides)
-    return [*command, *flags]
+    return [f"--{name.removeprefix('ETCD_').lower().replace('_', '-')}={value}" for name, value in overrides]
+
+
+def describe_members(topology: Topology, data_dir: Path) -> tuple[LabMember, ...]:
+    return tuple(
+        LabMember(
+            name=member.name,
+            site=member.site,
+            endpoint=f"{member.address}:{member.client_port}",
+            peer_url=f"https://{member.address}:{member.peer_port}",
+            data_dir=str(data_dir / member.name),
+        )
+        for member in topology.etcd_members
+    )
 
 
 @contextmanager
@@ -55,7 +68,9 @@ def open_site(lab_dir: Path, context: LabContext, site: str) -> Iterator[Recover
         state_dir=Path(member.data_dir) / _STATE_DIR,
         control_socket=context.control,
     )
-    others = [DirectMember(site=other.site, client=client(other)) for other in context.etcd if other != member]
+    others = [
+        DirectMember(site=other.site, client=client(other)) for other in context.etcd if other != member
+    ]
     host.data_dir.mkdir(mode=0o700, exist_ok=True)
     with host.locked():
         yield RecoverySite(host=host, others=others, snapshot_dir=lab_dir / "snapshots")

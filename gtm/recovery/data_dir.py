@@ -2,6 +2,7 @@
 """Prepares the data directory of a stopped etcd member. Never deletes data.
 
 An init container runs it as `python -m gtm.recovery.data_dir commit-log DIR` or `... set-aside DIR LABEL`.
+Its source also runs in the images of older releases, so it imports nothing newer from gtm.
 """
 
 import fcntl
@@ -16,7 +17,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from gtm.recovery.host import RecoveryError
+from gtm.model.errors import GtmError
 
 # Record types and field numbers of etcd's walpb and raftpb, which are the same from 3.4 to 3.6.
 _ENTRY, _STATE = 2, 3
@@ -59,12 +60,12 @@ def commit_log(data_dir: Path) -> None:
     """
     files = log_files(data_dir)
     if not files:
-        raise RecoveryError(f"{data_dir}: holds no etcd data")
+        raise GtmError(f"{data_dir}: holds no etcd data")
     with files[-1].open("r+b") as last_file:
         try:
             fcntl.lockf(last_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            raise RecoveryError(f"{data_dir}: another etcd process uses this directory; stop it") from error
+            raise GtmError(f"{data_dir}: another etcd process uses this directory; stop it") from error
         content = last_file.read()
         end = _read_log(content)
         # A file starts with the current state, but may have no entry yet.
@@ -102,7 +103,7 @@ def _read_log(content: bytes) -> _LogEnd:
         except (DecodeError, KeyError) as error:
             if may_be_torn:
                 break
-            raise RecoveryError(f"etcd's write-ahead log is corrupt at byte {end.offset}") from error
+            raise GtmError(f"etcd's write-ahead log is corrupt at byte {end.offset}") from error
         if may_be_torn and kind != _CRC_RECORD and crc != _crc32c(data, end.crc):
             break
         last_by_type[kind] = data
@@ -169,7 +170,7 @@ def main() -> None:
                 set_aside(Path(directory), label)
             case _:
                 sys.exit("usage: commit-log DIR | set-aside DIR LABEL")
-    except (RecoveryError, OSError) as error:
+    except (GtmError, OSError) as error:
         sys.exit(str(error))
 
 

@@ -119,6 +119,8 @@ class LocalMember(DirectMember, ABC):
             overrides |= _initial_cluster({self.name: self.peer_url}, "new")
             overrides["ETCD_INITIAL_CLUSTER_TOKEN"] = secrets.token_hex(8)
         else:
+            # With its log committed, the member must never meet its old peers again.
+            self._write_overrides(overrides)
             await asyncio.to_thread(commit_log, self.data_dir)
             overrides["ETCD_FORCE_NEW_CLUSTER"] = "true"
         await self._start_with(overrides)
@@ -155,9 +157,12 @@ class LocalMember(DirectMember, ABC):
             set_aside(self.data_dir, f"{now}-{secrets.token_hex(2)}")
 
     async def _start_with(self, overrides: Mapping[str, str]) -> None:
+        self._write_overrides(overrides)
+        await self.start()
+
+    def _write_overrides(self, overrides: Mapping[str, str]) -> None:
         lines = (f"{name}={shlex.quote(value)}\n" for name, value in overrides.items())
         self._write(_OVERRIDES, "".join(lines))
-        await self.start()
 
     def _write(self, name: str, text: str) -> None:
         self.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -131,7 +131,9 @@ async def _ask_cluster(
     return await retry(site, goal, attempt)
 
 
-async def _read_lost_changes(site: RecoverySite, plan: RejoinPlan, report: Callable[[str], None]) -> list[str]:
+async def _read_lost_changes(
+    site: RecoverySite, plan: RejoinPlan, report: Callable[[str], None]
+) -> list[str]:
     host, own = site.host, plan.own
     if not await host.has_data() or (own and (not own.listing.entries or host.peer_url not in own.voters)):
         report(f"{host.site} has no old data, so its lost changes cannot be listed")

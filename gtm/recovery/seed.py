@@ -11,13 +11,13 @@ import msgspec
 
 from gtm.control.writes.transactions import Actor, write_documents
 from gtm.model.errors import ConfigError
-from gtm.store.memory import MemoryStore
 from gtm.model.world import World
 from gtm.recovery.database import read_database
 from gtm.recovery.member_state import MemberClient, has_resources, world_of
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS, CHUNK_BYTES
 from gtm.store.etcd.rbac import bootstrap_etcd
+from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Entry, Listing, Put
 
 _REVISION_BOUND_KEYS = (keys.CONFIRM, keys.NOTIFICATIONS + "head")
@@ -52,7 +52,7 @@ async def read_backup(path: Path) -> Listing:
     for put in (
         *plan.missing_records,
         Put(keys.EPOCH, codec.encode(codec.Epoch(number=epoch, cluster_id=0))),
-        Put(keys.CLOCK, codec.encode(CLOCKRECORD)),
+        Put(keys.CLOCK, codec.encode(backup.plan_time)),
     ):
         await store.commit([], [put])
     listing = await store.list()

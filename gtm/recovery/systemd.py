@@ -45,7 +45,9 @@ def open_site(
         raise ConfigError([f"{settings_file}: {name} is not set" for name in missing])
     if site != settings["ETCD_NAME"]:
         raise ConfigError(
-            [f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run the command at {site}"]
+            [
+                f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run it at {site}"
+            ]
         )
     client_url = settings["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0]
     prefix = settings.get("GTM_ETCD_PREFIX", DEFAULT_PREFIX).rstrip("/") + "/"
@@ -68,7 +70,9 @@ def open_site(
     peers = (peer.partition("=") for peer in settings["ETCD_INITIAL_CLUSTER"].split(","))
     others = [DirectMember(site=name, client=client(url)) for name, _, url in peers if name != site]
     with member.locked():
-        yield RecoverySite(host=member, others=others, snapshot_dir=state_dir, prefix=prefix, probe_timeout_s=5)
+        yield RecoverySite(
+            host=member, others=others, snapshot_dir=state_dir, prefix=prefix, probe_timeout_s=5
+        )
 
 
 async def _systemctl(verb: str) -> None:

@@ -20,7 +20,7 @@ from gtm.files.atomic import replace_file, replacing
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.recovery.host import RecoverySite
+from gtm.recovery.host import RecoverySite, SiteMember
 from gtm.recovery.journal import Journal, read_journal, write_journal
 from gtm.recovery.lost_sites import signs_of_life
 from gtm.recovery.member_state import (
@@ -155,7 +155,9 @@ def require_force(plan: TakeoverPlan, actor: Actor) -> None:
         raise GuardRefused("\n".join([*plan.failed_checks, advice]))
 
 
-async def take_over(site: RecoverySite, plan: TakeoverPlan, actor: Actor, report: Callable[[str], None]) -> None:
+async def take_over(
+    site: RecoverySite, plan: TakeoverPlan, actor: Actor, report: Callable[[str], None]
+) -> None:
     """Make the site's member a serving cluster of one, with the lost sites out of rotation."""
     require_force(plan, actor)
     if plan.stage is not Stage.COMMITTED:
@@ -239,8 +241,8 @@ async def plan_keep(site: RecoverySite) -> TakeoverPlan:
     return TakeoverPlan(stage=stage, decision=decision, own=own, others=others, world=world)
 
 
-async def keep_store(site: RecoverySite, plan: TakeoverPlan, actor: Actor) -> None:
-    """Carry out the result of `plan_keep`. The member keeps running."""
+async def record_takeover(member: SiteMember, plan: TakeoverPlan, actor: Actor) -> None:
+    """Commit a takeover in a store that has a quorum. The member keeps running."""
     if plan.stage is not Stage.COMMITTED:
-        async with open_client(site.host) as client:
+        async with open_client(member) as client:
             await commit_takeover(client.store, plan.decision, actor)

@@ -20,18 +20,27 @@ async def plan_unmanaged(member: SiteMember, lost_sites: Sequence[str], *, keep:
     async with open_client(member) as client:
         voters = await client.voters()
         if len(voters) > 1 and not keep:
-            raise GuardRefused(f"etcd has {len(voters)} members. Run the command without options for the steps")
+            raise GuardRefused(
+                f"etcd has {len(voters)} members. Run the command without options for the steps"
+            )
         listing = await client.store.list(skip_prefixes=keys.HISTORY_PREFIXES)
     world = world_of(listing)
     if world.rivals and not keep:
         raise GuardRefused("another site has taken over too. Pass --keep to choose this site's store")
-    sites = {*(cluster.site for cluster in world.clusters().values()), *(world.target_clusters() - world.clusters().keys())}
+    sites = {
+        *(cluster.site for cluster in world.clusters().values()),
+        *(world.target_clusters() - world.clusters().keys()),
+    }
     sites |= {witness.site for witness in world.witnesses().values()}
     if unknown := sorted({member.site, *lost_sites} - sites):
-        raise ConfigError([f"{name}: there is no such site (known: {', '.join(sorted(sites))})" for name in unknown])
+        raise ConfigError(
+            [f"{name}: there is no such site (known: {', '.join(sorted(sites))})" for name in unknown]
+        )
     if not lost_sites or member.site in lost_sites:
         raise ConfigError(["--lost: name each lost site, and not the surviving site"])
-    decision = Decision(lineage_id=secrets.token_hex(8), site=member.site, lost_sites=tuple(sorted(set(lost_sites))))
+    decision = Decision(
+        lineage_id=secrets.token_hex(8), site=member.site, lost_sites=tuple(sorted(set(lost_sites)))
+    )
     return TakeoverPlan(
         stage=Stage.NEW,
         decision=decision,

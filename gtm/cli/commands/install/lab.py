@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm lab up|demo|status|down`: run a whole fleet on this machine and demonstrate failover."""
+"""`gtm lab up|demo|status|kill|start|down`: run a whole fleet on this machine and demonstrate failover."""
 
 import os
 import signal
@@ -25,12 +25,14 @@ from gtm.cli.output import (
 )
 from gtm.lab.binaries import check_binaries
 from gtm.lab.context import default_lab_dir, read_context, read_exits
+from gtm.lab.control import ControlRequest, send_request
 from gtm.lab.reaper import clean_up_leftovers
 
 app = typer.Typer(no_args_is_help=True)
 DirectoryOption = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="The lab's directory. The default is per user.")
 ]
+_SiteArgument = Annotated[str, typer.Argument(metavar="SITE", help="A site of the lab, such as eu.")]
 _STOP_TIMEOUT_S = 120.0
 
 
@@ -146,6 +148,37 @@ def status(output: OutputOption = Output.TABLE, directory: DirectoryOption = Non
             console.print(f"warning: {record.summary}; see {record.log}", soft_wrap=True)
 
     show({**fields, "unexpected_exits": exits}, output, print_table)
+
+
+@app.command()
+@command
+async def kill(site: _SiteArgument, directory: DirectoryOption = None) -> None:
+    """Kill every process at a site. Its data stays on disk.
+
+    Example: gtm lab kill eu
+    """
+    names = await _control(directory, ControlRequest("kill", site))
+    typer.echo(f"killed {', '.join(names)}" if names else f"nothing is running at {site}")
+
+
+@app.command()
+@command
+async def start(site: _SiteArgument, directory: DirectoryOption = None) -> None:
+    """Start the processes of a site that are not running.
+
+    Example: gtm lab start eu
+    """
+    names = await _control(directory, ControlRequest("start", site))
+    typer.echo(f"started {', '.join(names)}" if names else f"everything is running at {site}")
+
+
+async def _control(directory: Path | None, request: ControlRequest) -> tuple[str, ...]:
+    lab_dir = directory or default_lab_dir()
+    context = read_context(lab_dir)
+    if context is None:
+        fail(EXIT_FAILED, f"{lab_dir}: no lab is running; start one with `gtm lab up`")
+    context.member_at(request.site)
+    return await send_request(context.control, request)
 
 
 @app.command()

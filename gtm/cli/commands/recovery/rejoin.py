@@ -59,4 +59,6 @@ async def _show_force_downs(site: RecoverySite) -> None:
         if override.action is Action.FORCE_DOWN and not override.service
     }
     for name in sorted(forced_down.intersection(clusters_at(world, [site.host.site]))):
-        print_progress(f"{name} stays out of rotation until you run `gtm override clear {name} --cluster-wide`.")
+        print_progress(
+            f"{name} stays out of rotation until you run `gtm override clear {name} --cluster-wide`."
+        )

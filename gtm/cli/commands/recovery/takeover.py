@@ -55,14 +55,17 @@ _Reason = Annotated[str, typer.Option("--reason", help="The reason, for the audi
 _Endpoint = Annotated[
     str,
     typer.Option(
-        "--endpoint", metavar="HOST:PORT", help="Only record the takeover, in an etcd that you have recovered."
+        "--endpoint",
+        metavar="HOST:PORT",
+        help="Only record the takeover, in an etcd that you have recovered.",
     ),
 ]
 _Lost = Annotated[
     list[str] | None, typer.Option("--lost", metavar="SITE", help="With --endpoint, a lost site. Repeatable.")
 ]
 _EtcdCa = Annotated[
-    Path | None, typer.Option("--etcd-ca", metavar="FILE", help="With --endpoint, the CA of etcd's certificate.")
+    Path | None,
+    typer.Option("--etcd-ca", metavar="FILE", help="With --endpoint, the CA of etcd's certificate."),
 ]
 _Prefix = Annotated[str, typer.Option("--prefix", help="With --endpoint, the prefix of gtm's keys.")]
 
@@ -171,12 +174,16 @@ def _describe_member(state: MemberState | None) -> str:
         return "not reached"
     if not state.responds:
         return f"does not respond; its disk has revision {state.listing.revision}"
-    return f"responds {'with' if state.has_quorum else 'without'} a quorum, at revision {state.listing.revision}"
+    return (
+        f"responds {'with' if state.has_quorum else 'without'} a quorum, at revision {state.listing.revision}"
+    )
 
 
 def _show_traffic(world: World, decision: Decision, actor: Actor, console: Console) -> None:
     removed, added = override_changes(world, decision, actor)
-    console.print(f"Forced out of rotation: {', '.join(clusters_at(world, decision.lost_sites)) or 'no cluster'}")
+    console.print(
+        f"Forced out of rotation: {', '.join(clusters_at(world, decision.lost_sites)) or 'no cluster'}"
+    )
     for override_id in removed:
         console.print(f"The earlier takeover's force-down of {world.overrides[override_id].cluster} ends.")
     if not world.profiles and not world.target_clusters():
