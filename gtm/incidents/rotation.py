@@ -68,7 +68,7 @@ def rotation_incidents(
                 continue
             if active_overrides.force_up and fails_health_checks(world, plan, name, cluster):
                 continue  # `gtm.incidents.forced_up` reports it.
-            ledger_entry_keys = [f"{cluster}/{access}" for access in ACCESSES]
+            ledger_entry_keys = _used_paths(world, key, ledger, cluster)
             ledger_entry_keys = [
                 path
                 for path in ledger_entry_keys
@@ -132,6 +132,19 @@ def ramp_up_activity(world: World, previous_incidents: Sequence[Incident]) -> It
             services=tuple(names),
             clusters=(cluster,),
         )
+
+
+def _used_paths(world: World, key: ServiceKey, ledger: ServiceLedger, cluster: str) -> list[str]:
+    """Omit a listener that lacks the service. It left rotation with the endpoints, and will not return."""
+    paths = [f"{cluster}/{access}" for access in ACCESSES]
+    report = world.services[key].get(cluster) if key in world.services else None
+    if report is None:
+        return paths
+    for side, gateways in ((Side.INGRESS, report.served.ingress), (Side.PUBLIC, report.served.public)):
+        absence = ledger.out.get(path := f"{cluster}/{side}")
+        if absence is not None and absence.reason == Reason.NO_ENDPOINTS and not gateways:
+            paths.remove(path)
+    return paths
 
 
 def _services_with_failed_first_check(world: World) -> set[ServiceKey]:
@@ -333,7 +346,9 @@ def _incident(
         next_step = f"To fail back, run `gtm failback {' '.join(services)} --cluster {cluster}`."
     elif incident_kind == "recovering":
         summary = f"{cluster} has recovered for {names}, and is {detail}"
-        effect = "Some or all of its traffic is still served elsewhere."
+        effect = "No other cluster gets that traffic."
+        if any(split.shares(name).keys() - {cluster} for name in services):
+            effect = "Some or all of its traffic is still served elsewhere."
         next_step = f"Wait. `gtm explain {first}` shows when the traffic returns."
     elif incident_kind == "address-failing":
         summary = f"{names}: failing health checks in {cluster}: {detail}"

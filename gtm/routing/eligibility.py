@@ -364,6 +364,24 @@ def failback_blocker(
     return None
 
 
+def is_unused_path(
+    service: ServiceInputs, candidates: CandidateClusters, candidate: RoutingCandidate
+) -> bool:
+    """Return whether a cluster has regained its endpoints on an access path that no cluster serves.
+
+    A loss of all endpoints is recorded on every path, even on the public one of an internal service. No
+    recovery would ever end that record.
+    """
+    absence = service.ledger.out.get(candidate.cluster_access)
+    if absence is None or absence.reason != Reason.NO_ENDPOINTS or candidate.because is None:
+        return False
+    return candidate.because.reason in (Reason.NOT_SERVED, Reason.NO_GATEWAY) and all(
+        other.phase is ClusterRotationPhase.OUT
+        for other in candidates.values()
+        if other.access is candidate.access
+    )
+
+
 def dwell_until(service: ServiceInputs, cluster_access_key: str) -> float | None:
     """Return when an excluded cluster's dwell time ends, or None if none applies."""
     absence = service.ledger.out.get(cluster_access_key)

@@ -26,6 +26,7 @@ from gtm.routing.eligibility import (
     RoutingCandidate,
     cancelled_drain_percent,
     failback_blocker,
+    is_unused_path,
     ramp_percent,
     recovery_ramp,
 )
@@ -165,6 +166,10 @@ def _transition(
             _record_removal(ledger_builder, candidate, key, candidate.because.reason)
         elif candidate.because is not None and candidate.because.reason is Reason.FORBIDDEN:
             _forget_shared_outage(ledger_builder, candidate)
+        elif is_unused_path(ledger_builder.service, candidates, candidate):
+            del ledger_builder.absence_by_cluster_access[key]
+            ledger_builder.recovered_at_by_cluster_access.pop(key, None)
+            ledger_builder.record_change(candidate.cluster, f"{key} has endpoints again, but is not used")
     elif key in ledger_builder.absence_by_cluster_access:
         _record_recovery(
             ledger_builder,
