@@ -211,7 +211,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach etcd; its routing is frozen at the last known state"
-          remedy: "restore access to etcd; traffic is still being served"
+          remedy: "run gtm status, which names any lost site and the next step"
           runbook_url: docs/operations/alerts.md#gtmstoreunreachable
       - alert: GtmStoreFull
         expr: max(gtm_store_nospace) == 1

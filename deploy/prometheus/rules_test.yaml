@@ -501,7 +501,7 @@ tests:
           - exp_labels: {severity: page, instance: m1}
             exp_annotations:
               summary: "m1 cannot reach etcd; its routing is frozen at the last known state"
-              remedy: "restore access to etcd; traffic is still being served"
+              remedy: "run gtm status, which names any lost site and the next step"
               runbook_url: docs/operations/alerts.md#gtmstoreunreachable
   - name: one process of each role dies, and later the others leave service discovery
     interval: 1m
@@ -652,7 +652,7 @@ tests:
           - exp_labels: {severity: page, instance: eu}
             exp_annotations:
               summary: "eu cannot reach etcd; its routing is frozen at the last known state"
-              remedy: "restore access to etcd; traffic is still being served"
+              remedy: "run gtm status, which names any lost site and the next step"
               runbook_url: docs/operations/alerts.md#gtmstoreunreachable
       - eval_time: 6m
         alertname: GtmRecordsWait

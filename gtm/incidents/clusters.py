@@ -4,6 +4,7 @@
 from collections.abc import Iterator
 
 from gtm.incidents.figures import FleetTrafficSplits
+from gtm.incidents.takeover import clusters_forced_down
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split, message_fingerprint, services_in
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import ClusterLedger
@@ -17,10 +18,13 @@ _ASSIGNMENT_TYPE = "Assignment"
 def cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield the incidents of active clusters. A lost cluster has only one."""
     split = FleetTrafficSplits(world, plan)
+    taken_over = clusters_forced_down(world)
     for name, verdict in plan.clusters.items():
         if not verdict.active:
             continue
         ledger = world.cluster_ledgers.get(name, ClusterLedger())
+        if name in taken_over and verdict.liveness is not Liveness.FRESH:
+            continue  # `site-taken-over` covers it
         if verdict.liveness is Liveness.LOST:
             yield _cluster_lost_incident(plan, split, name, verdict)
             continue

@@ -29,6 +29,7 @@ from gtm.incidents.resources import resource_incidents, unknown_cluster_incident
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
+from gtm.incidents.takeover import takeover_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -59,6 +60,7 @@ def compute_incidents(
     blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
     incidents = [
         *etcd_incidents(world, process_facts, plan),
+        *takeover_incidents(world, plan, process_facts),
         *_traffic_incidents(world, plan, process_facts),
         *rollout_incidents(world),
         *unknown_cluster_incidents(world, plan),

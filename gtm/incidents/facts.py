@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.model.incident import Incident
+from gtm.model.lineage import Takeover
 from gtm.model.outage import ClusterChecks, MemberHealth
 from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
@@ -45,6 +46,11 @@ class LocalProcessHealth:
     """Whether any state has been loaded."""
     etcd_shortage: EtcdSpaceAlert | None = None
     etcd_members: Sequence[MemberHealth] = ()
+    etcd_endpoint_count: int = 0
+    """The number of endpoints in the process's settings."""
+    superseded_by: Takeover | None = None
+    """The takeover that replaced the process's store, until the process reaches the new store."""
+    is_on_kubernetes: bool = False
     outage_checks: OutageChecks | None = None
     errors: Sequence[str] = ()
     """The process's failures to load, plan, build or publish."""

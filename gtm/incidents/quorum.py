@@ -16,7 +16,7 @@ _RUNBOOK = "docs/operations/etcd-outage.md"
 
 def member_incidents(facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield an incident for each member that is down while the others have a quorum."""
-    members = facts.etcd_members
+    members = [member for member in facts.etcd_members if not member.is_learner]
     healthy = sum(member.has_leader for member in members)
     if not (facts.is_etcd_connected and healthy):
         return
@@ -76,6 +76,10 @@ def sites_by_cluster(world: World) -> dict[str, str]:
     return {name: declared[name].site if name in declared else name for name in world.cluster_names()}
 
 
+def rejoin_command(site: str, facts: LocalProcessHealth) -> str:
+    return "gtm fleet apply" if facts.is_on_kubernetes else f"gtm rejoin {shlex.quote(site)}"
+
+
 def _name_clusters(world: World, clusters: Sequence[str]) -> str:
     sites = sites_by_cluster(world)
     return ", ".join(
@@ -98,6 +102,12 @@ def _services_routed_to(plan: RoutingPlan, clusters: Collection[str]) -> list[st
 
 def _next_step(world: World, facts: LocalProcessHealth) -> str:
     members, observer = facts.etcd_members, facts.process_name
+    if replacement := facts.superseded_by:
+        witness = world.witnesses().get(observer)
+        advice = f"{replacement.site} has taken over. Restore the connection to its etcd member"
+        if witness and witness.site in replacement.lost_sites:
+            return f"{advice}, then run `{rejoin_command(witness.site, facts)}`."
+        return f"{advice}."
     if not members:
         return f"Restore etcd: see {_RUNBOOK}."
     if any(member.has_leader for member in members):

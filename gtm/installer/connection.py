@@ -39,6 +39,8 @@ _API_PORT = 8080
 _HEAD_START_S = 3.0
 """How long a cluster may take to connect before the next one is tried in parallel."""
 _CONNECT_TIMEOUT_S = 60.0
+_ALTERNATIVE_S = 10.0
+"""How long to look for another manager after a response that etcd is unreachable. The others may be lost."""
 _HANDSHAKE_TIMEOUT_S = 10.0
 
 
@@ -124,7 +126,7 @@ class FleetClient(ApiClient):
         failures: dict[str, str] = {}
         unavailable: StoreUnavailable | None = None
         reused = self._connection
-        while connection := await self._connect(failures):
+        while connection := await self._connect_within(_ALTERNATIVE_S if unavailable else None, failures):
             name = connection.cluster_name
             try:
                 return await send(connection.client)
@@ -150,6 +152,15 @@ class FleetClient(ApiClient):
         if self._connection is connection:
             self._connection = None
             await connection.exit_stack.aclose()
+
+    async def _connect_within(
+        self, timeout_s: float | None, error_by_cluster: dict[str, str]
+    ) -> _ManagerTunnel | None:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._connect(error_by_cluster)
+        except TimeoutError:
+            return None
 
     async def _connect(self, error_by_cluster: dict[str, str]) -> _ManagerTunnel | None:
         """Return the current connection, or open one to a cluster that is not in `error_by_cluster`."""

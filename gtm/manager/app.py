@@ -5,6 +5,7 @@ Adds etcd, identities, xDS and federation to gtm.manager.node, starts and stops 
 saved state until etcd responds.
 """
 
+import os
 import ssl
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
@@ -26,7 +27,7 @@ from gtm.federation.identity.workload_api import WorkloadSource, own_svid_select
 from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
-from gtm.incidents.facts import OutageChecks
+from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.outage import OutageMonitor
 from gtm.manager.outputs.sharding import ManagerShard, live_managers, withheld_assignment_messages
@@ -39,7 +40,6 @@ from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
 from gtm.model.ids import Position
-from gtm.model.outage import MemberHealth
 from gtm.routing.arrays import load_numpy
 from gtm.settings.client_options import etcd_options
 from gtm.store.etcd.compaction import EtcdMaintenance
@@ -123,8 +123,12 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._outage = self._make_outage_monitor()
         registry.register(FleetMetrics(self))
 
-    def etcd_members(self) -> tuple[MemberHealth, ...]:
-        return self._members.members
+    def quorum_facts(self) -> LocalProcessHealth:
+        return LocalProcessHealth(
+            etcd_members=self._members.members,
+            etcd_endpoint_count=len(self._settings.etcd.endpoints),
+            is_on_kubernetes="KUBERNETES_SERVICE_HOST" in os.environ and "GTM_LAB" not in os.environ,
+        )
 
     def outage_checks(self) -> OutageChecks | None:
         return self._outage.checks
@@ -179,7 +183,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         yield Task("outage checks", self._outage.run)
         if self._notifier:
             loops = self._notifier.outage_loops(
-                lambda: self._outage.incidents_to_send(self.incident_tracker.latest, self.etcd_members()),
+                lambda: self._outage.incidents_to_send(self.incident_tracker.latest, self._members.members),
                 self._settings.state_dir,
             )
             yield from (Task(name, run) for name, run in loops)

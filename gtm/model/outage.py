@@ -11,6 +11,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     """The member's name, or its endpoint if no member has supplied the member list."""
     responds: bool
     has_leader: bool
+    is_learner: bool = False
     is_down: bool = False
     """Whether it has been unreachable or without a leader for several probes in a row."""
 

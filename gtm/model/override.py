@@ -7,6 +7,8 @@ import msgspec
 
 from gtm.model.ids import FractionOfOne, PlanTime, ServiceName, Side
 
+TAKEOVER_PREFIX = "takeover-"
+"""Starts the ID of each force-down that a takeover sets."""
 DRILL_PREFIX = "drill-"
 """Prefix of drill IDs and of the overrides that drills set."""
 

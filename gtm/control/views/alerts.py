@@ -20,7 +20,7 @@ from gtm.control.diagnostics.etcd_space import etcd_database_of, etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.local_answers import local_answer_deviations_of
-from gtm.control.views.outage import etcd_members_of, outage_checks_of
+from gtm.control.views.outage import outage_checks_of, quorum_facts_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
@@ -105,14 +105,14 @@ class IncidentTracker:
     def _facts(self, database: Database | None) -> LocalProcessHealth:
         manager = self._manager
         forecaster = forecaster_of(self._manager)
-        return LocalProcessHealth(
+        return replace(
+            quorum_facts_of(manager),
             process_name=manager.name,
             unix_time_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
             is_etcd_connected=manager.connected,
             has_loaded_state=manager.ready,
             etcd_shortage=etcd_shortage(database or etcd_database_of(manager)),
-            etcd_members=etcd_members_of(manager),
             outage_checks=outage_checks_of(manager),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),

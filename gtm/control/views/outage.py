@@ -6,22 +6,21 @@ from typing import Protocol, runtime_checkable
 
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.fleet import ApiJsonObject
-from gtm.incidents.facts import OutageChecks
-from gtm.model.outage import MemberHealth
+from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.routing.explain import ExplanationLine
 
 
 @runtime_checkable
 class _MonitorsOutages(Protocol):
-    def etcd_members(self) -> tuple[MemberHealth, ...]: ...
+    def quorum_facts(self) -> LocalProcessHealth: ...
 
     def outage_checks(self) -> OutageChecks | None: ...
 
 
-def etcd_members_of(manager: object) -> tuple[MemberHealth, ...]:
-    """Return etcd's members, or nothing if the process does not probe them."""
-    return manager.etcd_members() if isinstance(manager, _MonitorsOutages) else ()
+def quorum_facts_of(manager: object) -> LocalProcessHealth:
+    """Return the facts about etcd's members and takeovers, or the defaults if the process has none."""
+    return manager.quorum_facts() if isinstance(manager, _MonitorsOutages) else LocalProcessHealth()
 
 
 def outage_checks_of(manager: Manager) -> OutageChecks | None:

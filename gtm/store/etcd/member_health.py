@@ -8,12 +8,16 @@ from urllib.parse import urlsplit
 
 import grpc
 from etcd3 import etcdrpc
+from google.protobuf.message import Message
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 from gtm.model.errors import StoreUnavailable
 from gtm.model.outage import MemberHealth
 from gtm.store.etcd.channel import EtcdChannelPool, cancelled_from_outside
 from gtm.waiting import until_tick_s
 
+_IS_LEARNER = 5
+"""A field of Member in etcd's rpc.proto that is newer than the generated stubs."""
 _INTERVAL_S = 2.0
 _DOWN_AFTER = 3
 """A member is down after this many failed probes, so that an election raises no alert."""
@@ -23,6 +27,7 @@ _DOWN_AFTER = 3
 class _ListedMember:
     name: str
     endpoints: frozenset[str]
+    is_learner: bool
 
 
 @dataclass(slots=True)
@@ -60,11 +65,13 @@ class MemberMonitor:
             name: 0 if probe.has_leader else min(_DOWN_AFTER, self._failures.get(name, 0) + 1)
             for name, probe in by_name.items()
         }
+        learners = {member.name for member in self._listed.values() if member.is_learner}
         self.members = tuple(
             MemberHealth(
                 name=name,
                 responds=probe.responds,
                 has_leader=probe.has_leader,
+                is_learner=name in learners,
                 is_down=self._failures[name] == _DOWN_AFTER,
             )
             for name, probe in sorted(by_name.items())
@@ -103,10 +110,17 @@ class MemberMonitor:
         probe.member_id = response.header.member_id
         probe.members = {
             member.ID: _ListedMember(
-                member.name or f"{member.ID:x}", frozenset(urlsplit(url).netloc for url in member.clientURLs)
+                member.name or f"{member.ID:x}",
+                frozenset(urlsplit(url).netloc for url in member.clientURLs),
+                _is_learner(member),
             )
             for member in response.members
         }
+
+
+def _is_learner(member: Message) -> bool:
+    unknown = UnknownFieldSet(member)
+    return any(unknown[index].field_number == _IS_LEARNER for index in range(len(unknown)))
 
 
 def _match_members(
