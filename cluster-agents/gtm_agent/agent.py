@@ -12,10 +12,13 @@ from prometheus_client import CollectorRegistry
 
 from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
+from gtm.store.etcd.fenced_store import FencedEtcdStore
+from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.telemetry.process import LoopLag, register_process_metrics
 from gtm.witness.heartbeat_lease import TakenOver
+from gtm.witness.peer_lineages import PeerLineages
 from gtm.witness.registry import WitnessView
 from gtm_agent.admin_server import AdminServer
 from gtm_agent.components import open_leader_election, open_store
@@ -36,8 +39,10 @@ class Agent:
         self._identities = AgentIdentityFiles(settings)
         self._local = AgentLocalComponents(settings, self._identities, registry)
         self._election = open_leader_election(settings, self._local.kubernetes, registry)
+        self._lineages = KnownLineages(settings.state_dir)
+        self._peers = PeerLineages(self._lineages, self._identities.control)
         self._managers = ReconnectingManagerClient(
-            settings.managers, settings.cluster, self._identities.control, registry
+            settings.managers, settings.cluster, self._identities.control, registry, self._lineages
         )
 
     async def run(self) -> None:
@@ -46,7 +51,7 @@ class Agent:
         """
         settings = self._settings
         register_process_metrics(self._registry, "agent", settings.cluster)
-        store = open_store(settings.etcd, self._registry)
+        store = open_store(settings.etcd, self._registry, self._lineages, self._peers)
         admin = AdminServer(settings.api.listen, self._registry, self.ready_conditions, self._is_alive)
         try:
             await admin.start()
@@ -61,9 +66,11 @@ class Agent:
                 await self._local.kubernetes.close()
             await store.close()
 
-    def _tasks(self, store: Store) -> Iterator[Task]:
+    def _tasks(self, store: FencedEtcdStore) -> Iterator[Task]:
         """Yield the background tasks that the leader and a standby both run."""
         etcd_view = WitnessView(self._settings.cluster, store, self._registry)
+        self._peers.get_world = lambda: etcd_view.world
+        yield Task("lineages", partial(self._peers.run, store.survey, peers_per_round=1))
         yield Task("lag", LoopLag(self._registry).run)
         yield from self._local.tasks()
         yield Task("etcd watch", etcd_view.run, is_essential=True)

@@ -13,8 +13,9 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.settings.client_options import etcd_options
 from gtm.settings.sections import EtcdSettings
-from gtm.store.etcd.store import EtcdStore
-from gtm.store.protocol import Store
+from gtm.store.etcd.fenced_store import FencedEtcdStore
+from gtm.store.known_lineages import KnownLineages
+from gtm.witness.peer_lineages import PeerLineages
 from gtm_agent.addresses.gateway import egress_endpoints
 from gtm_agent.health.observer import ServiceDiscoverySource
 from gtm_agent.kubernetes.import_controller import Importer
@@ -24,8 +25,15 @@ from gtm_agent.sources.kubernetes.source import KubernetesSource
 from gtm_agent.sources.static import StaticSource
 
 
-def open_store(settings: EtcdSettings, registry: CollectorRegistry) -> Store:
-    return EtcdStore(etcd_options(settings), registry)
+def open_store(
+    settings: EtcdSettings,
+    registry: CollectorRegistry,
+    lineages: KnownLineages | None = None,
+    peers: PeerLineages | None = None,
+) -> FencedEtcdStore:
+    return FencedEtcdStore(
+        etcd_options(settings), registry, lineages or KnownLineages(), peers.ask if peers else None
+    )
 
 
 def open_kubernetes(settings: AgentSettings) -> KubernetesApi | None:

@@ -30,6 +30,7 @@ from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
 from gtm.incidents.takeover import takeover_incidents
+from gtm.incidents.takeover_conflict import takeover_conflict_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -62,6 +63,7 @@ def compute_incidents(
         *etcd_incidents(world, process_facts, plan),
         *takeover_incidents(world, plan, process_facts),
         *_traffic_incidents(world, plan, process_facts),
+        *takeover_conflict_incidents(world),
         *rollout_incidents(world),
         *unknown_cluster_incidents(world, plan),
         *resource_incidents(process_facts.resource_findings, blocked),

@@ -7,8 +7,9 @@ saved state until etcd responds.
 
 import os
 import ssl
+import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import structlog
@@ -39,17 +40,24 @@ from gtm.manager.settings import BundleEndpointSettings, ManagerSettings, XdsSet
 from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
+from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
+from gtm.model.lineage import Takeover
 from gtm.routing.arrays import load_numpy
 from gtm.settings.client_options import etcd_options
+from gtm.store import keys
 from gtm.store.etcd.compaction import EtcdMaintenance
+from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.etcd.member_health import MemberMonitor
 from gtm.store.etcd.space import Database
-from gtm.store.etcd.store import EtcdStore
+from gtm.store.fold import listed_epoch
+from gtm.store.known_lineages import KnownLineages
 from gtm.store.leader_election import Election
 from gtm.supervision import Task
 from gtm.telemetry.process import register_process_metrics
+from gtm.witness.peer_lineages import LINEAGES_PATH, PeerLineages
 from gtm.witness.settings import witness_timing
+from gtm.xds.assignment.lineage_check import ManagerLineage
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.rate_limiter import AdmissionRate
 from gtm.xds.server.grpc_server import XdsServer
@@ -89,7 +97,11 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._identity = IdentityFiles(settings.identity.dir)
         self._trust_domain = self._identity.load().spiffe_id.trust_domain
         self._access_file = AccessFileWatcher(settings.api.access_file) if settings.api.access_file else None
-        etcd = EtcdStore(etcd_options(settings.etcd), registry)
+        self._lineages = KnownLineages(settings.state_dir)
+        self._peers = PeerLineages(self._lineages, self._identity, lambda: self._follower.world)
+        etcd = self._etcd = FencedEtcdStore(
+            etcd_options(settings.etcd), registry, self._lineages, self._peers.ask
+        )
         retention_s = settings.compaction.retention if settings.xds and settings.compaction.enabled else None
         self._maintenance = EtcdMaintenance(etcd, registry, retention_s=retention_s)
         self._world_file = WorldFile(settings.state_dir)
@@ -114,6 +126,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             assignment_output=self._assignments,
             geography_cache=geography_file,
         )
+        self._follower.change_callbacks.append(self._date_first_state)
+        self._has_read_store = False
         self._saver = WorldSaver(self._world_file, self._follower, registry)
         self._xds = self._make_xds(settings.xds) if settings.xds else None
         self._identity_metrics = IdentityMetrics(registry)
@@ -136,9 +150,21 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def database(self) -> Database | None:
         return self._maintenance.database
 
+    def superseded_by(self) -> Takeover | None:
+        """Return the takeover that replaced this process's store, until the process reaches the new store."""
+        own = self._follower.world.lineage
+        takeovers = (lineage.takeover for lineage in self._lineages.latest if lineage.supersedes(own))
+        return next((takeover for takeover in takeovers if takeover != own.takeover), None)
+
     def faults(self) -> list[str]:
         """Return a message for each current failure to plan, build or publish."""
         errors = super().faults()
+        if self._follower.is_superseded and not self.store.reachable():
+            reason = self._lineages.rejection(self._follower.world.lineage)
+            errors.append(
+                f"the previous etcd is not used, because {reason}. "
+                "No address in etcd.endpoints reaches the new etcd"
+            )
         if self._saver.error:
             errors.append(f"cannot save the state; a restart would load older state: {self._saver.error}")
         if self._assignments:
@@ -178,6 +204,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         """Yield the background tasks."""
         yield from super()._tasks()
         yield Task("saving", self._saver.run)
+        yield Task("lineages", partial(self._peers.run, self._etcd.survey, peers_per_round=8))
         yield Task("etcd maintenance", self._maintenance.run)
         yield Task("etcd members", self._members.run)
         yield Task("outage checks", self._outage.run)
@@ -212,6 +239,25 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             limit_s = self._settings.max_state_age
             _log.error("saved_state_too_old", age_s=round(saved.age_s), limit_s=limit_s)
 
+    def _date_first_state(self) -> None:
+        """Treat a state that was read without a quorum as being as old as its last heartbeat."""
+        if not self._has_read_store and not self.connected:
+            world = self._follower.world
+            written_s = max((beat.wall_time_s for beat in world.heartbeats.values()), default=0.0)
+            if written_s:
+                self._state_current_at_s = time.monotonic() - max(0.0, time.time() - written_s)
+        self._has_read_store = True
+
+    async def _lineage_for_agent(self) -> ManagerLineage:
+        lineage = self.world.lineage
+        position = None
+        if lineage.id and self.connected:
+            with suppress(StoreUnavailable):
+                listing = await self.store.list(keys.EPOCH)
+                if (epoch := listed_epoch(listing)) and epoch.lineage == lineage:
+                    position = Position(epoch.number, listing.revision)
+        return ManagerLineage(followed=lineage, latest=self._lineages.latest, store_position=position)
+
     async def _start_xds(self, stack: AsyncExitStack) -> None:
         if self._xds and self._settings.xds:
             stack.push_async_callback(self._xds.stop)
@@ -232,6 +278,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             self._snapshots,
             cluster_of_spiffe_ids=self._cluster_of,
             live_managers=lambda: live_managers(self.world),
+            get_lineage=self._lineage_for_agent,
             can_serve_cluster=self._can_take_over,
             position_if_ready=self._serving_position,
         )
@@ -280,6 +327,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
 
     def _serving_position(self, snapshot_view: str, agent_position: Position | None) -> Position | None:
         """Return the assignment's store position, or None while it is behind the agent's position."""
+        if self.superseded_by():
+            return None
         position = self._assignments.position(snapshot_view) if self._assignments else None
         if position is not None and (agent_position is None or position >= agent_position):
             return position
@@ -300,6 +349,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             publisher=self._publications,
             federator=self._federation,
         )
+        api.router.add_get(LINEAGES_PATH, self._peers.handle)
         # Token clients have no certificate. An invalid certificate is always rejected.
         context = server_ssl_context(self._identity, require_client_certificate=not settings.takes_tokens)
         await serve_http(stack, api, settings.listen, context, plaintext_address=settings.local_listen)

@@ -7,6 +7,8 @@ listens on a Unix socket in a temporary directory that only the current user can
 """
 
 import asyncio
+import hashlib
+import os
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
@@ -29,10 +31,12 @@ from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
-from gtm.store.etcd.store import EtcdStore
+from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.follower import Follower
+from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
 from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.witness.peer_lineages import PeerLineages
 
 _INITIAL_READ_TIMEOUT_S = 15.0
 """Time limit for the initial read from etcd."""
@@ -121,6 +125,11 @@ class BreakGlassBackend:
     async def wait_for_first_plan(self) -> None:
         """Wait for the first plan. Raises StoreUnavailable if etcd does not respond in time."""
         if not await wait_for_event(self._planned, _INITIAL_READ_TIMEOUT_S):
+            if self._follower.is_superseded:
+                raise StoreUnavailable(
+                    "etcd is unreachable, or a takeover or restore has superseded it; "
+                    "set GTM_ETCD to a current member"
+                )
             raise StoreUnavailable(
                 "etcd is unreachable; check GTM_ETCD and --identity. If a lost site took etcd's quorum "
                 "with it, run `gtm takeover SITE` with the surviving site"
@@ -133,6 +142,8 @@ class BreakGlassBackend:
             group.create_task(self._plan())
 
     def _on_world(self, world: World, _changed_keys: frozenset[str]) -> None:
+        if self._latest_world is None and not self.store.reachable():
+            return  # one member's copy is no basis for a change
         self._latest_world = world
         self._wake.set()
 
@@ -150,6 +161,13 @@ class BreakGlassBackend:
                 listener(cycle)
 
 
+def _fleet_state_dir(identity: IdentityFiles) -> Path:
+    """Return the user's directory for one fleet. Its CA tells it from fleets with the same names."""
+    state_home = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    fleet = hashlib.sha256(identity.bundle_path.read_bytes()).hexdigest()[:16]
+    return Path(state_home) / "gtm" / "break-glass" / fleet
+
+
 class BreakGlassClient(ApiClient):
     """An API client that runs its own in-process API server. `etcd_endpoints` are etcd's, as host:port.
 
@@ -160,7 +178,7 @@ class BreakGlassClient(ApiClient):
 
     def __init__(self, etcd_endpoints: Sequence[str], identity_dir: Path, *, plaintext: bool = False) -> None:
         super().__init__(["etcd"], identity_dir)
-        files = IdentityFiles(identity_dir)
+        files = self._files = IdentityFiles(identity_dir)
         kind, name = files.load().spiffe_id.role() or ("", "")
         if kind != OPERATOR:
             raise ConfigError(
@@ -178,7 +196,9 @@ class BreakGlassClient(ApiClient):
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
-            store = EtcdStore(self._options, CollectorRegistry())
+            lineages = KnownLineages(_fleet_state_dir(self._files))
+            peers = PeerLineages(lineages, self._files)
+            store = FencedEtcdStore(self._options, CollectorRegistry(), lineages, peers.ask)
             stack.push_async_callback(store.close)
             backend = BreakGlassBackend(store)
             backend_task = asyncio.create_task(backend.run())

@@ -16,7 +16,8 @@ from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
-from gtm.store.etcd.store import EtcdStore
+from gtm.store.etcd.fenced_store import FencedEtcdStore
+from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
 
 
@@ -73,7 +74,7 @@ async def open_etcd(
         data = identity_secret.to_data()
         replace_files([(directory / file, data[file], 0o600) for file in (BUNDLE, CHAIN, KEY)])
         tls = TlsFiles(server_ca or directory / BUNDLE, directory / CHAIN, directory / KEY)
-        store = EtcdStore(replace(options, tls=tls), CollectorRegistry())
+        store = FencedEtcdStore(replace(options, tls=tls), CollectorRegistry(), KnownLineages())
         try:
             yield store
         finally:

@@ -4,8 +4,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from gtm.model.ids import Position
 from gtm.model.lineage import Lineage, Takeover, descend_from
+from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch
 from gtm.store.fold import listed_epoch
@@ -64,3 +67,46 @@ def takeover_write(
         cluster_ids=(listing.cluster_id, listed.cluster_id),
     )
     return epoch_write(listing, Epoch(number=number, cluster_id=listing.cluster_id, lineage=lineage))
+
+
+def next_epoch(
+    world: World, listing: Listing, *, history_regressed: bool, is_rejected: bool = False
+) -> Epoch | None:
+    """Return the epoch record that must be written before folding this listing, if any.
+
+    `is_rejected` means that the listed lineage is out of date, as in a restored snapshot.
+    """
+    known_number = world.position.epoch
+    listed = listed_epoch(listing)
+    next_number = world.position.next_epoch
+    if listed is None:
+        return Epoch(number=next_number, cluster_id=listing.cluster_id)
+    bumped = replace(listed, number=max(next_number, listed.number + 1), cluster_id=listing.cluster_id)
+    if listed.cluster_id != listing.cluster_id or is_rejected:
+        return bumped
+    if listed.number > known_number:
+        return None
+    lost_history = (
+        history_regressed
+        or listed.number < known_number
+        or (bool(listed.lineage.id) and listed.lineage.id != world.lineage.id)
+        or world.epoch_cluster_id not in (0, listing.cluster_id)
+        or listing.revision < world.position.revision
+    )
+    return bumped if lost_history else None
+
+
+def with_new_lineage(epoch: Epoch, world: World, followed: Lineage, lineage_id: str) -> Epoch:
+    """Give a new epoch a lineage that supersedes both the listed lineage and this process's lineage."""
+    if epoch.number == 1 and not followed.id:
+        return epoch  # a new store has no ancestors
+    number = max(epoch.number, followed.epoch + 1)
+    lineage = descend_from(
+        (epoch.lineage, followed, world.lineage),
+        lineage_id=lineage_id,
+        epoch=number,
+        takeover=followed.takeover if followed.supersedes(epoch.lineage) else epoch.lineage.takeover,
+        cluster_ids=(epoch.cluster_id, world.epoch_cluster_id or epoch.cluster_id),
+    )
+    rivals = tuple(rival for rival in epoch.rivals if rival.conflicts_with(lineage))
+    return replace(epoch, number=number, lineage=lineage, rivals=rivals)

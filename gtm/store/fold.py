@@ -15,13 +15,14 @@ Pending deletions (`World.held` maps each key to the revision at which it was fo
 - Lost history: if a listing has a newer `epoch` than the state (a wiped or restored store), every missing
   record becomes pending. Heartbeats and signals are the exception, because their absence moves no
   traffic. The hold has the epoch record's revision, so all processes agree on it.
+- Takeover: records that only the superseded store had are deleted at once.
 - A hold ends when its key is written again. The record is deleted when a `confirm` record arrives that was
   written after the hold's revision and whose `at` is not below it. A restored `confirm` has no effect.
 
 A key that is pending deletion has no entry in `revisions`, so a compare-and-swap expects it to be absent.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import DocumentKey
@@ -70,10 +71,14 @@ def fold_listing(world: World, listing: Listing) -> World:
         if lost_history or world.revisions.get(entry.key) != entry.mod_revision:
             builder.put(entry.key, entry.value, entry.mod_revision, entry.create_revision)
     absent = [key for key in world.revisions if key not in entries]
-    if lost_history:
+    if epoch and lost_history:
         epoch_revision = entries[keys.EPOCH].mod_revision
+        is_discarded = _discarded_by_takeover(world, listing, epoch)
         for key in (*absent, *(key for key in world.held if key not in entries)):
-            builder.mark_pending_deletion(key, epoch_revision)
+            if is_discarded(key):
+                builder.remove(key)
+            else:
+                builder.mark_pending_deletion(key, epoch_revision)
     else:
         pending_deletions = _mass_deletion_keys(builder, absent)
         for key in absent:
@@ -114,6 +119,20 @@ def changed_keys(before: World, after: World) -> frozenset[str]:
         if old is not new:
             changed.update(key for key in {*old, *new} if old.get(key) != new.get(key))
     return frozenset(changed)
+
+
+def _discarded_by_takeover(world: World, listing: Listing, epoch: Epoch) -> Callable[[str], bool]:
+    """Return a test of whether a key that a new history lacks is deleted, instead of pending deletion."""
+    takeover = epoch.lineage.takeover
+    if takeover is None or takeover == world.lineage.takeover:
+        return lambda _key: False
+    if not any(entry.key.startswith("config/") for entry in listing.entries):
+        return lambda key: key.startswith("overrides/")  # the store was also wiped
+    if takeover.lacks_reports:
+        return lambda key: key.startswith(("overrides/", "config/"))
+    # A takeover does not confirm a bulk deletion that both stores contain.
+    epoch_revision = world.revisions.get(keys.EPOCH, 0)
+    return lambda key: not epoch_revision < world.held.get(key, 0) <= takeover.fork_revision
 
 
 def _is_outdated(world: World, listing: Listing) -> bool:

@@ -5,14 +5,18 @@ A different etcd cluster ID, or a revision below one already seen, is a regressi
 `epoch` = (highest known number + 1, cluster ID) with compare-and-swap, relists, and folds the difference
 before it notifies its caller. If another process wrote the epoch first, that number is used. While the write
 fails (etcd is down or full, or this user is read-only), the last good state stays in effect.
+
+On a `FencedStore`, each new epoch also gets a lineage, and a start without a quorum reads one member's copy.
 """
 
 import asyncio
+import secrets
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 
 import structlog
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
@@ -22,12 +26,15 @@ from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import UNDO
 from gtm.store.bulk.view import BulkView
 from gtm.store.codec import Epoch
+from gtm.store.epochs import epoch_write, listed_lineage, next_epoch, with_new_lineage
 from gtm.store.fold import changed_keys, fold_batch, fold_listing, listed_epoch
-from gtm.store.known_lineages import KnownLineages
-from gtm.store.protocol import Compare, Entry, Listing, Put, RevisionBatch, Store, StoreKeyChange
+from gtm.store.known_lineages import FencedStore, KnownLineages
+from gtm.store.protocol import Entry, Listing, RevisionBatch, Store, StoreKeyChange
+from gtm.waiting import until_tick_s
 
 OnWorld = Callable[[World, frozenset[str]], None]
 
+_POLL_INTERVAL_S = 1.0
 _QUEUE_SIZE = 1024
 _MAX_BURST = 256
 """Maximum revisions folded into one `on_world` call."""
@@ -52,11 +59,14 @@ class Follower:
         *,
         initial_world: World | None = None,
         registry: CollectorRegistry,
-        lineages: KnownLineages | None = None,
     ) -> None:
         self._store = store
         self._world = initial_world or World()
-        self._lineages = lineages or KnownLineages()
+        self._fenced_store = store if isinstance(store, FencedStore) else None
+        self._lineages = self._fenced_store.lineages if self._fenced_store else KnownLineages()
+        if self._fenced_store:
+            self._lineages.follow(self._world.lineage)
+        self._has_listing = False
         self.change_callbacks: list[Callable[[], None]] = []
         """Called after each change of `world`, before it is planned."""
         self._bulk = BulkView()
@@ -73,8 +83,8 @@ class Follower:
 
     @property
     def connected(self) -> bool:
-        """Whether the store has been listed and the last request to it succeeded."""
-        return self._listed and self._store.reachable()
+        """Whether the store has been listed, is not superseded, and responded to the last request."""
+        return self._listed and self._store.reachable() and not self.is_superseded
 
     @property
     def is_superseded(self) -> bool:
@@ -102,6 +112,57 @@ class Follower:
         Calls `on_world(world, changed_keys)` after every listing, and after every batch that changes a known
         key. Batches that are already queued are combined into one call.
         """
+        async with asyncio.TaskGroup() as group:
+            tasks = []
+            if self._fenced_store:
+                tasks.append(group.create_task(self._start_without_quorum(self._fenced_store, on_world)))
+                tasks.append(group.create_task(self._record_rivals()))
+            await self._follow(on_world)
+            for task in tasks:
+                task.cancel()
+
+    async def _start_without_quorum(self, store: FencedStore, on_world: OnWorld) -> None:
+        """Until the store can be listed, try to serve a member's copy, or the saved state if it is newer."""
+        while not self._has_listing:
+            await asyncio.sleep(_POLL_INTERVAL_S)
+            if self._store.reachable():
+                continue
+            try:
+                listing = await store.list_without_quorum(skip_prefixes=_SKIPPED_PREFIXES)
+            except StoreUnavailable:
+                continue
+            before = world = self._world
+            if next_epoch(before, listing, history_regressed=False) is None:
+                fold = partial(fold_listing, before, BulkView().filter_listing(listing))
+                world = await _fold_without_blocking(fold, listing.entries)
+            if world.position.epoch and not self._has_listing and not self._store.reachable():
+                self._world = world
+                _log.warning("serving_without_quorum", position=str(world.position))
+                self._notify(on_world, changed_keys(before, world))
+                return
+
+    async def _record_rivals(self) -> None:
+        """Write conflicting takeovers to the store, where incidents and `gtm takeover --keep` read them."""
+        while True:
+            await asyncio.sleep(until_tick_s(_POLL_INTERVAL_S))
+            world = self._world
+            self._lineages.learn(world.rivals)
+            rivals = self._lineages.rivals_of(world.lineage)
+            if rivals == world.rivals or not self.connected:
+                continue
+            with suppress(StaleWrite, StoreUnavailable):
+                listing = await self._store.list(keys.EPOCH)
+                epoch = listed_epoch(listing)
+                if epoch and (epoch.lineage, epoch.rivals) == (world.lineage, world.rivals):
+                    write = epoch_write(listing, replace(epoch, rivals=rivals))
+                    await self._store.commit(write.compares, write.operations)
+
+    def _notify(self, on_world: OnWorld, changed: frozenset[str]) -> None:
+        on_world(self._world, changed)
+        for callback in self.change_callbacks:
+            callback()
+
+    async def _follow(self, on_world: OnWorld) -> None:
         queue: asyncio.Queue[Listing | RevisionBatch | None] = asyncio.Queue(_QUEUE_SIZE)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._enqueue_updates(queue))
@@ -117,9 +178,7 @@ class Follower:
                     changed |= next_changed
                     should_notify = should_notify or next_should_notify
                 if should_notify:
-                    on_world(self._world, changed)
-                    for callback in self.change_callbacks:
-                        callback()
+                    self._notify(on_world, changed)
 
     async def _enqueue_updates(self, queue: "asyncio.Queue[Listing | RevisionBatch | None]") -> None:
         async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:
@@ -132,14 +191,22 @@ class Follower:
         before = self._world
         if isinstance(item, Listing):
             is_regression_handled, self._await_listing = self._await_listing, False
+            self._has_listing = True
             self._metrics.relists.inc()
+            if (
+                self._listed
+                and before.lineage.id
+                and not item.history_regressed
+                and item.revision < before.position.revision
+            ):
+                item = await self._list()  # the listing after a new epoch may have overtaken this one
             await self._reconcile(
                 item, history_regressed=item.history_regressed and not is_regression_handled
             )
             self._listed = True
             self._log_changes(before)
             return changed_keys(before, self._world), True
-        if self._await_listing:
+        if self._await_listing or self.is_superseded:
             return frozenset(), False  # a batch from the lost history
         item = self._bulk.filter_batch(item)
         fold = partial(
@@ -170,11 +237,10 @@ class Follower:
         backoff = Backoff()
         cluster_id = listing.cluster_id
         revision = listing.revision
-        while (epoch := _next_epoch(self._world, listing, history_regressed=history_regressed)) is not None:
-            entry = next((entry for entry in listing.entries if entry.key == keys.EPOCH), None)
-            compare = Compare(keys.EPOCH, entry.mod_revision if entry else 0)
+        while (epoch := self._next_epoch(listing, history_regressed=history_regressed)) is not None:
+            write = epoch_write(listing, epoch)
             try:
-                await self._store.commit([compare], [Put(keys.EPOCH, codec.encode(epoch))])
+                await self._store.commit(write.compares, write.operations)
             except StaleWrite:
                 pass
             except StoreUnavailable as error:
@@ -186,6 +252,8 @@ class Follower:
         before = self._world
         listing = self._bulk.filter_listing(listing)
         self._world = await _fold_without_blocking(partial(fold_listing, before, listing), listing.entries)
+        if self._fenced_store:
+            self._lineages.follow(self._world.lineage)
         if 0 < before.position.epoch < self._world.position.epoch:
             self._metrics.regressions.inc()
             _log.error(
@@ -194,6 +262,14 @@ class Follower:
                 after=str(self._world.position),
                 held=len(self._world.held),
             )
+
+    def _next_epoch(self, listing: Listing, *, history_regressed: bool) -> Epoch | None:
+        """A fenced store accepts the write for a rejected lineage only if that store is a restore."""
+        is_rejected = bool(self._lineages.rejection(listed_lineage(listing)))
+        epoch = next_epoch(self._world, listing, history_regressed=history_regressed, is_rejected=is_rejected)
+        if epoch is None or self._fenced_store is None:
+            return epoch
+        return with_new_lineage(epoch, self._world, self._lineages.followed, secrets.token_hex(8))
 
     async def _list(self) -> Listing:
         backoff = Backoff()
@@ -227,27 +303,6 @@ async def _fold_without_blocking(
     if len(items) > _INLINE_KEYS or sum(len(item.value or b"") for item in items) > _INLINE_BYTES:
         return await asyncio.to_thread(build_world)
     return build_world()
-
-
-def _next_epoch(world: World, listing: Listing, *, history_regressed: bool) -> Epoch | None:
-    """Return the epoch record that must be written before folding this listing, if any."""
-    known_number = world.position.epoch
-    listed = listed_epoch(listing)
-    next_number = world.position.next_epoch
-    if listed is None:
-        return Epoch(number=next_number, cluster_id=listing.cluster_id)
-    bumped = Epoch(number=max(next_number, listed.number + 1), cluster_id=listing.cluster_id)
-    if listed.cluster_id != listing.cluster_id:
-        return bumped
-    if listed.number > known_number:
-        return None
-    lost_history = (
-        history_regressed
-        or listed.number < known_number
-        or world.epoch_cluster_id not in (0, listing.cluster_id)
-        or listing.revision < world.position.revision
-    )
-    return bumped if lost_history else None
 
 
 class _Metrics:

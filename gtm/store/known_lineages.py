@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Remembers the lineages that a process has heard of, across restarts. IO."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Protocol, runtime_checkable
 
 import msgspec
 import structlog
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 
 from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.lineage import Lineage, latest_lineages
+from gtm.store.protocol import Listing
 
 _log = structlog.get_logger()
 
@@ -103,3 +105,14 @@ class KnownLineages:
             _log.error("lineage_not_saved", path=str(self._path), reason=str(error))
         else:
             self._saved = self._state
+
+
+@runtime_checkable
+class FencedStore(Protocol):
+    """The additions of a Store that avoids superseded members (gtm.store.etcd.fenced_store)."""
+
+    lineages: KnownLineages
+
+    async def list_without_quorum(self, prefix: str = "", *, skip_prefixes: Sequence[str] = ()) -> Listing:
+        """Return one member's copy, which may be out of date. Raises StoreUnavailable."""
+        ...

@@ -43,6 +43,8 @@ class Listing:
     revision: int
     cluster_id: int
     history_regressed: bool = False
+    follows_takeover: bool = False
+    """Whether a takeover has superseded the previous listing of this stream."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,7 +109,7 @@ class WitnessView:
                     and update.revision >= revision
                 )
                 cluster_id = update.cluster_id
-                self._apply_listing(prefix, update, remove_absent=same_history)
+                self._apply_listing(prefix, update, remove_absent=same_history or update.follows_takeover)
                 if prefix == _CLUSTERS:
                     self.listed.set()
                 elif prefix == target_votes_prefix(self._name):

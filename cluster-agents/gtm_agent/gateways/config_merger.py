@@ -17,6 +17,7 @@ from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position, ServiceKey
+from gtm.store.known_lineages import KnownLineages
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.gateway.localize import (
     GatewayTlsKeyPairs,
@@ -300,7 +301,9 @@ class ReconnectingManagerClient:
         cluster: str,
         control_identity: IdentityFiles,
         registry: CollectorRegistry,
+        lineages: KnownLineages | None = None,
     ) -> None:
+        self._lineages = lineages
         self._managers = manager_addresses
         self._cluster = cluster
         self._identity = control_identity
@@ -341,6 +344,7 @@ class ReconnectingManagerClient:
                 self._cluster,
                 self._metrics.registry,
                 initial_assignment=latest,
+                lineages=self._lineages,
             )
             async with asyncio.TaskGroup() as group:
                 stream_task = group.create_task(client.run(receive, current_position))

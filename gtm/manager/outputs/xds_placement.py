@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tells agents which managers they belong to, and prepares for an agent that is about to move here. IO."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 import grpc
@@ -11,6 +11,7 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.health.write_order import rank_by_affinity
 from gtm.manager.outputs.xds import assignment_view_name
 from gtm.model.ids import Position
+from gtm.xds.assignment.lineage_check import LINEAGE, ManagerLineage
 from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, AgentPlacement
 from gtm.xds.server.snapshot_cache import SnapshotCache
 
@@ -34,7 +35,9 @@ class PlacementService:
         live_managers: Callable[[], frozenset[str]],
         can_serve_cluster: Callable[[str], bool],
         position_if_ready: Callable[[str, Position | None], Position | None],
+        get_lineage: Callable[[], Awaitable[ManagerLineage]] | None = None,
     ) -> None:
+        self._get_lineage = get_lineage
         self._name = manager_name
         self._snapshots = snapshots
         self._cluster_of = cluster_of_spiffe_ids
@@ -44,12 +47,19 @@ class PlacementService:
 
     def register(self, server: grpc.aio.Server) -> None:
         methods = {LOCATE: self._locate, PREPARE: self._prepare}
+        if self._get_lineage:
+            methods[LINEAGE] = self._lineage
         handlers = {name: grpc.unary_unary_rpc_method_handler(method) for name, method in methods.items()}
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
 
     async def _locate(self, _request: bytes, context: _Context) -> bytes:
         ranking = rank_by_affinity(self._live_managers(), await self._peer_cluster(context))
         return msgspec.json.encode(AgentPlacement(manager=self._name, ranking=ranking))
+
+    async def _lineage(self, _request: bytes, context: _Context) -> bytes:
+        await self._peer_cluster(context)
+        assert self._get_lineage is not None
+        return msgspec.json.encode(await self._get_lineage())
 
     async def _prepare(self, encoded_position: bytes, context: _Context) -> bytes:
         """Wait until the agent can be served, or until its deadline cancels the call."""

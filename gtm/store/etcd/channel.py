@@ -422,14 +422,17 @@ class EtcdChannelPool:
         base = (("hasleader", "true"),)
         return (*base, ("token", self._token)) if self._token else base
 
-    async def _authenticate(self) -> None:
+    def _login_request(self) -> object:
         password_file = self.options.password_file
         try:
             password = password_file.read_text().rstrip("\n") if password_file else ""
         except OSError as error:
             text = f"etcd: password file {password_file}: {error.strerror}"
             raise _AttemptFailed(EtcdErrorClass.REFUSED, text) from error
-        message = etcdrpc.AuthenticateRequest(name=self.options.username, password=password)
+        return etcdrpc.AuthenticateRequest(name=self.options.username, password=password)
+
+    async def _authenticate(self) -> None:
+        message = self._login_request()
         try:
             response = await self._attempt("Authenticate", message, self.options.request_timeout_s)
         except _AttemptFailed as error:

@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from urllib.parse import urlsplit
 
 import structlog
@@ -17,6 +18,7 @@ from etcd3.etcdrpc.kv_pb2 import KeyValue
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.model.lineage import Lineage
 from gtm.retry import Backoff
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig, TlsFiles
 from gtm.store.etcd.error_codes import Compacted, LeaseGone, OutcomeUnknown
@@ -51,7 +53,7 @@ class EtcdStore:
 
     def __init__(self, options: EtcdClientConfig, registry: CollectorRegistry) -> None:
         self._prefix = options.prefix if options.prefix.endswith("/") else f"{options.prefix}/"
-        self._pool = EtcdChannelPool(options, registry)
+        self._pool = self._open_pool(options, registry)
         self._history = self._pool.history
         self._closed = asyncio.Event()
 
@@ -79,15 +81,20 @@ class EtcdStore:
         if not ranges:
             header = await self._read_header()
             return Listing((), header.revision, header.cluster_id)
+        regressed = False
         while True:
+            lineage = self._lineage()
             try:
                 pages = await read_pages(
                     self._pool, ranges, max_total_keys=limit, reverse=limit_from_end, keys_only=keys_only
                 )
             except Compacted:
                 continue  # compacted between two pages; restart at a later revision
+            regressed |= pages.history_regressed
+            if lineage != self._lineage():
+                continue  # the pages may come from two stores
             entries = tuple(self._entry(kv) for kv in (reversed(pages.kvs) if limit_from_end else pages.kvs))
-            return Listing(entries, pages.header.revision, pages.header.cluster_id, pages.history_regressed)
+            return Listing(entries, pages.header.revision, pages.header.cluster_id, regressed)
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
@@ -95,6 +102,7 @@ class EtcdStore:
         last_revision = after_revision
         history_number = self._history.position.history_number
         regressed = False
+        lineage = self._lineage()
         backoff = Backoff()
         timeouts = Backoff(self._pool.options.request_timeout_s, _MAX_WATCH_TIMEOUT_S, jitter_fraction=0)
         timeout_s = timeouts.next_s()
@@ -109,15 +117,19 @@ class EtcdStore:
                     ):
                         last_revision = None
                         regressed = True
-                if last_revision is None:
+                if last_revision is None or lineage != self._lineage():
                     listing = await self.list(prefix, skip_prefixes=skip_prefixes)
                     regressed |= listing.history_regressed
                     history_number = self._history.position.history_number
                     last_revision = listing.revision
-                    yield replace(listing, history_regressed=regressed)
+                    follows_takeover = lineage.takeover != self._lineage().takeover
+                    lineage = self._lineage()
+                    yield replace(listing, history_regressed=regressed, follows_takeover=follows_takeover)
                     regressed = False
                 key, end = self._range(prefix)
-                batches = watch(self._pool, key, end, last_revision + 1, len(self._prefix), timeout_s)
+                endpoint_index = self._pool.preferred_index("watch")
+                verify = partial(self._verify_watch, lineage)
+                batches = watch(self._pool, key, end, last_revision + 1, len(self._prefix), timeout_s, verify)
                 async with aclosing(batches):
                     async for batch in batches:
                         last_revision = batch.revision
@@ -200,6 +212,16 @@ class EtcdStore:
     async def close(self) -> None:
         self._closed.set()
         await self._pool.close()
+
+    def _open_pool(self, options: EtcdClientConfig, registry: CollectorRegistry) -> EtcdChannelPool:
+        return EtcdChannelPool(options, registry)
+
+    def _lineage(self) -> Lineage:
+        """Return the lineage of the last response. Only FencedEtcdStore tells lineages apart."""
+        return Lineage()
+
+    async def _verify_watch(self, listed: Lineage, index: int, header: etcdrpc.ResponseHeader | None) -> None:
+        """Let a subclass end a watch whose member does not have the listed lineage."""
 
     async def _read_header(self) -> EtcdResponseHeader:
         """Return the response header of one cheap linearizable read."""

@@ -48,17 +48,20 @@ async def watch(
     start_revision: int,
     strip_prefix_length: int,
     response_timeout_s: float = ATTEMPT_TIMEOUT_S,
+    verify_member: Callable[[int, etcdrpc.ResponseHeader | None], Awaitable[None]] | None = None,
 ) -> AsyncGenerator[RevisionBatch, None]:
     """Yield a batch per revision from `start_revision` on, with `strip_prefix_length` characters removed
     from the front of keys.
 
     A healthy member gets `response_timeout_s` to send a response that is due. Raises Compacted if
     `start_revision` was compacted, WatchBroken if the stream ends or goes silent, and StoreUnavailable if it
-    cannot connect.
+    cannot connect. `verify_member` can raise to reject the endpoint, or a response by its header.
     """
     index = pool.preferred_index("watch")
     channel = pool.get_channel("watch", index)
     await channel.connect(ATTEMPT_TIMEOUT_S)
+    if verify_member:
+        await verify_member(index, None)
     stream = _EtcdWatchStream(channel, await pool.metadata())
     try:
         await stream.send(
@@ -74,6 +77,8 @@ async def watch(
         async for response in _read_responses(
             stream, partial(pool.wait_for_response, index), max(response_timeout_s, ATTEMPT_TIMEOUT_S)
         ):
+            if verify_member:
+                await verify_member(index, response.header)
             pool.record_reachability(is_reachable=True)
             if response.canceled:
                 _raise_for_cancellation(pool, response)

@@ -24,7 +24,9 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position, UnixTime
 from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.store.known_lineages import KnownLineages
+from gtm.waiting import cancel_and_wait, until_tick_s
+from gtm.xds.assignment.lineage_check import LineageCheck
 from gtm.xds.assignment.placement import CHECK_INTERVAL_S, ManagerConnection, Rebalancer
 from gtm.xds.assignment.receiver import PartialAssignment
 from gtm.xds.protocol.messages import JOINED_FEATURE, POSITION_KEY, PUSH_FEATURE, SERVING_KEY
@@ -37,6 +39,7 @@ BACKOFF_LAST_S = 15.0
 FIRST_ACCEPT_TIMEOUT_S = 2.0
 """The initial wait for a manager to start serving. It is short because another manager may be ready."""
 
+_LINEAGE_INTERVAL_S = 1.0
 _OPTIONS = (
     ("grpc.max_receive_message_length", -1),
     ("grpc.keepalive_time_ms", 10_000),
@@ -60,7 +63,7 @@ _BACKOFF_ENDINGS = frozenset({"stale", "torn"})
 
 
 class _Stale(GtmError):
-    """A manager sent an assignment that is older than the current one."""
+    """A manager sent an assignment that is older than the current one, or from a superseded store."""
 
 
 class _DigestMismatch(GtmError):
@@ -84,7 +87,7 @@ class AssignmentClient:
     is read from disk, so that the manager sends only differences. A lagging manager keeps the stream waiting,
     and the client then tries the next one. That timeout grows each round, up to `max_accept_timeout_s`. While
     it is served, the client checks at least every `rebalance_interval_s` whether it belongs to another
-    manager.
+    manager. With `lineages`, it rejects managers whose store is superseded.
     """
 
     def __init__(
@@ -98,6 +101,7 @@ class AssignmentClient:
         initial_assignment: XdsSnapshot | None = None,
         max_accept_timeout_s: float = 30.0,
         rebalance_interval_s: float = CHECK_INTERVAL_S,
+        lineages: KnownLineages | None = None,
     ) -> None:
         if not manager_addresses:
             raise ValueError("an assignment client needs at least one manager to connect to")
@@ -105,6 +109,7 @@ class AssignmentClient:
         self._manager_addresses = rng.sample(list(manager_addresses), len(manager_addresses))
         self._open_channel = partial(_channel, credentials=credentials, tls_server_name=tls_server_name)
         self._rebalancer = Rebalancer(self._manager_addresses, self._open_channel, rebalance_interval_s)
+        self._lineages = lineages
         self._node_id = node_id
         self._assignment = initial_assignment
         # Both grow once per round of the targets, so that one dead manager does not delay the next.
@@ -198,12 +203,19 @@ class AssignmentClient:
         stream_accept_timeout_s: float,
     ) -> ManagerConnection | None:
         """Follow one stream and close its connection. Return a better one, or None if the stream ended."""
+        check = LineageCheck(self._lineages, get_min_position)
         follow_task = asyncio.create_task(
-            self._follow(connection, on_assignment, get_min_position, stream_accept_timeout_s)
+            self._follow(connection, on_assignment, check, stream_accept_timeout_s)
         )
         search_task = asyncio.create_task(self._rebalancer.find_better(connection, get_min_position))
         try:
-            await asyncio.wait((follow_task, search_task), return_when=asyncio.FIRST_COMPLETED)
+            while not (follow_task.done() or search_task.done()):
+                _require_accepted(check)
+                await asyncio.wait(
+                    (follow_task, search_task),
+                    timeout=until_tick_s(_LINEAGE_INTERVAL_S),
+                    return_when=asyncio.FIRST_COMPLETED,
+                )
         finally:
             await cancel_and_wait(follow_task, search_task)
             await connection.channel.close()
@@ -223,15 +235,19 @@ class AssignmentClient:
         self,
         connection: ManagerConnection,
         on_assignment: Callable[[XdsSnapshot], None],
-        get_min_position: Callable[[], Position | None],
+        check: LineageCheck,
         stream_accept_timeout_s: float,
     ) -> None:
+        async with asyncio.timeout(stream_accept_timeout_s):
+            await check.ask(connection.channel)
+        _require_accepted(check)
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(connection.channel).DeltaAggregatedResources()
         ack_write: asyncio.Future[None] | None = None
         try:
-            accumulated = PartialAssignment.of(self._assignment)
+            # Equal content is not sent again, which would leave the other store's position in effect.
+            accumulated = PartialAssignment.of(None if check.is_changing_store else self._assignment)
             async with asyncio.timeout(stream_accept_timeout_s):
-                await self._subscribe(call, accumulated, get_min_position())
+                await self._subscribe(call, accumulated, check.min_position())
                 metadata = dict(await call.initial_metadata())
             if SERVING_KEY not in metadata:
                 raise await _rpc_error(call)
@@ -241,9 +257,7 @@ class AssignmentClient:
                 accumulated = _apply_response(accumulated, response)
                 rejection = None
                 if response.type_url == ASSIGNMENT and response.resources:
-                    rejection = self._deliver_assignment(
-                        accumulated, manager_position, on_assignment, get_min_position()
-                    )
+                    rejection = self._deliver_assignment(accumulated, manager_position, on_assignment, check)
                 if not response.nonce and rejection is None:
                     continue
                 # Keep reading while the ACK is written, so that ACKs do not delay the assignment.
@@ -282,7 +296,7 @@ class AssignmentClient:
         partial_assignment: PartialAssignment,
         manager_position_at_connect: Position,
         on_assignment: Callable[[XdsSnapshot], None],
-        min_position: Position | None,
+        check: LineageCheck,
     ) -> GtmError | None:
         """Deliver a complete assignment. Return the error if `on_assignment` rejects it.
 
@@ -294,6 +308,8 @@ class AssignmentClient:
             self._assignment_results.labels("torn").inc()
             raise _DigestMismatch("the received resources do not match the marker's digest")
         snapshot = replace(assignment, position=max(assignment.position, manager_position_at_connect))
+        _require_accepted(check, snapshot.position)
+        min_position = check.min_position()
         if min_position is not None and snapshot.position < min_position:
             self._assignment_results.labels("stale").inc()
             raise _Stale(
@@ -318,6 +334,11 @@ class AssignmentClient:
             self._connected_gauge.set(int(connected))
             if connected:
                 _log.info("manager serves", target=manager_address)
+
+
+def _require_accepted(check: LineageCheck, position: Position | None = None) -> None:
+    if reason := check.rejection(position):
+        raise _Stale(f"the manager is rejected, because {reason}")
 
 
 def _channel(manager_address: str, credentials: Credentials, tls_server_name: str) -> Any:
