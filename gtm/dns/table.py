@@ -176,6 +176,7 @@ def _build_zone_tables(
             cname_services=frozenset(cnames.services_depended_on),
             external_names=frozenset(cnames.external_names),
             unresolved_targets=cnames.unresolved_targets,
+            unresolved_aliases=frozenset(aliases.unresolved_names),
         )
         compiled_steering = replace(compiled_steering, layout=layout)
     return {key: _sort_nodes(table) for key, table in tables.items()}, compiled_steering, findings

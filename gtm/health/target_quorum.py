@@ -253,7 +253,7 @@ class ServiceVotes:
                 voting_site_count=len(witness_results),
             )
             yield msgspec.structs.replace(
-                unresolved, is_health_provisional=bool(self.voters.site_by_witness) and not witness_results
+                unresolved, is_health_provisional=not witness_results and self._awaits_lookup(key)
             )
         passing = {
             address for results in witness_results for address, result in results.items() if result.healthy
@@ -272,6 +272,15 @@ class ServiceVotes:
                 yield self._with_voted_health(
                     DnsDestination(target_key=key, address_or_cname=address, has_health_check=checked)
                 )
+
+    def _awaits_lookup(self, target_key: str) -> bool:
+        """Return whether a witness is running, and none has failed to resolve or check the target."""
+        voters = self.voters.voting_witnesses
+        return bool(voters) and not any(
+            target_key in (vote.errors or ())
+            for name, vote in self.votes_by_witness.items()
+            if name in voters
+        )
 
     def _results(self, target_key: str, witnesses: Collection[str]) -> list[Mapping[str, AddressVote]]:
         witness_results = (

@@ -121,6 +121,13 @@ class SubsetSplit(msgspec.Struct, frozen=True, kw_only=True):
     """The new subset's percentage, by calling cluster. A cluster that reaches neither subset is omitted."""
 
 
+class HostResolutionState(StrEnum):
+    """Why a host name has no addresses: its first lookup has not ended, or has failed."""
+
+    PENDING = "pending"
+    FAILED = "failed"
+
+
 class ServiceCluster(msgspec.Struct, frozen=True, kw_only=True):
     """One cluster's endpoints and gateways for a service."""
 
@@ -144,6 +151,8 @@ class ServiceCluster(msgspec.Struct, frozen=True, kw_only=True):
     """True if `failed_addresses` are healthy but drained. For IPv4, they then remain the last resort."""
     weights: dict[AddressOrCname, float] | msgspec.UnsetType = msgspec.UNSET
     """The positive weight of each address and CNAME, if the targets have weights. DNS then returns one."""
+    resolution: HostResolutionState | msgspec.UnsetType = msgspec.UNSET
+    """Set if no target is healthy and the addresses of a host name are unknown."""
 
     @property
     def has_targets(self) -> bool:
@@ -184,6 +193,19 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     def client_routes(self) -> list[Route]:
         """Return the routes of client localities, which sort before those of clusters."""
         return list(takewhile(lambda route: route.source.kind == SourceKind.CLIENTS, self.routes))
+
+    def resolution_of(self, route: Route) -> HostResolutionState | None:
+        """Return why the right answer for a route's clients is unknown, or None if it is known.
+
+        After a failed lookup, any cluster that is in rotation takes over.
+        """
+        names = [entry.cluster for entry in route.excluded if entry.because.reason in _NO_USABLE_TARGET]
+        states = {
+            self.clusters[name].resolution for name in (*names, *route.weights) if name in self.clusters
+        }
+        if HostResolutionState.PENDING in states:
+            return HostResolutionState.PENDING
+        return HostResolutionState.FAILED if route.outcome and HostResolutionState.FAILED in states else None
 
     def route(self, source: Source) -> Route | None:
         """Return the route of one source, or None if the source is unknown."""
@@ -239,6 +261,7 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _source = attrgetter("source")
+_NO_USABLE_TARGET = (Reason.UNRESOLVED, Reason.NO_HEALTHY)
 
 
 def _hash(body: object) -> str:

@@ -131,3 +131,5 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     targets: dict[TargetKey, dict[IpAddressOrUnresolved, AddressVote]] = {}
+    errors: tuple[TargetKey, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The host name targets that have no result because the witness cannot resolve or check them."""

@@ -11,7 +11,7 @@ from gtm.health.fleet import gateways_with_listener
 from gtm.health.rotation_status import usable_gateways
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
-from gtm.model.plan import Route, ServiceCluster, SourceKind
+from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind
 from gtm.routing.inputs.service import EndpointCounts, ServiceInputs
 
 
@@ -43,7 +43,19 @@ def service_cluster(service: ServiceInputs, cluster_name: str) -> ServiceCluster
         addresses=destinations.answers(want_cnames=False),
         failed_addresses=destinations.failed_family() or msgspec.UNSET,
         failed_family_is_drained=destinations.failed_family_is_drained or msgspec.UNSET,
+        resolution=_resolution(service, destinations) or msgspec.UNSET,
     )
+
+
+def _resolution(service: ServiceInputs, targets: ClusterDestinations) -> HostResolutionState | None:
+    """A name that does not exist is a failed target. Only failing open still needs its addresses."""
+    unresolved = [] if targets.healthy else [target for target in targets.all if not target.address_or_cname]
+    if any(target.is_health_provisional for target in unresolved):
+        return HostResolutionState.PENDING
+    fails_open = service.spec.routing.all_down == "failOpen"
+    if any(fails_open or not target.voting_site_count for target in unresolved):
+        return HostResolutionState.FAILED
+    return None
 
 
 def unreachable_last_resorts(

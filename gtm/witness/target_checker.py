@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
 
+import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
@@ -23,6 +24,7 @@ from gtm.checks.target import CheckTarget
 from gtm.health.target_checks import WantedCheck, wanted_checks
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
 from gtm.model.world import World
 
@@ -105,8 +107,16 @@ class TargetChecker:
             if service not in self._results:
                 self._votes.pop(service, None)
                 continue
+            errors = tuple(
+                key
+                for key, results in self._results[service].items()
+                if not results
+                and (service, key) in self._errors
+                and not is_address(address_in_target_key(key))
+            )
             vote = TargetVotes(
-                targets={key: results for key, results in self._results[service].items() if results}
+                targets={key: results for key, results in self._results[service].items() if results},
+                errors=errors or msgspec.UNSET,
             )
             if vote != self._votes.get(service):
                 self._votes[service] = vote
@@ -235,6 +245,10 @@ class TargetChecker:
             self._set_results(key, decided)
 
     def _record_error(self, key: _ServiceAndTarget, error: str) -> None:
+        service, target = key
+        if bool(error) != (key in self._errors) and not self._results[service][target]:
+            self._changed_services.add(service)
+            self._notify()
         if error:
             self._errors[key] = error
         else:

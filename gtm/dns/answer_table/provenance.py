@@ -12,7 +12,7 @@ from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.zone import Zone
 from gtm.model.changes import changed_keys
 from gtm.model.ids import RecordTypeCode, ServiceName
-from gtm.model.plan import ServicePlan
+from gtm.model.plan import HostResolutionState, ServicePlan
 
 GatewayAddressesByCluster = Mapping[str, Mapping[str, Mapping[int, tuple[bytes, ...]]]]
 """The gateway addresses that clients may be sent to, by cluster, gateway and address family."""
@@ -35,6 +35,8 @@ class ServiceSteeredSets(NamedTuple):
     encoded_sets: dict[RecordTypeCode, bytes]
     cnames: tuple[bytes, ...] = ()
     warnings: tuple[str, ...] = ()
+    unresolved_localities: tuple[tuple[int, HostResolutionState], ...] = ()
+    """The index of each locality whose answer depends on an unresolved host name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,8 @@ class ServedNameLayout:
     cname_services: frozenset[ServiceName] = frozenset()
     external_names: frozenset[bytes] = frozenset()
     unresolved_targets: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict)
+    unresolved_aliases: frozenset[bytes] = frozenset()
+    """The names with an ALIAS whose external target has no known addresses."""
 
 
 @dataclass(frozen=True, slots=True)

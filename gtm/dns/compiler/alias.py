@@ -114,6 +114,7 @@ class AliasFlattener:
     external_addresses: Mapping[bytes, Outside]
     service_by_alias: dict[bytes, ServiceName] = field(default_factory=dict)
     findings: list[str] = field(default_factory=list)
+    unresolved_names: set[bytes] = field(default_factory=set)
 
     def flatten(self) -> tuple[str, ...]:
         """Give every alias its target's current addresses, and return the findings."""
@@ -137,7 +138,7 @@ class AliasFlattener:
 
     def _with_target_addresses(self, node: Node, owner: bytes, target: bytes, max_ttl: int) -> Node:
         """Return the node with its target's addresses. An unresolved target gives errors with a short TTL."""
-        resolution = self._resolve(target, max_ttl)
+        resolution = self._resolve(owner, target, max_ttl)
         if isinstance(resolution, Outside):
             addresses = {RRType.A: resolution.v4, RRType.AAAA: resolution.v6}
             sets = {
@@ -158,7 +159,7 @@ class AliasFlattener:
         }
         return Node(dict(sorted({**node.sets, **copied}.items())))
 
-    def _resolve(self, target: bytes, max_ttl: int) -> tuple[bytes, Node, int] | Outside | str:
+    def _resolve(self, owner: bytes, target: bytes, max_ttl: int) -> tuple[bytes, Node, int] | Outside | str:
         """Follow the chain. Return its final node and lowest TTL, external addresses, or an error message."""
         end = AliasChainResolver(self.tables_by_origin, self.zones, self.service_by_steered_name).follow(
             target
@@ -171,6 +172,7 @@ class AliasFlattener:
             return f"{name_to_text(end.name)} doesn't exist, or is delegated"
         addresses = self.external_addresses.get(end.name)
         if addresses is None:
+            self.unresolved_names.add(owner)
             return f"{name_to_text(end.name)} is not in any served zone"
         return addresses._replace(ttl=min(max_ttl, end.min_ttl, addresses.ttl))
 

@@ -37,7 +37,16 @@ from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.rdata.parser import MAX_TTL
 from gtm.model.changes import changed_keys
-from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan, Source, SourceKind
+from gtm.model.plan import (
+    ClusterVerdict,
+    HostResolutionState,
+    Liveness,
+    Route,
+    RoutingPlan,
+    ServicePlan,
+    Source,
+    SourceKind,
+)
 from gtm.model.reason import Reason
 
 _RoutesByLocality = Sequence[Route | None]
@@ -162,7 +171,26 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
     uses_fallbacks = cnames or _failed_families(service_plan)
     routes = _client_routes(service_plan, inputs.localities)
     used_clusters = service_plan.clusters if uses_fallbacks else _target_clusters(routes)
-    return ServiceSteeredSets(frozenset(used_clusters), encode_families(sets), cnames, warnings)
+    unresolved = _unresolved_localities(service_plan, routes)
+    return ServiceSteeredSets(frozenset(used_clusters), encode_families(sets), cnames, warnings, unresolved)
+
+
+def _unresolved_localities(
+    service_plan: ServicePlan, routes: _RoutesByLocality
+) -> tuple[tuple[int, HostResolutionState], ...]:
+    if not any(cluster.resolution for cluster in service_plan.clusters.values()):
+        return ()
+    states = (service_plan.resolution_of(route) if route else None for route in routes)
+    return tuple((locality, state) for locality, state in enumerate(states) if state)
+
+
+def known_records(service: str, inputs: TableInputs) -> frozenset[bytes]:
+    """Return the addresses and CNAME targets of a service's fallback and clusters, in rotation or not."""
+    plan = inputs.plans[service]
+    records = [_cluster_records(name, plan, inputs.gateway_addresses) for name in (FALLBACK, *plan.clusters)]
+    for name in plan.clusters:
+        records += inputs.gateway_addresses.get(name, {}).values()
+    return frozenset(rdata for by_type in records for rdatas in by_type.values() for rdata in rdatas)
 
 
 def service_sets(
@@ -185,7 +213,7 @@ def service_sets(
         for name in {FALLBACK, *clusters, *_target_clusters(routes)}
     }
     weights = [_weights(route) for route in routes]
-    caveats = [_caveat(route, inputs.stale_clusters) for route in routes]
+    caveats = [_caveat(service_plan, route, inputs.stale_clusters) for route in routes]
     ttl_by_cluster = {}
     if flattened_cnames:
         ttl_by_cluster = _replace_cnames(records, flattened_cnames)
@@ -323,7 +351,9 @@ def _first_fallback(route: Route, records: ClusterRecordsByType) -> Weights:
     return next(({name: 1} for name in names if records.get(name)), {})
 
 
-def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) -> DegradedAnswerReason:
+def _caveat(
+    service_plan: ServicePlan, route: Route | None, clusters_with_stale_reports: frozenset[str]
+) -> DegradedAnswerReason:
     """Return the caveat for this route's clients. It is the same for both address families."""
     reason = route.outcome.reason if route is not None and route.outcome is not None else None
     if reason == Reason.FAIL_OPEN:
@@ -331,7 +361,8 @@ def _caveat(route: Route | None, clusters_with_stale_reports: frozenset[str]) ->
     if reason == Reason.ALL_DOWN_FALLBACK:
         return DegradedAnswerReason.FALLBACK
     if route is None or not route.targets:
-        return DegradedAnswerReason.ALL_DOWN
+        is_unknown = route is not None and service_plan.resolution_of(route)
+        return DegradedAnswerReason.UNRESOLVED if is_unknown else DegradedAnswerReason.ALL_DOWN
     has_stale_target = clusters_with_stale_reports and any(
         target.cluster in clusters_with_stale_reports for target in route.targets
     )

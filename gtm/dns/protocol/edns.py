@@ -64,7 +64,7 @@ EDE_TEXTS = {
     EdeCode.NOT_READY: "this server has no current data yet; try another name server",
     EdeCode.NOT_AUTHORITATIVE: "this server is not authoritative for the name",
     EdeCode.INVALID_DATA: "this server could not load the zone; try another name server",
-    EdeCode.NO_REACHABLE_AUTHORITY: "this server could not resolve the ALIAS target",
+    EdeCode.NO_REACHABLE_AUTHORITY: "this server could not resolve the name's target",
     EdeCode.INVALID_QUERY_TYPE: "this type is not valid in a query",
 }
 """The EXTRA-TEXT of each error. It is omitted if it does not fit (RFC 8914 section 3)."""

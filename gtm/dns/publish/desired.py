@@ -12,9 +12,10 @@ from itertools import chain, zip_longest
 
 import msgspec
 
-from gtm.dns.answer_table.service_inputs import ServiceDns
+from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, Records
+from gtm.dns.compiler.unresolved import UnresolvedName, unresolved_names
 from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import labels_of, name_from_text, name_to_text
@@ -24,9 +25,13 @@ from gtm.dns.zone import Zone
 from gtm.dns.zones.validation import RecordSet
 from gtm.model.document import ClientMapSpec, DnsPublicationSpec
 from gtm.model.ids import RecordTypeCode, ServiceName
-from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
+from gtm.model.reason import Reason
 
 _SERVER_APEX_TYPES = frozenset((RRType.SOA, RRType.NS))
+_FAILURES = frozenset(
+    (Reason.NO_HEALTHY, Reason.NO_ENDPOINTS, Reason.UNREACHABLE, Reason.LOST, Reason.GROUPED)
+)
 _STUB_SOA = b"\0\0" + bytes(20)
 
 
@@ -62,13 +67,18 @@ class WeightedRecords(Records, frozen=True):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredName:
     """The desired RRsets of one name. `owned_types` includes empty ones. `is_unresolved`
-    means that the name's addresses could not be determined, so the published ones stay.
+    means that the name's CNAME target cannot be published, so the published records stay.
+
+    `unresolved_hosts` decides which published records stay in place of `rrsets`. `is_down` means that an
+    empty `rrsets` is intended, so the deletion needs no confirmation.
     """
 
     rrsets: Mapping[RecordTypeCode, Records]
     owned_types: tuple[RecordTypeCode, ...]
     service: ServiceName = ""
     is_unresolved: bool = False
+    unresolved_hosts: UnresolvedName | None = None
+    is_down: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,6 +105,7 @@ def desired_records(
     table, findings = publication_table(spec, inputs)
     origin = name_from_text(spec.zone + ".").lower()
     names = {}
+    unresolved = unresolved_names(table)
     for name, node in table.zones[origin].nodes.items():
         rrsets = {rtype: records for rtype, records in node.sets.items()
                 if not (name == origin and rtype in _SERVER_APEX_TYPES)}  # fmt: skip
@@ -124,6 +135,8 @@ def desired_records(
             owned_types=tuple(sorted(types)),
             service=service,
             is_unresolved=is_unresolved(table, node),
+            unresolved_hosts=unresolved.get(name, {}).get(0),
+            is_down=not rrsets and is_down(spec, inputs, service),
         )
     return DesiredRecords(names=names, findings=findings)
 
@@ -174,7 +187,25 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
         steered is not None
         and bool(steered.service)
         and steered.caveat_of(0) is DegradedAnswerReason.UNRESOLVED
+        and not (table.inputs and table.inputs.steered_sets[steered.service].unresolved_localities)
     )
+
+
+def is_down(spec: DnsPublicationSpec, inputs: PublicationInputs, service: str) -> bool:
+    """Return whether `allDown` or an operator accounts for a service without records to publish.
+
+    Other causes, such as missing reports or a typo in `clusters`, may be accidents.
+    """
+    plan = inputs.plan.services.get(service)
+    reasons = set()
+    for route in plan.client_routes() if plan else ():
+        entries: list[Exclusion | Fallback] = [*route.excluded, *route.fallbacks]
+        reasons |= {
+            entry.because.reason for entry in entries if not spec.clusters or entry.cluster in spec.clusters
+        }
+    if reasons & {Reason.FORCED_DOWN, Reason.DRAINED}:
+        return True
+    return bool(reasons & _FAILURES) and not inputs.services.get(service, DEFAULT_SERVICE_DNS).fails_open
 
 
 def steered_shares(

@@ -5,17 +5,19 @@ A name is written only if its TXT registry record names this owner, or if it has
 records of the desired types. `adopt` also takes over unowned records.
 
 If more than 30% and more than 3 of the owned names would lose all records, those deletions wait for
-confirmation. Additions and replacements proceed, because failover must not wait for an operator.
+confirmation. Additions, replacements and `allDown: noData` proceed, because failover must not wait for an
+operator.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from gtm.dns.answer_table.table import Records
+from gtm.dns.compiler.unresolved import STEERED_TYPES
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
-from gtm.dns.publish.desired import DesiredName, WeightedRecords
+from gtm.dns.publish.desired import DesiredName, WeightedClusterRecords, WeightedRecords
 from gtm.dns.publish.txt_registry import (
     OwnerClaim,
     TxtRegistration,
@@ -123,7 +125,10 @@ def compare(
             changes.append(difference)
         elif difference is not None:
             foreign.append(difference)
-    pending_deletions = [change for change in changes if change.removes_all_records]
+    down = {name for name, records in desired.items() if records.is_down}
+    pending_deletions = [
+        change for change in changes if change.removes_all_records and change.name not in down
+    ]
     if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_names)):
         pending_deletions = []
     return PublicationDiff(
@@ -192,6 +197,10 @@ def _diff_name(
             if owned_rrsets
             else None
         )
+    kept = _keep_last_known(name, desired, present, owned_types)
+    if isinstance(kept, UnwritableName):
+        return kept
+    desired = kept
     conflict = _conflict_reason(desired, present, owned_types, adopt_existing=adopt_existing)
     if conflict:
         return UnwritableName(name=name, reason=conflict, has_leftover_owned_records=bool(owned_rrsets))
@@ -215,6 +224,41 @@ def _diff_name(
         if adopt_existing
         else tuple(rtype for rtype in _exclusive_types(desired) if rtype not in owned_types),
     )
+
+
+def _keep_last_known(
+    name: bytes, desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...]
+) -> DesiredName | UnwritableName:
+    """While host names are unresolved, only remove the published addresses that are known to be unusable."""
+    unresolved = desired.unresolved_hosts
+    if unresolved is None:
+        return desired
+    published = {rtype: present[rtype] for rtype in STEERED_TYPES if rtype in present}
+    # A provider's alias record has no RDATA.
+    rdatas = {rdata for records in published.values() for rdata in records.rdatas or (b"",)}
+    kept = unresolved.records_to_keep(rdatas)
+    if not kept:
+        return desired
+    if kept == rdatas or b"" in kept or not published.keys() <= set(owned_types):
+        reason = "the host names of its targets are not resolved, so it is left as it is"
+        return UnwritableName(name=name, reason=reason, has_leftover_owned_records=not unresolved.is_pending)
+    rrsets = {rtype: records for rtype, records in desired.rrsets.items() if rtype not in STEERED_TYPES}
+    rrsets |= {
+        rtype: _only(kept, records)
+        for rtype, records in published.items()
+        if kept.intersection(records.rdatas)
+    }
+    return replace(desired, rrsets=rrsets, owned_types=tuple(sorted({*owned_types, *rrsets})))
+
+
+def _only(kept: set[bytes], records: Records) -> Records:
+    if not isinstance(records, WeightedRecords):
+        return Records(records.ttl, tuple(sorted(kept.intersection(records.rdatas))))
+    sets = (
+        WeightedClusterRecords(share.cluster, share.weight, tuple(sorted(kept.intersection(share.rdatas))))
+        for share in records.sets
+    )
+    return WeightedRecords.of(records.ttl, (share for share in sets if share.rdatas))
 
 
 def _exclusive_types(desired: DesiredName) -> Iterator[int]:

@@ -26,12 +26,14 @@ import yaml
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS
 from gtm.dns.answer_table.steering import FALLBACK
 from gtm.dns.answer_table.table import AnswerTable, Node
+from gtm.dns.compiler.unresolved import UnresolvedName, unresolved_names
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.publish.desired import (
     PublicationInputs,
     PublishedShare,
     choose_addresses,
+    is_down,
     is_unresolved,
     publication_table,
     steered_shares,
@@ -67,6 +69,8 @@ class DesiredDnsEndpoint:
     body: KubernetesObjectJson = field(default_factory=dict)
     withdrawn_types: tuple[str, ...] = ()
     """Record types that were published before and that no cluster can serve."""
+    is_down: bool = False
+    """Whether the object is meant to have no endpoints, so that removing them needs no confirmation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,6 +130,7 @@ def endpoint_objects(
     partial_table = _with_partial_families(spec, inputs, table)
     origin = name_from_text(spec.zone + ".").lower()
     objects = {}
+    unresolved = unresolved_names(table)
     for key, node in table.zones[origin].nodes.items():
         if node.steered:
             host = name_to_text(key).rstrip(".")
@@ -139,6 +144,11 @@ def endpoint_objects(
             service, endpoints = _endpoints(spec, settings, inputs.plan, table, node, previous_endpoints)
             if is_unresolved(table, node):
                 endpoints = endpoints_of(previous)
+            elif key in unresolved and (kept := _last_known_endpoints(previous, unresolved[key][0])):
+                endpoints = kept
+                findings += (
+                    f"{host}: the host names of its targets are not resolved, so its addresses stay",
+                )
             elif partial_table is not table:
                 withheld = {endpoint.rtype for endpoint in previous_endpoints} - {
                     endpoint.rtype for endpoint in endpoints
@@ -160,8 +170,32 @@ def endpoint_objects(
             endpoint_object = _endpoint_object(
                 publication_name, host, spec, settings, service, endpoints, previous_endpoints
             )
-            objects[endpoint_object.object_name] = endpoint_object
+            objects[endpoint_object.object_name] = replace(
+                endpoint_object, is_down=not endpoints and is_down(spec, inputs, service)
+            )
     return objects, findings
+
+
+def _last_known_endpoints(
+    published: KubernetesObjectJson, unresolved: UnresolvedName
+) -> list[ExternalDnsEndpoint]:
+    """Return the published endpoints that stay in effect. A cluster that leaves stays listed at weight 0."""
+    endpoints = endpoints_of(published)
+    rdatas = {}
+    for endpoint in endpoints:
+        for target in endpoint.targets if endpoint.weight != 0 else ():
+            with suppress(ValueError):  # someone may have edited the object
+                is_cname = endpoint.rtype == "CNAME"
+                rdatas[target] = name_from_text(target + ".") if is_cname else ip_address(target).packed
+    kept_rdatas = unresolved.records_to_keep(rdatas.values())
+    kept = []
+    for endpoint in endpoints:
+        if targets := tuple(target for target in endpoint.targets if rdatas.get(target) in kept_rdatas):
+            kept.append(replace(endpoint, targets=targets))
+        elif endpoint.weight is not None:
+            kept.append(replace(endpoint, weight=0))
+    served_types = {endpoint.rtype for endpoint in kept if endpoint.weight != 0}
+    return [endpoint for endpoint in kept if endpoint.rtype in served_types]
 
 
 def _with_partial_families(

@@ -34,7 +34,10 @@ def propose_changes(
         for name in sorted(desired_objects.keys() | owned_objects.keys())
         if name not in reason_by_foreign_name and name not in unchanged_object_names
     ]
-    pending_deletions = {line.name: line for line in changes if line.before and not line.after}
+    down = {name for name, desired in desired_objects.items() if desired.is_down}
+    pending_deletions = {
+        line.name: line for line in changes if line.before and not line.after and line.name not in down
+    }
     if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
         pending_deletions = {}
     return Proposal(

@@ -16,8 +16,9 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.name import name_to_text
+from gtm.dns.supervisor.last_known import LastKnownRecords
 from gtm.dns.supervisor.pool import WorkerPool
-from gtm.dns.supervisor.secondary_poll import poll_secondary
+from gtm.dns.supervisor.secondary_poll import poll_secondary, read_records
 from gtm.dns.tools.client import QueryFailed
 from gtm.dns.transfer.secondary_state import SecondaryPollResult, SecondaryState
 from gtm.dns.transfer.serials import ZoneSerialAssigner, ZoneSerialState, later_serial, signature_hour_start
@@ -65,6 +66,8 @@ class SecondaryMonitor:
         self._versions: Mapping[bytes, ZoneSerialState] = {}
         self._watches: dict[SecondaryHostAndPort, dict[bytes, _SecondaryZoneWatch]] = {}
         self._has_new_table = asyncio.Event()
+        self.last_known = LastKnownRecords()
+        self._has_learned_records = False
         self.alerts: Mapping[str, str] = {}
         self._failing_gauge = Gauge(
             "gtm_dns_secondary_failing_zones",
@@ -117,7 +120,10 @@ class SecondaryMonitor:
                     await self._has_new_table.wait()
                 await asyncio.sleep(_TICK_S)
                 previous_hour, hour = hour, signature_hour_start(time.time())
-                if self._versions and (self._min_serials or hour != previous_hour):
+                if self._versions and (
+                    self._min_serials or self._has_learned_records or hour != previous_hour
+                ):
+                    self._has_learned_records = False
                     republish_table()
                 polls = {server: task for server, task in polls.items() if not task.done()}
                 for server in self._watches.keys() - polls.keys():
@@ -140,6 +146,8 @@ class SecondaryMonitor:
                     poll = failure or await poll_secondary(
                         server, source, table, key, watch.name_sample_index
                     )
+                    if not failure:
+                        await self._learn_missing_names(server, source, key)
                 except QueryFailed as error:
                     poll = failure = SecondaryPollResult(error=f"does not respond ({error})")
                 self._evaluate(server, key, watch, poll, version)
@@ -149,6 +157,14 @@ class SecondaryMonitor:
             retry_s = max(1, int.from_bytes(table.soas[key].rdatas[0][-12:-8], "big"))
             if version == self._versions.get(key):
                 watch.next_poll_at = time.monotonic() + min(retry_s, _SYNCED_S if is_synced else _UNSYNCED_S)
+
+    async def _learn_missing_names(
+        self, server: SecondaryHostAndPort, source: str | None, zone_origin: bytes
+    ) -> None:
+        """Read the records of the names that this node cannot resolve. Raises QueryFailed."""
+        for name in self.last_known.missing_names.get(zone_origin, ()):
+            self.last_known.learn(name, await read_records(server, source, name))
+            self._has_learned_records = True
 
     def _evaluate(
         self,

@@ -2,11 +2,12 @@
 """Asks a secondary for a zone's serial, and compares some of its steered names with the answer table."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import ip_address
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.protocol.message import RRType
-from gtm.dns.protocol.name import name_to_text
+from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.tools.client import query
 from gtm.dns.transfer.flatten import records_of
 from gtm.dns.transfer.journal import serial_of
@@ -48,6 +49,23 @@ async def poll_secondary(
     except (ValueError, IndexError):
         return SecondaryPollResult(error="does not serve the zone (malformed record)")
     return SecondaryPollResult(serial)
+
+
+async def read_records(
+    server: tuple[str, int], source_address: str | None, name: bytes
+) -> dict[int, tuple[bytes, ...]]:
+    """Return a secondary's CNAME or addresses for a name, or nothing if it lacks the zone.
+
+    Raises QueryFailed if there is no response.
+    """
+    records: dict[int, tuple[bytes, ...]] = {}
+    with suppress(_BadResponse, ValueError):
+        if cnames := await _query_values(server, source_address, name, RRType.CNAME):
+            return {int(RRType.CNAME): (name_from_text(min(cnames)),)}
+        for rtype in (RRType.A, RRType.AAAA):
+            values = await _query_values(server, source_address, name, rtype)
+            records[int(rtype)] = tuple(sorted(ip_address(value).packed for value in values))
+    return records
 
 
 def _sample_names(table: AnswerTable, zone_origin: bytes, name_sample_index: int) -> Sequence[bytes]:

@@ -13,6 +13,8 @@ from gtm.dns.answer_table.steering import Shares, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, ZoneTable
 from gtm.dns.protocol.message import Rrset, RRType
 
+_PLACEHOLDER = b"gtm: this name has no address now"
+
 
 def steered_families(
     table: AnswerTable, node: Node, locality_index: int
@@ -50,12 +52,19 @@ def _cname_of(cname_set: SteeredSet, shares: Shares) -> bytes | None:
 
 
 def records_of(table: AnswerTable, name: bytes, node: Node, locality_index: int) -> Iterator[Rrset]:
-    """Yield the flattened RRsets of one name, except the SOA."""
+    """Yield the flattened RRsets of one name, except the SOA.
+
+    A steered name without records gets a TXT record. Otherwise the name would not exist on a secondary, which
+    would answer NXDOMAIN or use a wildcard (RFC 4592 section 2.2).
+    """
     for rtype, records in node.sets.items():
         if rtype not in (RRType.SOA, RRType.ALIAS):
             yield Rrset(name, rtype, records.ttl, records.rdatas)
-    for rtype, steered, shares in steered_families(table, node, locality_index):
+    families = list(steered_families(table, node, locality_index))
+    for rtype, steered, shares in families:
         yield steered_rrset(name, rtype, steered, shares)
+    if node.steered and not families and not node.sets:
+        yield Rrset(name, RRType.TXT, node.steered_ttl or 0, (bytes([len(_PLACEHOLDER)]) + _PLACEHOLDER,))
 
 
 def zone_records(table: AnswerTable, zone: ZoneTable, locality_index: int) -> Iterator[Rrset]:

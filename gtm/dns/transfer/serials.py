@@ -124,6 +124,7 @@ class ZoneSerialAssigner:
             source is None
             or delta is None
             or delta.size > 0
+            or _is_paused(source.zones[zone_origin]) != _is_paused(table.zones[zone_origin])
             or table.zones[zone_origin].signing != source.zones[zone_origin].signing
             or _without_serial(table.soas[zone_origin]) != _without_serial(source.soas[zone_origin])
         )
@@ -137,6 +138,11 @@ class ZoneSerialAssigner:
         ):
             return None
         return self._served_table.zones[zone_origin] if self.versions[zone_origin].serial == serial else None
+
+
+def _is_paused(zone: ZoneTable) -> bool:
+    """The end of a pause counts as a change, so that the secondaries get a NOTIFY."""
+    return zone.transfer is not None and not zone.transfer.allow
 
 
 def _without_serial(soa: Rrset) -> tuple[int, bytes]:

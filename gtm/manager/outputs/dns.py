@@ -21,6 +21,7 @@ from gtm.dns.geo.client_map import Geography
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.supervisor.alias_resolver import AliasResolver
+from gtm.dns.supervisor.last_known import LastKnownRecords
 from gtm.dns.supervisor.removed_names import names_with_addresses
 from gtm.dns.supervisor.secondaries import SecondaryMonitor
 from gtm.dns.supervisor.standalone import WorkerPool
@@ -70,6 +71,7 @@ class AnswerOutput:
     ) -> None:
         self._pool = pool
         self._secondaries = secondaries
+        self._last_known = secondaries.last_known if secondaries else LastKnownRecords()
         self._local_answers = local_answers
         self._plan_deviations: tuple[DroppedDnsAddresses, ...] = ()
         self._state_age_s = state_age_s
@@ -118,6 +120,7 @@ class AnswerOutput:
             + self._keys.findings
             + geography_findings
             + self._aliases.errors
+            + self._last_known.findings
             + table_findings
         )
 
@@ -208,7 +211,9 @@ class AnswerOutput:
             self._table = table
             self.digest = table.digest
             self._aliases.set_targets(self._alias_targets | table.external_targets)
-        served_table = await self._secondaries.assign_serials(table) if self._secondaries else table
+        served_table = self._last_known.apply(table, self._pool.table, time.monotonic())
+        if self._secondaries:
+            served_table = await self._secondaries.assign_serials(served_table)
         await self._pool.publish(served_table, source_data_age_s=self._state_age_s())
         if self._secondaries:
             self._secondaries.on_table_published(served_table, self._zones)

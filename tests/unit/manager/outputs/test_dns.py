@@ -28,6 +28,10 @@ class Workers:
 
     tables: list[AnswerTable] = field(default_factory=list)
 
+    @property
+    def table(self) -> AnswerTable | None:
+        return self.tables[-1] if self.tables else None
+
     async def publish(self, table: AnswerTable, *, source_data_age_s: float) -> None:
         assert source_data_age_s >= 0
         self.tables.append(table)
