@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import print_stderr
+from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, parse_yaml_or_json
 
@@ -49,17 +50,17 @@ def read_file(path: Path, max_bytes: int = MAX_BYTES) -> str:
     """Return the text of a manifest; `-` is standard input. Raises ConfigError."""
     try:
         if str(path) == "-":
-            text = sys.stdin.read(max_bytes + 1)
+            data = sys.stdin.buffer.read(max_bytes + 1)
         else:
-            with path.open(encoding="utf-8") as file:
-                text = file.read(max_bytes + 1)
+            with path.open("rb") as file:
+                data = file.read(max_bytes + 1)
+        if len(data) > max_bytes:
+            raise ConfigError([f"{path}: the text is larger than {max_bytes} bytes; split it"])
+        return decode_lines(data)
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}; specify a readable file"]) from error
     except UnicodeDecodeError as error:
         raise ConfigError([f"{path}: isn't UTF-8 text ({error.reason}); name a YAML or JSON file"]) from error
-    if len(text) > max_bytes:
-        raise ConfigError([f"{path}: the text is larger than {max_bytes} bytes; split it"])
-    return text
 
 
 def read_manifests(paths: Path | Sequence[Path], default_namespace: str = "") -> tuple[list[Path], list[str]]:

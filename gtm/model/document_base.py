@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Annotated, Literal, Self
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, model_validator
 
 from gtm.model.ids import DocumentKey
 
@@ -67,6 +67,16 @@ def reject_duplicates(field_path: str, names: Iterable[str]) -> None:
     """Raise a validation error for each name that a list has more than once."""
     duplicates = sorted(name for name, count in Counter(names).items() if count > 1)
     raise_validation_errors([f"{field_path}: {name} is listed twice" for name in duplicates])
+
+
+def _reject_boolean(value: object) -> object:
+    if value is True or value is False:
+        raise ValueError("must be a whole number")
+    return value
+
+
+NOT_BOOLEAN = BeforeValidator(_reject_boolean)
+"""Keeps an integer field from reading `true` as 1. Unlike strict mode, it accepts a quoted number."""
 
 
 class Part(BaseModel):

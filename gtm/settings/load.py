@@ -18,6 +18,7 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from gtm.federation.key_files import require_private
+from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
 from gtm.settings import yaml_parser
 from gtm.settings.validation_errors import (
@@ -173,7 +174,7 @@ def _file_errors(setting_path: str, path: Path, *, is_secret: bool) -> list[str]
 
 def _read_settings_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, int]]:
     try:
-        content = path.read_text(encoding="utf-8")
+        content = decode_lines(path.read_bytes())
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror} (specify a readable file)"]) from error
     except UnicodeDecodeError as error:

@@ -7,6 +7,7 @@ dates stay strings. Duplicate keys, merge keys, unknown tags and alias bombs are
 
 import json
 import re
+import unicodedata
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
@@ -33,6 +34,10 @@ _WORDS: Mapping[str, bool | None] = {
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
+_ODD_SPACE = r"([\t\xa0\u2000-\u200b\u202f\u205f\u3000])"
+_ODD_INDENTATION = re.compile(rf"[ -]*{_ODD_SPACE}")
+_ODD_SEPARATOR = re.compile(rf"[ -]*[\w./-]+:(?!\t){_ODD_SPACE}")
+_SPACE_NAMES = {"\t": "a tab", "\xa0": "a non-breaking space (U+00A0)"}
 _MAX_DIGITS = 40
 _DETAILED_ITEMS = MAX_DOCUMENTS
 """To save memory, later items of a list keep their own line number but not those of their fields."""
@@ -158,7 +163,7 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         except _ParseError as error:
             errors.append(error.parse_error)
         except yaml.YAMLError as error:
-            errors.append(_syntax_error(error, offset))
+            errors.append(_whitespace_cause(error, lines, offset) or _syntax_error(error, offset))
         # An unclosed bracket is only noticed at the next `---`, so the error line may start a document.
         search_from_line = max((errors[-1].line or len(lines)) - 1, offset + 1)
         start = next(
@@ -167,6 +172,23 @@ def _read_yaml(text: str) -> tuple[list[TextDocument], list[TextParseError]]:
         if start is None or len(errors) > MAX_RESUMPTIONS or expanded_size.node_count > MAX_NODES:
             return documents, errors
         rest, offset = "\n".join(lines[start:]), start
+
+
+def _whitespace_cause(error: yaml.YAMLError, lines: list[str], line_offset: int) -> TextParseError | None:
+    """Return the invisible character that explains a syntax error, if there is one."""
+    for mark in (getattr(error, "problem_mark", None), getattr(error, "context_mark", None)):
+        if mark is None or (index := line_offset + mark.line) >= len(lines):
+            continue
+        if match := _ODD_INDENTATION.match(lines[index]) or _ODD_SEPARATOR.match(lines[index]):
+            return _whitespace_error(match[1], index + 1).parse_error
+    return None
+
+
+def _whitespace_error(character: str, line: int) -> _ParseError:
+    name = _SPACE_NAMES.get(character) or f"U+{ord(character):04X} ({unicodedata.name(character).lower()})"
+    return _ParseError(
+        f"the line has {name} where YAML needs a space", "replace it with ordinary spaces", line
+    )
 
 
 def _syntax_error(error: yaml.YAMLError, line_offset: int) -> TextParseError:
@@ -307,14 +329,22 @@ class _YamlBuilder:
             raise _ParseError("a mapping key is not a scalar", "use strings as keys", self._line(event))
         if event.value == "<<" and event.implicit[0]:
             raise _ParseError("merge key << is not supported", "write the fields out", self._line(event))
+        _check_whitespace(event, self._line(event))
         self._count(1, len(event.value), event)
         return str(event.value)
+
+
+def _check_whitespace(event: yaml.ScalarEvent, line: int) -> None:
+    """YAML reads a Unicode space as text, so one in the indentation silently changes the structure."""
+    if not event.value.isascii() and event.implicit[0] and (match := _ODD_INDENTATION.match(event.value)):
+        raise _whitespace_error(match[1], line)
 
 
 def _scalar(event: yaml.ScalarEvent, line: int) -> Raw:
     text = str(event.value)
     if event.tag == _TAG + "str" or not (event.implicit[0] or event.tag in _PLAIN_TAGS):
         return text
+    _check_whitespace(event, line)
     if text in _WORDS:
         return _WORDS[text]
     if len(text) > _MAX_DIGITS and (_INTEGER.match(text) or _FLOAT.match(text)):

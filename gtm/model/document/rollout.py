@@ -12,7 +12,14 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.health_check import status_range
-from gtm.model.document_base import Label, NamespacedBase, OwnDocumentBase, Part, raise_validation_errors
+from gtm.model.document_base import (
+    NOT_BOOLEAN,
+    Label,
+    NamespacedBase,
+    OwnDocumentBase,
+    Part,
+    raise_validation_errors,
+)
 from gtm.model.ids import ServiceKey
 from gtm.model.syntax.quantity import Duration, Fraction
 
@@ -63,7 +70,7 @@ class RolloutWavePart(Part):
 class RolloutStepPart(Part):
     """One traffic split, and how long it is observed."""
 
-    weight: int = Field(ge=1, le=100, strict=True)
+    weight: Annotated[int, NOT_BOOLEAN] = Field(ge=1, le=100)
     """Percent of the traffic that the new version gets."""
     bake: Duration = Field(default=300.0, ge=0, le=WEEK_S)
     """How long the step lasts at least. Time without data does not count."""

@@ -7,7 +7,7 @@ from typing import Annotated, Self
 from pydantic import AfterValidator, Field, model_validator
 
 from gtm.model.document.health_check import Authority
-from gtm.model.document_base import Label, Part, ValidPortNumber
+from gtm.model.document_base import NOT_BOOLEAN, Label, Part, ValidPortNumber
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
 
@@ -40,7 +40,7 @@ class ServiceTargetPart(Part):
     """The port to check. The default is the port of `healthCheck`."""
     host: Authority | None = None
     """The Host header, gRPC authority and SNI of its check. The default is `healthCheck.host`."""
-    weight: int | None = Field(default=None, ge=0, le=255, strict=True)
+    weight: Annotated[int | None, NOT_BOOLEAN] = Field(default=None, ge=0, le=255)
     """Its share among the healthy targets of its cluster. The default is 1, and 0 makes it a standby. If any
     target of a cluster has a weight, each DNS answer has one of the cluster's addresses."""
 

@@ -24,6 +24,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
 from gtm.cli.watch import Row
+from gtm.files.encoding import decode_lines
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
 
@@ -44,7 +45,7 @@ def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
     from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 
     try:
-        text = sys.stdin.read() if str(path) == "-" else path.read_text(encoding="utf-8")
+        text = decode_lines(sys.stdin.buffer.read() if str(path) == "-" else path.read_bytes())
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"{path}: can't be read: {error}"]) from error
     parsed = read_drill_scenario(text, str(path))

@@ -29,6 +29,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import problems_of, show_problems, show_whole_forecast
 from gtm.cli.watch import Row
+from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.settings.yaml_parser import parse_yaml_or_json
@@ -241,7 +242,9 @@ def _progress(scenario_count: int) -> Iterator[Callable[[int], None]]:
 def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     """Read requests per second by service and source. Raises ConfigError with every error in the file."""
     try:
-        text = typer.get_text_stream("stdin").read() if str(path) == "-" else path.read_text(encoding="utf-8")
+        text = decode_lines(
+            typer.get_binary_stream("stdin").read() if str(path) == "-" else path.read_bytes()
+        )
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"--demand {path}: can't be read: {error}"]) from error
     documents, syntax_errors = parse_yaml_or_json(text)
