@@ -45,7 +45,11 @@ def all_down_answer(service: ServicePlan) -> str:
     """Return what DNS answers for a service with targets that is down and does not fail open, or ''."""
     answer = ""
     for route in service.client_routes():
-        answer = _ALL_DOWN.get(route.outcome.reason, "") if route.outcome else ""
+        answer = (
+            _ALL_DOWN.get(route.outcome.reason, "")
+            if route.outcome and not service.resolution_of(route)
+            else ""
+        )
         if not answer:
             break
     return answer if answer and any(counts.has_targets for counts in service.clusters.values()) else ""
