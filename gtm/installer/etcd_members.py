@@ -8,21 +8,39 @@ import grpc.aio
 
 from gtm.installer.addresses import host_port
 from gtm.recovery.membership import EtcdMembershipClient
+from gtm.store.etcd.channel import EtcdClientConfig
 
-__all__ = ["EtcdMembershipClient", "connect_to_member", "peer_url"]
+__all__ = [
+    "PEER_PORT",
+    "EtcdMembershipClient",
+    "connect_to_member",
+    "member_channel",
+    "peer_url",
+    "root_credentials",
+]
 
-_PEER_PORT = 2380
+PEER_PORT = 2380
 
 
 def peer_url(host: str) -> str:
-    return f"https://{host_port(host, _PEER_PORT)}"
+    return f"https://{host_port(host, PEER_PORT)}"
 
 
 @asynccontextmanager
 async def connect_to_member(
     address: str, credentials: grpc.ChannelCredentials
 ) -> AsyncIterator[EtcdMembershipClient]:
+    async with member_channel(address, credentials) as channel:
+        yield EtcdMembershipClient(channel)
+
+
+def member_channel(address: str, credentials: grpc.ChannelCredentials) -> grpc.aio.Channel:
     """Connect to a member at a local address. Every member's certificate has the name `localhost`."""
     options = (("grpc.ssl_target_name_override", "localhost"), ("grpc.enable_http_proxy", 0))
-    async with grpc.aio.secure_channel(address, credentials, options) as channel:
-        yield EtcdMembershipClient(channel)
+    return grpc.aio.secure_channel(address, credentials, options)
+
+
+def root_credentials(config: EtcdClientConfig) -> grpc.ChannelCredentials:
+    assert config.tls is not None
+    paths = (config.tls.ca, config.tls.key, config.tls.certificate)
+    return grpc.ssl_channel_credentials(*(path.read_bytes() if path else None for path in paths))

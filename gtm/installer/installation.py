@@ -8,6 +8,7 @@ from pathlib import Path
 
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.cluster import ClusterClient, CommandFailed, Progress, cluster_clients, in_parallel
+from gtm.installer.etcd.survey import survey_members
 from gtm.installer.fleet_api import FleetApi
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.identities import check_identities
@@ -17,6 +18,7 @@ from gtm.installer.incident_baseline import (
 from gtm.installer.plan import (
     FleetMembershipPlan,
     FleetState,
+    changed_etcd_services,
     check_helm_ownership,
     desired_values,
     plan_changes,
@@ -171,11 +173,19 @@ async def inspect_fleet(
     fleet: FleetFile, options: FleetApplyOptions, api: FleetApi, progress: Progress
 ) -> Installation:
     """Run every check that is possible before a change. This function changes no cluster."""
-    clusters = cluster_clients(fleet)
-    for warning in await check_clusters(fleet, clusters):
+    for warning in await check_clusters(fleet, cluster_clients(fleet)):
         progress(f"warning: {warning}")
+    return await plan_installation(fleet, options, api, progress)
+
+
+async def plan_installation(
+    fleet: FleetFile, options: FleetApplyOptions, api: FleetApi, progress: Progress
+) -> Installation:
+    """Compare the file with clusters that meet the requirements, and reject unsafe changes."""
+    clusters = cluster_clients(fleet)
     state_by_cluster = await in_parallel(clusters, read_state)
-    plan = plan_changes(fleet, state_by_cluster, options.forgotten_clusters)
+    survey = await survey_members([site for site in clusters if state_by_cluster[site.name].etcd_member])
+    plan = plan_changes(fleet, state_by_cluster, options.forgotten_clusters, survey.is_excluded)
     removed_states = {
         member.name: await _read_removed_cluster(fleet, member, state_by_cluster)
         for member in plan.removed_clusters
@@ -183,8 +193,17 @@ async def inspect_fleet(
     }
     if options.changes_workloads:
         check_helm_ownership({**state_by_cluster, **removed_states})
-    if not options.wait_for_ready and (plan.removed_clusters or plan.clusters_joining_etcd):
+    if not options.wait_for_ready and (
+        plan.removed_clusters or plan.clusters_joining_etcd or plan.clusters_rejoining_etcd
+    ):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
+    if (
+        plan.is_fleet_live
+        and options.changes_workloads
+        and not options.wait_for_ready
+        and len(changed_etcd_services(fleet, state_by_cluster)) > 1
+    ):
+        raise ConfigError(["--no-wait: changing etcd's Service in several clusters requires waiting"])
     await check_identities(fleet, clusters, ca_import_dir=options.ca_import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
     if plan.is_fleet_live and not plan.clusters_not_yet_installed and not options.force:

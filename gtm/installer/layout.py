@@ -20,6 +20,13 @@ def describe_layout(fleet: FleetFile) -> list[str]:
         lines.append(
             "warning: etcd has one member, so losing its volume loses all resources. Run `gtm backup`."
         )
+    if len(fleet.clusters) == 2 and not fleet.etcd:
+        lines += [
+            f"warning: {cluster.name} has no etcd member, so it cannot take over. "
+            "Set `control_plane: true` and `etcd_member: true` for it."
+            for cluster in fleet.clusters
+            if cluster not in fleet.etcd_clusters
+        ]
     return lines
 
 

@@ -1,15 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Adds a cluster's member to a running etcd, and removes a cluster from the fleet."""
 
-from base64 import b64decode
 from collections.abc import Awaitable, Callable, Sequence
 
 import grpc
 import grpc.aio
 
 from gtm.installer import etcd_users
-from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError
-from gtm.installer.etcd_members import EtcdMembershipClient, connect_to_member, peer_url
+from gtm.installer.cluster import ClusterClient, CommandFailed
+from gtm.installer.etcd.pods import MEMBER_POD, VOLUME_CLAIM
+from gtm.installer.etcd.sites import root_config
+from gtm.installer.etcd_members import EtcdMembershipClient, connect_to_member, peer_url, root_credentials
 from gtm.installer.installation import Installation
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER
@@ -17,8 +18,6 @@ from gtm.installer.state import RecordedFleetMember
 from gtm.installer.tunnel import port_forward
 from gtm.installer.uninstall import uninstall_cluster
 from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
-
-_ETCD_POD = f"{MANAGER.name}-etcd-0"
 
 
 async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
@@ -29,18 +28,18 @@ async def join_etcd(installation: Installation, cluster: ClusterClient) -> None:
     voters = [voter for voter in installation.etcd_clusters() if voter != cluster]
     values = installation.values(cluster, MANAGER)
     if not state.etcd_member:
-        has_data = await cluster.get("persistentvolumeclaim", f"data-{_ETCD_POD}") is not None
+        has_data = await cluster.get("persistentvolumeclaim", VOLUME_CLAIM) is not None
         if not has_data:  # A member that lost its volume cannot start again under its old ID.
-            await _change_members(installation, voters, lambda members: members.remove(url))
+            await change_members(installation, voters, lambda members: members.remove(url, cluster.name))
         hosts: dict[str, str] = {}
 
         async def add(members: EtcdMembershipClient) -> None:
             hosts.update(await members.add_learner(cluster.name, url))
 
-        await _change_members(installation, voters, add)
+        await change_members(installation, voters, add)
         values = with_initial_cluster(values, hosts, "existing")
     await installation.install(cluster, MANAGER, values)
-    await _change_members(installation, [*voters, cluster], lambda members: members.promote(url))
+    await change_members(installation, [*voters, cluster], lambda members: members.promote(url))
 
 
 async def remove_cluster(installation: Installation, member: RecordedFleetMember) -> None:
@@ -73,25 +72,26 @@ async def remove_cluster(installation: Installation, member: RecordedFleetMember
 async def remove_etcd_member(installation: Installation, member: RecordedFleetMember) -> None:
     if member.addresses.etcd:
         voters = [voter for voter in installation.etcd_clusters() if voter.name != member.name]
-        await _change_members(
-            installation, voters, lambda members: members.remove(peer_url(member.addresses.etcd))
+        await change_members(
+            installation, voters, lambda members: members.remove(peer_url(member.addresses.etcd), member.name)
         )
 
 
-async def _change_members(
+async def change_members(
     installation: Installation,
     etcd_clusters: Sequence[ClusterClient],
     apply_change: Callable[[EtcdMembershipClient], Awaitable[None]],
 ) -> None:
     """Send a change to each member in turn, until one accepts it."""
-    credentials = await _root_credentials(installation)
+    async with root_config(installation.bootstrap_cluster()) as config:
+        credentials = root_credentials(config)
 
     async def find_obstacle() -> str:
         errors = []
         for cluster in etcd_clusters:
             try:
                 async with (
-                    port_forward(cluster, f"pod/{_ETCD_POD}", ETCD_CLIENT_PORT) as address,
+                    port_forward(cluster, f"pod/{MEMBER_POD}", ETCD_CLIENT_PORT) as address,
                     connect_to_member(address, credentials) as members,
                 ):
                     await apply_change(members)
@@ -102,18 +102,8 @@ async def _change_members(
                 errors.append(str(error))
         return f"etcd has not accepted the membership change ({'; '.join(errors)})"
 
-    fix = f"Check that all {_ETCD_POD} pods run and reach each other on port 2380, and run the command again."
-    await wait_until_clear(find_obstacle, installation.options.timeout_s, installation.progress, fix)
-
-
-async def _root_credentials(installation: Installation) -> grpc.ChannelCredentials:
-    site = installation.bootstrap_cluster()
-    name = installation.values(site, MANAGER)["etcd"]["bootstrap"]["identitySecret"]
-    secret = await site.get("secret", name)
-    if secret is None:
-        raise InstallError(
-            f"cluster {site.name}: Secret {name} is missing. Create it with a `root` identity."
-        )
-    return grpc.ssl_channel_credentials(
-        *(b64decode(secret["data"][key]) for key in ("ca.crt", "tls.key", "tls.crt"))
+    fix = (
+        f"Check that all {MEMBER_POD} pods run and reach each other on port 2380, and run the command again. "
+        "If etcd cannot regain its quorum, run `gtm takeover` first."
     )
+    await wait_until_clear(find_obstacle, installation.options.timeout_s, installation.progress, fix)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the fleet file with the installed state, and rejects unsafe changes. It contacts no cluster."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 from gtm.installer.addresses import FleetAddresses
@@ -26,13 +26,19 @@ class FleetMembershipPlan:
     clusters_joining_etcd: tuple[str, ...]
     """The clusters whose member joins a running etcd, instead of founding one."""
     removed_clusters: tuple[RecordedFleetMember, ...]
+    clusters_rejoining_etcd: tuple[str, ...] = ()
+    """The clusters whose installed member has lost its place in etcd."""
 
 
 def plan_changes(
-    fleet: FleetFile, state_by_cluster: FleetState, forgotten_clusters: Collection[str] = ()
+    fleet: FleetFile,
+    state_by_cluster: FleetState,
+    forgotten_clusters: Collection[str] = (),
+    has_left_etcd: Callable[[str], bool] = lambda _name: False,
 ) -> FleetMembershipPlan:
     """Return the plan. `forgotten_clusters` names removed clusters that no longer exist.
 
+    `has_left_etcd` tells whether etcd already runs without a cluster's member, as after a takeover.
     Raises ConfigError if the file contradicts the installation, and GuardRefused if it endangers etcd.
     """
     members = {
@@ -42,12 +48,13 @@ def plan_changes(
         for member in record.members
     }
     is_live = any(state.workload_values(AGENT) for state in state_by_cluster.values())
+    has_live_member = is_live and any(state.etcd_member for state in state_by_cluster.values())
     errors = [
         f"cluster {spec.name}: {error}"
         for spec in fleet.clusters
         for error in (
             *_identity_errors(fleet, spec, state_by_cluster[spec.name], members.get(spec.name)),
-            *_role_errors(fleet, spec, state_by_cluster[spec.name]),
+            *_role_errors(fleet, spec, state_by_cluster[spec.name], has_live_member=has_live_member),
             *_prefix_errors(fleet, spec, state_by_cluster),
         )
     ]
@@ -63,13 +70,15 @@ def plan_changes(
         raise ConfigError(errors)
     removed = tuple(member for name, member in members.items() if name not in state_by_cluster)
     if is_live:
-        _check_quorum(state_by_cluster, removed, forgotten_clusters)
+        voters = [member for member in removed if not has_left_etcd(member.name)]
+        _check_quorum(state_by_cluster, voters, forgotten_clusters)
     if not members:
         _check_adoption(state_by_cluster)
     added = tuple(
         spec.name
         for spec in fleet.clusters
-        if not all(
+        if (spec in fleet.etcd_clusters and not state_by_cluster[spec.name].etcd_member)
+        or not all(
             state_by_cluster[spec.name].workload_values(release)
             for release in release_values(fleet, spec, {})
         )
@@ -85,6 +94,9 @@ def plan_changes(
         clusters_not_yet_installed=added,
         clusters_joining_etcd=joining_etcd,
         removed_clusters=removed,
+        clusters_rejoining_etcd=tuple(
+            spec.name for spec in fleet.etcd_clusters if spec.name not in added and has_left_etcd(spec.name)
+        ),
     )
 
 
@@ -111,14 +123,56 @@ def desired_values(
     return values
 
 
+def moved_etcd_members(fleet: FleetFile, state_by_cluster: FleetState) -> dict[str, str]:
+    """Return the new address of each member that still advertises an old one."""
+    return {
+        name: desired["address"]
+        for name, installed, desired in _etcd_member_values(fleet, state_by_cluster)
+        if desired["address"] not in ("", installed["address"])
+    }
+
+
+def changed_etcd_services(fleet: FleetFile, state_by_cluster: FleetState) -> list[str]:
+    """Return the clusters whose upgrade changes etcd's Service, which can replace its load balancer."""
+    return [
+        name
+        for name, installed, desired in _etcd_member_values(fleet, state_by_cluster)
+        if desired["service"] != installed["service"]
+    ]
+
+
+def _etcd_member_values(
+    fleet: FleetFile, state_by_cluster: FleetState
+) -> Iterator[tuple[str, HelmValues, HelmValues]]:
+    """Yield the name, the installed values and the desired values of each installed member."""
+    addresses = {name: state.addresses for name, state in state_by_cluster.items()}
+    for spec in fleet.etcd_clusters:
+        if installed := state_by_cluster[spec.name].etcd_member:
+            desired = MANAGER.with_defaults(release_values(fleet, spec, addresses)[MANAGER])
+            yield spec.name, installed, desired["etcd"]["member"]
+
+
 def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMembershipPlan) -> Iterator[str]:
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in state_by_cluster.items()}
+    for name in plan.clusters_rejoining_etcd:
+        yield f"{name}: rejoin etcd, and set superseded data aside. Its overrides stay in effect."
+    for name, host in moved_etcd_members(fleet, state_by_cluster).items():
+        yield f"{name}: move its etcd member to the new address {host}"
+    if changed := ", ".join(changed_etcd_services(fleet, state_by_cluster)):
+        yield (
+            f"warning: Service gtm-etcd changes in {changed}. If that replaces a load balancer, "
+            "the upgrade stops, and the next run moves the member to its new address."
+        )
     for spec in fleet.clusters:
         if spec.name in plan.clusters_not_yet_installed:
             parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
             parts += ["managers", "DNS nodes"] if spec.control_plane else []
-            yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
+            state = state_by_cluster[spec.name]
+            if state.workload_values(MANAGER) and state.workload_values(AGENT):
+                yield f"{spec.name}: add an etcd member"
+            else:
+                yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
         else:
             yield from _describe_upgrade(
                 spec.name,
@@ -188,13 +242,18 @@ def _identity_errors(
         )
 
 
-def _role_errors(fleet: FleetFile, spec: FleetCluster, state: ClusterInstallState) -> Iterator[str]:
+def _role_errors(
+    fleet: FleetFile, spec: FleetCluster, state: ClusterInstallState, *, has_live_member: bool
+) -> Iterator[str]:
     fix = "Remove the cluster from the fleet, and then add it again."
     if MANAGER in state.releases and not spec.control_plane:
         yield f"`control_plane` cannot be turned off in an installed cluster. {fix}"
     elif state.workload_values(MANAGER) and bool(state.etcd_member) != (spec in fleet.etcd_clusters):
-        yield f"an installed cluster cannot gain or lose its vote in etcd's quorum. {fix}"
+        if state.etcd_member or not has_live_member:
+            yield f"an installed cluster cannot gain or lose its vote in etcd's quorum in this way. {fix}"
     elif state.etcd_member and state.addresses.etcd not in ("", state.etcd_member["address"]):
+        if has_live_member and state.etcd_member["address"]:
+            return  # The installer moves the member.
         yield (
             f"its etcd member advertises {state.etcd_member['address'] or 'no external address'}, "
             f"but Service gtm-etcd has the address {state.addresses.etcd}. {fix}"
@@ -247,7 +306,7 @@ def _check_quorum(
         f"the file removes {len(leaving)} of {staying_count + len(leaving)} etcd members "
         f"({', '.join(leaving)}), "
         "which would break etcd's quorum. Nothing was changed. Add new members first, or remove running "
-        "members one at a time. If the quorum is already lost, see docs/operations/etcd-outage.md."
+        "members one at a time. If the quorum is already lost, run `gtm takeover` first."
     )
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sends test requests from inside an agent's pod. It reads a JSON list of probes, and writes their results.
+"""Sends test requests from inside a pod. It reads a JSON list of probes, and writes their results.
 
 The installer passes this file to `python -c`. It imports only the standard library, because the pod may
 run another version of gtm.
@@ -50,6 +50,9 @@ def _query_name_server(probe: dict[str, Any]) -> str:
 
 def _run_probe(probe: dict[str, Any]) -> dict[str, str]:
     try:
+        if "member" in probe:
+            socket.create_connection((probe["host"], probe["port"]), _TIMEOUT_S).close()
+            return {"response": ""}
         return {"response": _query_name_server(probe) if "query" in probe else _request_gateway(probe)}
     except (OSError, HTTPException, ValueError) as error:
         return {"error": str(error) or type(error).__name__}

@@ -12,7 +12,11 @@ _REPORT_S = 30.0
 
 
 async def wait_until_clear(
-    find_obstacle: Callable[[], Awaitable[str]], timeout_s: float, progress: Progress, fix_hint: str
+    find_obstacle: Callable[[], Awaitable[str]],
+    timeout_s: float,
+    progress: Progress,
+    fix_hint: str,
+    interval_s: float = _POLL_S,
 ) -> None:
     """Call `find_obstacle` until it returns ''. Raises InstallError with the last obstacle and `fix_hint`."""
     started_at = reported_at = time.monotonic()
@@ -29,4 +33,4 @@ async def wait_until_clear(
         if now - reported_at >= _REPORT_S:
             progress(f"  waiting: {obstacle}")
             reported_at = now
-        await asyncio.sleep(min(_POLL_S, timeout_s))
+        await asyncio.sleep(min(interval_s, timeout_s))

@@ -14,7 +14,7 @@ from pathlib import Path
 import yaml
 
 from gtm import bundled
-from gtm.installer.cluster import ClusterClient, CommandFailed, run_program
+from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest, run_program
 from gtm.installer.fleet_file import HelmValues
 from gtm.model.errors import ConfigError
 from gtm.model.ids import UnixTime
@@ -103,6 +103,15 @@ async def install_release(cluster: ClusterClient, release: ReleaseDefinition, va
             raise
         await _discard_abandoned_revision(cluster, release)
         await cluster.helm(*arguments, stdin=json.dumps(values))
+
+
+async def create_for_helm(cluster: ClusterClient, release: ReleaseDefinition, manifest: Manifest) -> None:
+    """Create one of a chart's objects ahead of Helm, which adopts it at the next upgrade."""
+    owner = {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": cluster.namespace}
+    await cluster.kubectl(
+        *("apply", "--server-side", "--field-manager=helm", "--validate=false", "--filename=-"),
+        stdin=json.dumps(merge_values(manifest, {"metadata": {"annotations": owner}})),
+    )
 
 
 async def _discard_abandoned_revision(cluster: ClusterClient, release: ReleaseDefinition) -> None:

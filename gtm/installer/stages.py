@@ -5,12 +5,16 @@ from collections.abc import Awaitable, Callable
 
 from gtm.installer import etcd_users
 from gtm.installer.addresses import wait_for_addresses
+from gtm.installer.chart_manifests import preview_manifests
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, in_parallel
 from gtm.installer.crds import ensure_crds
+from gtm.installer.etcd.checks import check_members
+from gtm.installer.etcd.pods import STATEFUL_SET
+from gtm.installer.etcd.repair import repair_etcd
 from gtm.installer.identities import ensure_identities
 from gtm.installer.installation import FleetApplyStage, Installation
 from gtm.installer.membership import join_etcd, remove_cluster, remove_etcd_member
-from gtm.installer.releases import AGENT, MANAGER
+from gtm.installer.releases import AGENT, MANAGER, create_for_helm
 from gtm.installer.upgrade import resume_upgrade, upgrade_release
 from gtm.installer.values import release_process_names, release_values
 
@@ -38,8 +42,18 @@ async def _create_services(installation: Installation) -> None:
         for release, values in releases.items():
             if not state.workload_values(release):  # These values would delete an installed release's pods.
                 await installation.install(cluster, release, values)
+        if cluster.name in installation.plan.clusters_joining_etcd:
+            await _create_etcd_service(installation, cluster)
 
     await in_parallel(installation.clusters, create)
+
+
+async def _create_etcd_service(installation: Installation, cluster: ClusterClient) -> None:
+    """In an installed release, Helm would also start the new member, before it has an address."""
+    if await cluster.get("service", STATEFUL_SET) is None:
+        for manifest in await preview_manifests(installation.fleet, cluster):
+            if (manifest["kind"], manifest["metadata"]["name"]) == ("Service", STATEFUL_SET):
+                await create_for_helm(cluster, MANAGER, manifest)
 
 
 async def _update_addresses(installation: Installation) -> None:
@@ -69,6 +83,8 @@ async def _install_control_plane(installation: Installation) -> None:
     new_sites = [
         site for site in sites if site.name in plan.clusters_not_yet_installed or not plan.is_fleet_live
     ]
+    if plan.is_fleet_live:
+        await repair_etcd(installation)
     await resume_upgrade(installation)
     # Founding members need each other for a quorum, so none is awaited before all are installed.
     await in_parallel(
@@ -125,6 +141,7 @@ async def _apply_resources(installation: Installation) -> None:
     if not installation.options.wait_for_ready:
         installation.progress("  skipped, because the managers may not be ready")
         return
+    await check_members(installation)
     await _update_addresses(installation)  # An upgrade may have added a Service.
     await installation.api.activate_clusters(installation.addresses)
     for member in installation.plan.removed_clusters:

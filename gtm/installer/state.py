@@ -93,7 +93,7 @@ async def read_state(cluster: ClusterClient) -> ClusterInstallState:
     uids = {namespace["metadata"]["name"]: namespace["metadata"]["uid"] for namespace in namespaces}
     state = ClusterInstallState(kube_system_uid=uids["kube-system"], has_namespace=cluster.namespace in uids)
     if state.has_namespace:
-        state.fleet_record = await _read_record(cluster)
+        state.fleet_record = await read_record(cluster)
         state.addresses = await read_addresses(cluster)
         state.workload_release_names = frozenset(
             workload["metadata"]["labels"].get("app.kubernetes.io/instance", "")
@@ -120,7 +120,7 @@ async def write_record(cluster: ClusterClient, record: FleetRecord) -> None:
     )
 
 
-async def _read_record(cluster: ClusterClient) -> FleetRecord | None:
+async def read_record(cluster: ClusterClient) -> FleetRecord | None:
     config_map = await cluster.get("configmap", RECORD_NAME)
     if config_map is None:
         return None

@@ -2,13 +2,11 @@
 """Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
 
 from gtm.installer.cluster import ClusterClient
+from gtm.installer.etcd.checks import check_members, watching_addresses
 from gtm.installer.incident_baseline import PreUpgradeIncidents
 from gtm.installer.installation import Installation
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition
 from gtm.installer.state import UnverifiedUpgrade
-from gtm.installer.workloads import wait_for_workloads
-
-_ETCD_SELECTOR = f"app.kubernetes.io/instance={MANAGER.name},app.kubernetes.io/component=etcd"
 
 
 async def resume_upgrade(installation: Installation) -> None:
@@ -24,22 +22,24 @@ async def resume_upgrade(installation: Installation) -> None:
 async def upgrade_release(
     installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
 ) -> None:
-    """Raises InstallError if the pods do not become ready, or a new incident persists."""
+    """Raises InstallError if the pods stay unready, etcd loses a member, or a new incident persists."""
     if installation.is_current(cluster, release) and not installation.unverified_upgrade(cluster):
         await installation.wait_until_ready(cluster, release)
         return
     installation.progress(f"  {cluster.name}: upgrading {release.chart}")
-    for peer in etcd_peers_to_await(installation, cluster, release):
-        await wait_for_workloads(peer, _ETCD_SELECTOR, installation.options.timeout_s, installation.progress)
+    await check_members(installation, etcd_peers_to_await(installation, cluster, release))
     is_checked = installation.options.wait_for_ready and not installation.options.force
     if is_checked:
         await _record_unverified_upgrade(installation, cluster, release)
     await installation.install(cluster, release)
-    await installation.wait_until_ready(cluster, release)
-    if is_checked:
-        await installation.api.require_no_new_incident(
-            cluster.name, installation.known_incidents or PreUpgradeIncidents()
-        )
+    async with watching_addresses(installation):
+        await installation.wait_until_ready(cluster, release)
+        if is_checked:
+            await installation.api.require_no_new_incident(
+                cluster.name, installation.known_incidents or PreUpgradeIncidents()
+            )
+        if release == MANAGER:
+            await check_members(installation)
     await installation.save_record(cluster, None)
 
 

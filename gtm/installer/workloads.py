@@ -5,6 +5,17 @@ from collections.abc import Iterator, Sequence
 
 from gtm.installer.cluster import ClusterClient, Manifest, Progress
 from gtm.installer.polling import wait_until_clear
+from gtm.installer.releases import MANAGER
+
+
+def component_selector(component: str) -> str:
+    """Return the label selector of a control plane component, such as `etcd`."""
+    return f"app.kubernetes.io/instance={MANAGER.name},app.kubernetes.io/component={component}"
+
+
+def is_pod_ready(pod: Manifest) -> bool:
+    conditions = {entry["type"]: entry["status"] for entry in pod.get("status", {}).get("conditions", ())}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
 async def wait_for_workloads(
@@ -55,7 +66,10 @@ def superseded_stateful_set_pods(workload: Manifest, pods: Sequence[Manifest]) -
             continue
         containers = pod.get("status", {}).get("containerStatuses", ())
         is_running = any("running" in container["state"] for container in containers)
-        if not is_running and metadata["labels"]["controller-revision-hash"] != status["updateRevision"]:
+        # An etcd member without a quorum runs, but serves no traffic and never becomes ready.
+        is_etcd = metadata["labels"].get("app.kubernetes.io/component") == "etcd"
+        is_serving = is_pod_ready(pod) if is_etcd else is_running
+        if not is_serving and metadata["labels"]["controller-revision-hash"] != status["updateRevision"]:
             yield metadata["name"]
 
 

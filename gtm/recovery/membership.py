@@ -50,6 +50,18 @@ class EtcdMembershipClient:
             for member in await self._list()
         }
 
+    async def voter_urls(self) -> dict[str, str]:
+        """Return the peer URL of each member that has a vote, by name."""
+        voters = await self.voters()
+        return {member.name: url for member in await self._list() if voters.get(url := member.peerURLs[0])}
+
+    async def update(self, name: str, member_peer_url: str) -> None:
+        """Change the URL at which the other members dial a member."""
+        for member in await self._list():
+            if member.name == name and member_peer_url not in member.peerURLs:
+                request = rpc_pb2.MemberUpdateRequest(ID=member.ID, peerURLs=[member_peer_url])
+                await self._stub.MemberUpdate(request, timeout=_REQUEST_TIMEOUT_S)
+
     async def promote(self, member_peer_url: str) -> None:
         """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
         # MemberPromoteRequest has the same single field as MemberRemoveRequest.
@@ -60,12 +72,12 @@ class EtcdMembershipClient:
             if not (error.details() or "").endswith("can only promote a learner member"):
                 raise
 
-    async def remove(self, member_peer_url: str) -> None:
+    async def remove(self, member_peer_url: str, name: str | None = None) -> None:
         """Remove a member if it exists. etcd rejects a removal that leaves no healthy quorum."""
-        if (member_id := await self._member_id(member_peer_url)) is not None:
-            await self._stub.MemberRemove(
-                rpc_pb2.MemberRemoveRequest(ID=member_id), timeout=_REQUEST_TIMEOUT_S
-            )
+        for member in await self._list():
+            if member_peer_url in member.peerURLs or member.name == name:
+                request = rpc_pb2.MemberRemoveRequest(ID=member.ID)
+                await self._stub.MemberRemove(request, timeout=_REQUEST_TIMEOUT_S)
 
     async def _member_id(self, member_peer_url: str) -> int | None:
         return next((member.ID for member in await self._list() if member_peer_url in member.peerURLs), None)

@@ -131,6 +131,13 @@ _PROPERTIES = Job("properties", ["-m", "hypothesis", "--timeout=1200"], {"TRIES"
 _KUBERNETES = _split(
     {"kubernetes": ["tests/integration"], "installer": ["tests/integration/installer"]}, "kubernetes"
 )
+# Each recovery test installs a fleet, so CI runs only the takeover and rejoin of two sites.
+_ETCD_RECOVERY = "tests/integration/installer/test_etcd_recovery.py"
+_CI_INSTALLER = replace(
+    _KUBERNETES["installer"],
+    arguments=[*_KUBERNETES["installer"].arguments, "-k", "not test_etcd_recovery or the_standby_takes_over"],
+)
+_RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", "not the_standby_takes_over", _ETCD_RECOVERY])
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
 SUITES = {
@@ -143,8 +150,8 @@ SUITES = {
     "faults": Suite(list(_FAULTS.values()), parallel=2),
     "upgrade": Suite([Job("upgrade", [_UPGRADE])]),
     "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
-    "faults-and-kubernetes": Suite([*_CI_FAULTS, *_KUBERNETES.values()], parallel=2),
-    "lab-decisions": Suite([_FAULTS["lab-decisions"], _FAULTS["lab-variants"]]),
+    "faults-and-kubernetes": Suite([*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER], parallel=2),
+    "lab-decisions": Suite([_FAULTS["lab-decisions"], _FAULTS["lab-variants"], _RECOVERY_VARIANTS]),
     "older-envoy": Suite([_OLDER_ENVOY]),
     "older-kubernetes": Suite([_OLDER_KUBERNETES]),
     "older-versions": Suite([_OLDER_KUBERNETES, _OLDER_ENVOY]),

@@ -45,19 +45,23 @@ class FleetUnderTest:
         listing = await self.request(name, "GET", plural)
         return {manifest["metadata"]["name"]: manifest for manifest in listing["items"]}
 
-    async def assign_addresses(self, names: Iterable[str], *, host_names: bool = False) -> None:
+    async def assign_addresses(
+        self, names: Iterable[str], *, host_names: bool = False, except_service: str = ""
+    ) -> None:
         for name in names:
             for service, manifest in (await self.objects(name, "services")).items():
+                if service == except_service:
+                    continue
                 if manifest["spec"]["type"] == "LoadBalancer" and not manifest["status"]["loadBalancer"]:
                     entry = (
                         {"hostname": f"{service}.{name}.lb.test"} if host_names else {"ip": ADDRESSES[name]}
                     )
                     await self._set_status(name, "services", service, {"loadBalancer": {"ingress": [entry]}})
 
-    async def report_readiness(self, names: Iterable[str], before_ready) -> None:
+    async def report_readiness(self, names: Iterable[str], before_ready, except_service: str = "") -> None:
         """Keep marking workloads as ready and Jobs as done, each after `before_ready(cluster, manifest)`."""
         while True:
-            await self.assign_addresses(names)
+            await self.assign_addresses(names, except_service=except_service)
             for name in names:
                 for plural in ("statefulsets", "deployments", "jobs"):
                     for object_name, manifest in (await self.objects(name, plural)).items():
@@ -74,13 +78,13 @@ class FleetUnderTest:
         url = f"{plane.url}/{f'apis/{group}' if group else 'api'}/v1/namespaces/{self.namespace}/{path}"
         headers = {
             "authorization": f"Bearer {plane.tokens[ADMIN]}",
-            "content-type": "application/merge-patch+json",
+            "content-type": "application/merge-patch+json" if method == "PATCH" else "application/json",
         }
         async with (
             aiohttp.ClientSession(headers=headers) as session,
             session.request(method, url, data=patch and json.dumps(patch), ssl=False) as response,
         ):
-            assert response.status in (200, 404), await response.text()
+            assert response.status in (200, 201, 404), await response.text()
             return await response.json()
 
     async def _set_status(self, name: str, plural: str, object_name: str, status: dict) -> None:

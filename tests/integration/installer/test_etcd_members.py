@@ -52,6 +52,22 @@ async def test_a_member_gets_its_vote_only_after_it_has_started(tmp_path):
         assert await learner_flags() == [False]
 
 
+async def test_two_members_keep_their_quorum_and_accept_one_changed_address(tmp_path):
+    pki = make_pki(tmp_path)
+    credentials = grpc_channel_credentials(pki.etcd_root())
+    async with EtcdCluster(2, tls=EtcdTls.of(pki.etcd().directory, pki.etcd_root().directory)) as etcd:
+        moved = etcd.members[1]
+        await moved.kill()
+        moved.peer_port = free_port()
+        moved.arguments = etcd._arguments(moved)
+        await moved.start()
+        url = etcd._peer(moved)
+        for _ in range(2):
+            await _until_accepted(etcd.endpoints[:1], credentials, lambda api: api.update(moved.name, url))
+        async with connect_to_member(etcd.endpoints[0], credentials) as members:
+            assert await members.voter_urls() == {member.name: etcd._peer(member) for member in etcd.members}
+
+
 async def _until_accepted(endpoints, credentials, change):
     async def is_accepted():
         for endpoint in endpoints:

@@ -28,6 +28,7 @@ def test_three_regions_have_no_warning():
         ("eu", 1, "etcd has one member"),
         ("eu us", 2, "if any one cluster is lost, etcd loses its quorum"),
         ("eu us", 2, "DNS answers still move"),
+        ("eu us", 1, "c1 has no etcd member, so it cannot take over"),
         ("eu us", 1, "No name server remains"),
         ("eu us ap", 1, "survives the loss of cluster c1 or c2"),
         ("eu eu eu", 3, "survives the loss of any one cluster"),

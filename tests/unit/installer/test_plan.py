@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The installer's decisions: etcd founders and joiners, rejected files, and the fleet's resources."""
 
+from dataclasses import replace
+
 import pytest
 import yaml
 
 from gtm.installer.addresses import ClusterAddresses
+from gtm.installer.etcd.survey import EtcdSurvey, MemberView
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
 from gtm.installer.installation import FleetApplyOptions, FleetApplyStage, Installation, plan_warnings
 from gtm.installer.plan import check_helm_ownership, describe_plan, desired_values, plan_changes
@@ -285,3 +288,40 @@ async def test_no_wait_causes_a_warning_if_it_can_restart_pods():
         == []
     )
     assert await plan_warnings(live_installation()) == []
+
+
+def test_a_changed_address_moves_the_member():
+    states = states_of("eu us", installed="eu us")
+    states["eu"].addresses = replace(ADDRESSES["eu"], etcd="new.lb.test")
+    assert (
+        described(fleet_of("eu us"), states)[0] == "eu: move its etcd member to the new address new.lb.test"
+    )
+
+
+def test_the_plan_warns_about_a_change_to_etcds_service():
+    values = {"manager": {"etcd": {"member": {"service": {"annotations": {"internal": "true"}}}}}}
+    warning, *_ = described(fleet_of("eu us", values=values), states_of("eu us", installed="eu us"))
+    assert warning.startswith("warning: Service gtm-etcd changes in eu, us.")
+
+
+def test_an_installed_standby_can_gain_a_member():
+    states = states_of("eu us", installed="eu us")
+    del states["us"].releases[MANAGER].values["etcd"]["member"]
+    assert plan_changes(fleet_of("eu us"), states).clusters_joining_etcd == ("us",)
+
+
+def test_a_fleet_cannot_switch_from_an_existing_etcd_to_its_own():
+    with pytest.raises(ConfigError, match="cannot gain or lose its vote"):
+        plan_changes(fleet_of("eu"), states_of("eu", installed="eu", etcd={"endpoints": ["etcd.test:2379"]}))
+
+
+def test_after_a_takeover_the_lost_sites_rejoin_or_are_forgotten():
+    superseded = MemberView(
+        has_leader=True, commit_index=900, voter_urls=dict.fromkeys(("eu", "us", "ap"), "")
+    )
+    current = MemberView(has_leader=True, commit_index=10, voter_urls={"us": ""})
+    has_left = EtcdSurvey({"eu": superseded, "us": current, "ap": superseded}).is_excluded
+    plan = plan_changes(fleet_of("eu us ap"), states_of("eu us ap", installed="eu us ap"), (), has_left)
+    assert plan.clusters_rejoining_etcd == ("eu", "ap")
+    plan = plan_changes(fleet_of("us"), states_of("us", installed="eu us ap"), ("eu", "ap"), has_left)
+    assert [member.name for member in plan.removed_clusters] == ["eu", "ap"]

@@ -111,6 +111,8 @@ async def apply(
     An upgrade changes one cluster at a time, and stops at a new incident. A cluster that is no longer in the
     file is drained and uninstalled, after you confirm.
 
+    The command also repairs a changed etcd address, and brings sites back after `gtm takeover`.
+
     Example: gtm fleet apply -f fleet.yaml
     """
     options = FleetApplyOptions(

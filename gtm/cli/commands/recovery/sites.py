@@ -9,7 +9,10 @@ from typing import Annotated
 
 import typer
 
+from gtm.cli.commands.fleet.options import print_progress
 from gtm.cli.output import split_addresses
+from gtm.installer.etcd.sites import open_site
+from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.lab import recovery as lab_recovery
 from gtm.lab.context import default_lab_dir, read_context
 from gtm.model.errors import ConfigError
@@ -54,8 +57,14 @@ def _has_local_member() -> bool:
 
 
 @asynccontextmanager
-async def _kubernetes_site(_name: str) -> AsyncIterator[RecoverySite | None]:
-    yield None
+async def _kubernetes_site(name: str) -> AsyncIterator[RecoverySite | None]:
+    # As for other commands, GTM_API selects another fleet than the saved one.
+    fleet = None if os.environ.get("GTM_API") else load_saved_fleet()
+    if fleet is None:
+        yield None
+        return
+    async with open_site(fleet, name, print_progress) as site:
+        yield site
 
 
 def root_tls(directory: Path | None) -> TlsFiles:

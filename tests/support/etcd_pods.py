@@ -1,0 +1,239 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the chart's etcd pods as local processes, for API servers that have no kubelet.
+
+It replaces the StatefulSet controller, the kubelet, etcd's load balancer, and kubectl's `port-forward` and
+`exec`. etcd, Helm, the chart, the certificates and all other kubectl commands are real.
+"""
+
+import asyncio
+import base64
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import cache, partial
+from pathlib import Path
+
+from tests.support.kubernetes import tool
+from tests.support.ports import free_port
+
+_KUBECTL = """#!/bin/bash
+site=ROOT/$(basename "$(dirname "${2#--kubeconfig=}")")
+if [ -e "$site/lost" ]; then exec sleep 600; fi
+case $3 in
+port-forward)
+    cat "$site/${6#pod/}.forward" && exec sleep 600 ;;
+exec)
+    while [ "$1" != -- ]; do shift; done
+    shift
+    exec "${@/#\\/var\\/lib\\/etcd/$site/volume}" ;;
+*)
+    exec KUBECTL "$@" ;;
+esac
+"""
+_MEMBER = "gtm-etcd-0"
+_RUNNING = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+
+
+@asynccontextmanager
+async def etcd_pods(test_fleet, names):
+    """Yield a node for each cluster. The fixture `test_fleet` restores the PATH."""
+    root = test_fleet.directory / "nodes"
+    root.mkdir()
+    (root / "kubectl").write_text(_KUBECTL.replace("ROOT", str(root)).replace("KUBECTL", tool("kubectl")))
+    (root / "kubectl").chmod(0o700)
+    os.environ["PATH"] = os.pathsep.join([str(root), str(Path(sys.executable).parent), os.environ["PATH"]])
+    nodes = {name: Node(test_fleet, name, root / test_fleet.planes[name].directory.name) for name in names}
+    async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
+        for node in nodes.values():
+            stack.push_async_callback(node.close)
+        tasks = [group.create_task(node.run()) for node in nodes.values()]
+        yield nodes
+        for task in tasks:
+            task.cancel()
+
+
+class Node:
+    """One cluster's etcd pods and load balancer. New Service annotations replace the load balancer."""
+
+    def __init__(self, test_fleet, name, directory):
+        self._request = partial(test_fleet.request, name)
+        self._objects = partial(test_fleet.objects, name)
+        self._directory = directory
+        self.volume = directory / "volume"
+        self.volume.mkdir(parents=True)
+        self.address = ""
+        self._ports = {port: free_port() for port in (2379, 2380, 2381)}
+        self._processes, self._pod_ids = {}, {}
+        self._listeners, self._connections = [], set()
+        self._annotations = self._template = None
+        self._lock = asyncio.Lock()
+
+    @property
+    def endpoint(self):
+        return f"{self.address}:2379"
+
+    async def run(self):
+        while True:
+            await self.sync()
+            await asyncio.sleep(0.5)
+
+    async def sync(self):
+        async with self._lock:
+            if not (self._directory / "lost").exists():
+                await self._sync_service()
+                await self._sync_stateful_set()
+                await self._sync_pods()
+
+    async def lose(self):
+        """Kill the pods, and make kubectl hang."""
+        async with self._lock:
+            (self._directory / "lost").touch()
+            await self._stop_pods(list(self._pod_ids))
+
+    def come_back(self, *, with_disk=True):
+        if not with_disk:
+            shutil.rmtree(self.volume / "data")
+        (self._directory / "lost").unlink()
+
+    async def close(self):
+        await self._stop_pods(list(self._pod_ids))
+        await self.block_load_balancer()
+
+    async def block_load_balancer(self):
+        while self._listeners:
+            self._listeners.pop().close()
+        for connection in self._connections:
+            connection.cancel()
+        await asyncio.gather(*self._connections, return_exceptions=True)
+
+    async def replace_load_balancer(self):
+        await self.block_load_balancer()
+        unique = free_port()
+        self.address = f"127.79.{unique >> 8}.{unique & 255}"
+        for port in (2379, 2380):
+            self._listeners.append(
+                await asyncio.start_server(partial(self._accept, port), self.address, port)
+            )
+        status = {"loadBalancer": {"ingress": [{"ip": self.address}]}}
+        await self._request("PATCH", "services/gtm-etcd/status", {"status": status})
+
+    def _accept(self, port, reader, writer):
+        connection = asyncio.create_task(self._forward(port, reader, writer))
+        self._connections.add(connection)
+        connection.add_done_callback(self._connections.discard)
+        connection.add_done_callback(lambda _: writer.close())
+
+    async def _forward(self, port, reader, writer):
+        if _MEMBER in self._processes:
+            with suppress(OSError):
+                pod_reader, pod_writer = await asyncio.open_connection("127.0.0.1", self._ports[port])
+                try:
+                    await asyncio.gather(_copy(reader, pod_writer), _copy(pod_reader, writer))
+                finally:
+                    pod_writer.close()
+
+    async def _sync_service(self):
+        service = (await self._objects("services")).get("gtm-etcd")
+        if service and service["metadata"]["annotations"] != self._annotations:
+            self._annotations = service["metadata"]["annotations"]
+            await self.replace_load_balancer()
+
+    async def _sync_stateful_set(self):
+        stateful_sets, pods = await self._objects("statefulsets"), await self._objects("pods")
+        if "gtm-manager" in stateful_sets and "gtm-manager-0" not in pods:
+            await self._create_pod("gtm-manager-0", stateful_sets["gtm-manager"]["spec"]["template"], [])
+        spec = stateful_sets.get("gtm-etcd", {}).get("spec", {})
+        template = spec["template"] if spec.get("replicas") else None
+        if _MEMBER in pods and template != self._template:
+            await self._request("DELETE", f"pods/{_MEMBER}")
+        elif template and _MEMBER not in pods:
+            if not await self._objects("persistentvolumeclaims"):
+                claim = {
+                    "metadata": {"name": f"data-{_MEMBER}"},
+                    "spec": spec["volumeClaimTemplates"][0]["spec"],
+                }
+                await self._request("POST", "persistentvolumeclaims", claim)
+            await self._create_pod(_MEMBER, template, [{"name": "data", "emptyDir": {}}])
+        self._template = template
+
+    async def _create_pod(self, name, template, volumes):
+        metadata = template["metadata"] | {"name": name}
+        spec = template["spec"] | {"volumes": template["spec"]["volumes"] + volumes}
+        await self._request("POST", "pods", {"metadata": metadata, "spec": spec})
+
+    async def _sync_pods(self):
+        pods = await self._objects("pods")
+        current = {
+            pod["metadata"]["uid"] for pod in pods.values() if "deletionTimestamp" not in pod["metadata"]
+        }
+        await self._stop_pods([name for name, uid in self._pod_ids.items() if uid not in current])
+        for name, pod in pods.items():
+            if pod["metadata"]["uid"] not in current:
+                await self._request("PATCH", f"pods/{name}", {"metadata": {"finalizers": None}})
+            elif name not in self._pod_ids:
+                # As with a kubelet, a pod disappears only after its process has ended.
+                await self._request("PATCH", f"pods/{name}", {"metadata": {"finalizers": ["gtm.test/node"]}})
+                self._pod_ids[name] = pod["metadata"]["uid"]
+                await self._start_pod(name, pod["spec"])
+                await self._request("PATCH", f"pods/{name}/status", {"status": _RUNNING})
+            elif name in self._processes and self._processes[name].returncode is not None:
+                (self._directory / f"{name}.forward").unlink(missing_ok=True)
+                if pod["spec"]["restartPolicy"] == "Always":
+                    await self._stop_pods([name])
+                    await asyncio.sleep(2)
+
+    async def _start_pod(self, name, spec):
+        for container in spec.get("initContainers", ()):
+            assert await (await self._start_container(name, container)).wait() == 0
+        if spec["containers"][0]["name"] == "etcd":
+            for file, content in (await self._request("GET", "secrets/gtm-etcd-identity"))["data"].items():
+                (self._directory / file).write_bytes(base64.b64decode(content))
+            self._processes[name] = await self._start_container(name, spec["containers"][0])
+            (self._directory / f"{name}.forward").write_text(
+                f"Forwarding from 127.0.0.1:{self._ports[2379]}\n"
+            )
+
+    async def _start_container(self, name, container):
+        command = [self._localize(part) for part in container["command"] + container.get("args", [])]
+        with (self._directory / f"{name}.log").open("ab") as log:
+            return await asyncio.create_subprocess_exec(
+                "setpriv", "--pdeathsig", "KILL", *command, stdout=log, stderr=log
+            )
+
+    def _localize(self, argument):
+        if argument.startswith("--listen-"):
+            return f"{argument.partition('//')[0]}//127.0.0.1:{self._ports[int(argument[-4:])]}"
+        if argument == "--peer-skip-client-san-verification" and _is_older_etcd():
+            return f"--experimental{argument[1:]}"
+        faster = {
+            "--heartbeat-interval=250": "--heartbeat-interval=100",
+            "--election-timeout=2500": "--election-timeout=1000",
+        }
+        argument = faster.get(argument, argument)
+        return argument.replace("/var/lib/etcd", str(self.volume)).replace(
+            "=/identity", f"={self._directory}"
+        )
+
+    async def _stop_pods(self, names):
+        for name in names:
+            del self._pod_ids[name]
+            (self._directory / f"{name}.forward").unlink(missing_ok=True)
+            if process := self._processes.pop(name, None):
+                with suppress(ProcessLookupError):
+                    process.kill()
+                await process.wait()
+
+
+@cache
+def _is_older_etcd():
+    return subprocess.check_output(["etcd", "--version"], text=True).split()[2].startswith(("3.4.", "3.5."))
+
+
+async def _copy(reader, writer):
+    with suppress(OSError):
+        while data := await reader.read(65536):
+            writer.write(data)
+            await writer.drain()
+    writer.close()
