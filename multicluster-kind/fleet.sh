@@ -151,7 +151,7 @@ export_operator_identity() (
 
 deploy_application() {
     local index
-    for index in 0 1 2; do
+    for index in "${!sites[@]}"; do
         sed "s|CLUSTER|${sites[index]}|; s|IMAGE|$image:$(image_tag)|" "$here/application.yaml" |
             shop "$index" apply -f - >/dev/null
     done

@@ -19,6 +19,8 @@ export GTM_INJECT=false
 . "$root/tests/kind/sidecar_stages.sh"
 # shellcheck source=../../tests/kind/existing_etcd.sh
 . "$root/tests/kind/existing_etcd.sh"
+# shellcheck source=../../tests/kind/two_site_stages.sh
+. "$root/tests/kind/two_site_stages.sh"
 
 old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
@@ -224,12 +226,17 @@ stage_down() {
     [ -z "$(docker ps --quiet --all --filter name=^gtm-)" ]
 }
 
+run_stages() {
+    local stage started
+    for stage in "$@"; do
+        started=$SECONDS
+        "stage_${stage//-/_}"
+        say "Stage $stage passed in $((SECONDS - started)) s"
+    done
+}
+
 for stage in "${@:-}"; do
     declare -F "stage_${stage//-/_}" >/dev/null ||
         fail "name one or more stages: $(compgen -A function stage_ | cut -c7- | tr '_\n' '- ')"
 done
-for stage in "$@"; do
-    started=$SECONDS
-    "stage_${stage//-/_}"
-    say "Stage $stage passed in $((SECONDS - started)) s"
-done
+run_stages "$@"
