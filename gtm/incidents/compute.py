@@ -31,6 +31,7 @@ from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
 from gtm.incidents.takeover import takeover_incidents
 from gtm.incidents.takeover_conflict import takeover_conflict_incidents
+from gtm.incidents.targets import target_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -43,6 +44,8 @@ MAX_PER_KIND = 10
 _PER_SERVICE_KINDS = frozenset(
     {
         "service-down",
+        "failover-held",
+        "target-unresolved",
         "service-errors",
         "client-errors",
         "resource-warning",
@@ -64,6 +67,7 @@ def compute_incidents(
         *takeover_incidents(world, plan, process_facts),
         *_traffic_incidents(world, plan, process_facts),
         *takeover_conflict_incidents(world),
+        *target_incidents(world, plan),
         *rollout_incidents(world),
         *unknown_cluster_incidents(world, plan),
         *resource_incidents(process_facts.resource_findings, blocked),
