@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.quorum import member_incidents, outage_incident
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
@@ -28,6 +29,8 @@ def etcd_incidents(
     world: World, process_facts: LocalProcessHealth, plan: RoutingPlan | None = None
 ) -> Iterator[Incident]:
     """Yield the incidents of etcd and of the records in it."""
+    if process_facts.is_etcd_auth_disabled:
+        yield AUTH_DISABLED
     if shortage := process_facts.etcd_shortage:
         yield Incident(
             id="etcd-space",

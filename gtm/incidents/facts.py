@@ -45,6 +45,7 @@ class LocalProcessHealth:
     has_loaded_state: bool = True
     """Whether any state has been loaded."""
     etcd_shortage: EtcdSpaceAlert | None = None
+    is_etcd_auth_disabled: bool = False
     etcd_members: Sequence[MemberHealth] = ()
     etcd_endpoint_count: int = 0
     """The number of endpoints in the process's settings."""

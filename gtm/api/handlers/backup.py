@@ -18,10 +18,11 @@ from msgspec.structs import replace
 
 from gtm.api.handlers.changes import DryRunRequest, actor_of
 from gtm.api.http.responses import json_response, read_body
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
+from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
@@ -223,7 +224,18 @@ class Restores:
         result = await Backoff(0.05, 1.0).call(
             partial(self._restore, body, actor), retry_on=_ConflictBeforeWriting, max_attempts=_ATTEMPTS
         )
-        return json_response(result)
+        return json_response({**result, "warnings": await self._warnings()})
+
+    async def _warnings(self) -> list[str]:
+        if resource_file_of(self._manager):
+            return []  # `gtm up` has no etcd, and does not load its client.
+        from gtm.store.etcd.exposure import is_auth_disabled
+        from gtm.store.etcd.store import EtcdStore
+
+        store = self._manager.store
+        if isinstance(store, EtcdStore) and await is_auth_disabled(store.pool):
+            return [f"{AUTH_DISABLED.summary}. {AUTH_DISABLED.next_step}"]
+        return []
 
     async def _restore(self, body: Restore, actor: transactions.Actor | None) -> dict[str, object]:
         world = self._manager.world

@@ -9,6 +9,7 @@ from aiohttp import web
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response
 from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
+from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import etcd_database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.model.errors import StoreUnavailable
@@ -52,6 +53,7 @@ class Doctor:
             else [],
             etcd_members=await self._members(),
             database=etcd_database_of(manager),
+            etcd_exposure=await self._exposure(),
             etcd_connected=manager.connected,
             is_client_waiting=lambda: request.transport is not None,
         )
@@ -75,3 +77,16 @@ class Doctor:
             return await self._manager.store.members()
         except StoreUnavailable:
             return None
+
+    async def _exposure(self) -> EtcdExposure | None:
+        if resource_file_of(self._manager) or not self._manager.connected:
+            return None
+        from gtm.store.etcd.exposure import is_auth_disabled, members_with_open_peer_port
+        from gtm.store.etcd.store import EtcdStore
+
+        store = self._manager.store
+        if not isinstance(store, EtcdStore):
+            return None
+        return EtcdExposure(
+            bool(await is_auth_disabled(store.pool)), await members_with_open_peer_port(store.pool)
+        )

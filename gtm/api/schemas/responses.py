@@ -149,6 +149,8 @@ class Written(Struct):
     """For a rollback, the resources that have changed again since the record."""
     diff: list[str] = []
     """For the dry run of an apply or a rollback, the lines that `gtm diff` prints."""
+    warnings: list[Sentence] = []
+    """For a restore, the problems that a backup cannot repair, such as missing etcd users."""
 
 
 class Deleted(Struct):

@@ -14,6 +14,7 @@ from math import ceil
 
 import msgspec
 
+from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import database_risks
 from gtm.control.diagnostics.service_health import (
     all_down_problems,
@@ -66,6 +67,7 @@ class DoctorInput:
     is_client_waiting: Callable[[], bool] = lambda: True
     """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
     etcd_connected: bool = True
+    etcd_exposure: EtcdExposure | None = None
 
     def active_clusters(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
@@ -326,7 +328,9 @@ def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """etcd keeps its quorum after the loss of any one host, and has space left."""
+    """etcd keeps its quorum after the loss of any one host, has space left, and restricts access."""
+    if fleet.etcd_exposure:
+        yield from fleet.etcd_exposure.risks()
     yield from database_risks(fleet.database)
     if not fleet.etcd_connected:
         services = fleet.world.global_services()

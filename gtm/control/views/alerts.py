@@ -104,6 +104,7 @@ class IncidentTracker:
 
     def _facts(self, database: Database | None) -> LocalProcessHealth:
         manager = self._manager
+        database = database or etcd_database_of(manager)
         forecaster = forecaster_of(self._manager)
         return replace(
             quorum_facts_of(manager),
@@ -112,7 +113,8 @@ class IncidentTracker:
             state_age_s=round(manager.state_age_s()),
             is_etcd_connected=manager.connected,
             has_loaded_state=manager.ready,
-            etcd_shortage=etcd_shortage(database or etcd_database_of(manager)),
+            etcd_shortage=etcd_shortage(database),
+            is_etcd_auth_disabled=bool(database and database.auth_disabled),
             outage_checks=outage_checks_of(manager),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),

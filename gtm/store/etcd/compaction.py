@@ -19,6 +19,7 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.error_codes import Compacted, Denied
+from gtm.store.etcd.exposure import is_auth_disabled
 from gtm.store.etcd.space import (
     SHORT_HISTORY_S,
     CompactionMode,
@@ -32,6 +33,7 @@ from gtm.store.etcd.usage import UsageReader
 
 INTERVAL_S = 5.0
 _DENIED_PAUSE_S = 300.0
+_AUTH_CHECK_S = 300.0
 _SUSTAINED_S = 3600.0
 """Below half of the quota, growth counts only after this long. It is the default retention."""
 _log = structlog.get_logger()
@@ -62,6 +64,8 @@ class EtcdMaintenance:
         self._retry_at_s = float("-inf")
         self._last_step_at_s = clock()
         self._outage_s = 0.0
+        self._auth_disabled = False
+        self._auth_seen_on: tuple[int, float] | None = None  # the history's number, and the period
         self._unreachable = False
         self._uncompacted_sample: tuple[float, int] | None = (
             None  # while denied: a revision that etcd still had
@@ -81,6 +85,7 @@ class EtcdMaintenance:
         usage = await self._reader.read(self._clock())
         if usage:
             self._growth.add(self._clock(), usage.in_use_bytes)
+            await self._check_auth()
         if usage and usage.nospace and not (self.database and self.database.nospace):
             _log.error("etcd_full", size_bytes=usage.size_bytes, fix="see docs/operations/etcd.md")
         self._update_measurement(usage)
@@ -108,12 +113,25 @@ class EtcdMaintenance:
         missing = database.compaction == "missing"
         yield GaugeMetricFamily("gtm_store_compaction_missing", "1 while nothing compacts etcd", missing)
 
+    async def _check_auth(self) -> None:
+        """etcd logs each check as a failed login, so it is rare unless etcd may have been replaced."""
+        current = self._pool.history.position.history_number, self._clock() // _AUTH_CHECK_S
+        if self.database and self._auth_seen_on == current:
+            return
+        is_disabled = await is_auth_disabled(self._pool)
+        self._auth_seen_on = current if is_disabled is False else None
+        if is_disabled is not None:
+            self._auth_disabled = is_disabled
+
     def _update_measurement(self, usage: DatabaseUsage | None) -> None:
         if usage is None:
             self.database = None
             return
         self.database = Database(
-            **msgspec.structs.asdict(usage), full_in_s=self._full_in_s(usage), compaction=self._compaction
+            **msgspec.structs.asdict(usage),
+            full_in_s=self._full_in_s(usage),
+            compaction=self._compaction,
+            auth_disabled=self._auth_disabled,
         )
 
     def _full_in_s(self, usage: DatabaseUsage) -> float | None:

@@ -68,7 +68,10 @@ _BY_CODE: dict[grpc.StatusCode, EtcdErrorClass] = {
 }
 _ADVICE_BY_DETAIL: tuple[tuple[str, str], ...] = (
     ("database space exceeded", "compact and defragment etcd, then disarm its NOSPACE alarm"),
-    ("permission denied", "grant this user's role access to the keys under the prefix"),
+    (
+        "permission denied",
+        "grant this user's role access to the keys under the prefix, with `gtm bootstrap etcd`",
+    ),
     ("invalid user ID or password", "check the user name and the password file"),
     (
         "user name is empty",

@@ -40,6 +40,8 @@ class Database(DatabaseUsage, frozen=True, kw_only=True):
     compaction: CompactionMode
     """`on`: this process compacts. `off`: it does not. `denied`: etcd allows only root to compact. `missing`:
     denied, and nothing else has compacted for three hours."""
+    auth_disabled: bool = False
+    """Whether etcd's authentication is off although this process has credentials, as in a new etcd."""
 
 
 class DatabaseGrowth:

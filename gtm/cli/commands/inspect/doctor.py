@@ -17,9 +17,9 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     """Find failures that the fleet would not survive, and suggest fixes. Exits with 1 if it finds any.
 
     The checks cover losses that would leave a service unserved or go undetected; gateways, managers and DNS
-    nodes without redundancy; etcd members that share a host; etcd space; expiring certificates and trust
-    bundles; clock and version skew; pending deletions; and pods that lack their sidecar. For current
-    failures, use `gtm status`.
+    nodes without redundancy; etcd members that share a host; etcd's space, authentication and peer ports;
+    expiring certificates and trust bundles; clock and version skew; pending deletions; and pods that lack
+    their sidecar. For current failures, use `gtm status`.
 
     Examples:
 

@@ -149,6 +149,8 @@ def _print_restored_changes(
 ) -> None:
     changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
     show_applied_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
+    for warning in response.get("warnings", ()):
+        console.print(f"warning: {warning}", style="yellow")
 
 
 @break_glass_command

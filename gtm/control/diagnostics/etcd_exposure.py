@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What `gtm doctor` says about an etcd that gives its clients too much access."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
+from gtm.incidents.etcd_auth import AUTH_DISABLED, AUTH_DISABLED_FIX
+
+_PEER_PORT_FIX = (
+    "run `gtm fleet apply` if it installed etcd. Otherwise, first give all members certificates with the "
+    f"DNS name {ETCD_MEMBER_NAME}. Then restart one member at a time with --peer-client-cert-auth "
+    f"--peer-cert-allowed-hostname={ETCD_MEMBER_NAME}, or with the Helm value "
+    f"etcd.member.peerName={ETCD_MEMBER_NAME} (docs/operations/security.md)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdExposure:
+    """The results of the checks in `gtm.store.etcd.exposure`."""
+
+    is_auth_disabled: bool
+    members_with_open_peer_port: Sequence[str]
+
+    def risks(self) -> Iterator[tuple[str, str]]:
+        """Yield each problem with its fix."""
+        if self.is_auth_disabled:
+            yield AUTH_DISABLED.summary, AUTH_DISABLED_FIX
+        if members := ", ".join(self.members_with_open_peer_port):
+            yield (
+                f"etcd's peer port admits clients at {members}, so they can bypass their roles",
+                _PEER_PORT_FIX,
+            )
