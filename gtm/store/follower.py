@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.model.lineage import Lineage
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store import codec, keys
@@ -96,6 +97,10 @@ class Follower:
         """Whether the state is superseded, or another site has also taken over."""
         world = self._world
         return self.is_superseded or bool(world.rivals or self._lineages.rivals_of(world.lineage))
+
+    def learn_rivals(self, rivals: Sequence[Lineage]) -> None:
+        """Remember takeovers that conflict with this store's."""
+        self._lineages.learn(rivals)
 
     def is_included(self, revision: int, world: World) -> bool:
         """Return whether `world`, which this follower produced, includes all changes up to `revision`.

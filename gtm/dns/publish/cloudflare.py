@@ -106,11 +106,13 @@ class Cloudflare(Provider):
         batch.add(change, self._records)
         return len(batch) / MAX_BATCH
 
-    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
+    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes, *more_rdatas: bytes) -> None:
         batch = CloudflareBatch()
         for change in changes:
             batch.add(change, self._records)
         batch.replace_txt(self._lease_name, self._lease, lease_rdata)
+        for rdata in more_rdatas:
+            batch.replace_txt(self._lease_name, (), rdata)
         operations = {key: bodies for key, bodies in asdict(batch).items() if bodies}
         zone_id = await self._find_zone()
         send = partial(self._send, "dns.records.with_raw_response.batch", zone_id=zone_id, **operations)

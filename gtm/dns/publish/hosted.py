@@ -8,24 +8,18 @@ replaces the lease in the same transaction, so a node that has lost the lease ca
 import asyncio
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
 
 from gtm.dns.publish.desired import DesiredRecords, PublicationInputs, desired_records
 from gtm.dns.publish.diff import NameChange, NameChangeKind, PublicationDiff, apply, compare
-from gtm.dns.publish.lease import (
-    ObservedPublisherLease,
-    PublisherLeaseObservations,
-    active_peer,
-    next_lease,
-    observe_lease,
-    render_lease,
-)
+from gtm.dns.publish.fencing import FleetWriter, parse_details
+from gtm.dns.publish.lease import PublisherLeaseObservations
 from gtm.dns.publish.provider import ChangeRejected, Provider
 from gtm.dns.publish.report import Proposal, PublishFault, proposal_of
 from gtm.dns.publish.txt_registry import ZoneContents
+from gtm.dns.publish.zone_lease import ZoneLease
 from gtm.model.document import DnsPublicationSpec
 
-_BATCH_FILL = 0.95
+_BATCH_FILL = 0.9
 """The rest of a batch is left for the lease."""
 
 
@@ -38,15 +32,15 @@ class HostedPublication:
         assert spec.hosted_provider is not None
         self._spec = spec
         self._provider = provider
-        self._node = leases.local_node
-        self._observations = leases.observation_by_lease
-        self._lease_key = (provider.title, spec.zone, spec.owner)
-        self._lease_s = math.ceil(spec.hosted_provider.takeover_after)
-        self._lease_due_s = 0.8 * spec.hosted_provider.renewal_interval_s
-        self._active_peer: str | None = None
+        self._lease = ZoneLease(spec, provider.title, leases)
         self._contents: ZoneContents | None = None
-        self._lease_due_at = self._recheck_at = self._read_at = -math.inf
-        self._read_has_failed = False
+        self._recheck_at = -math.inf
+        self._last_desired: object = None
+        self._is_propagating = False
+        self._inherited_change_until = -math.inf
+
+    def act_for(self, writer: FleetWriter | None) -> None:
+        self._lease.act_for(writer)
 
     def clear_cache(self) -> None:
         """Clear the cached zone, because another process may have changed it."""
@@ -68,7 +62,14 @@ class HostedPublication:
             diff = self._compare(
                 desired, await self._provider.read_zone(), allow_mass_deletion=allow_mass_deletion
             )
-            return proposal_of(diff, desired.findings, was_written=False)
+            # The lease is read last, so that it is at least as new as the records.
+            rdatas = await self._provider.read_lease() if self._provider.propagation_s else ()
+            return proposal_of(
+                diff, desired.findings, was_written=False, propagating=parse_details(rdatas).propagating
+            )
+        if self._is_propagating and desired.names == self._last_desired:  # a failover does not wait for this
+            await self._check_propagation()
+        self._last_desired = desired.names
         if recheck or _now() >= self._recheck_at:
             self.clear_cache()
         try:
@@ -90,29 +91,30 @@ class HostedPublication:
         allow_mass_deletion: bool,
         one_by_one: bool,
     ) -> Proposal:
-        lease_is_due = _now() >= self._lease_due_at
-        if self._active_peer and not lease_is_due:
-            return Proposal(active_node=self._active_peer)
+        lease = self._lease
+        if lease.active_peer and not lease.is_due:
+            return Proposal(active_node=lease.active_peer)
         contents = self._contents
         diff = (
             None
             if contents is None
             else self._compare(desired, contents, allow_mass_deletion=allow_mass_deletion)
         )
-        if diff is not None and not diff.changes and not lease_is_due:
-            return proposal_of(diff, desired.findings, was_written=True)
+        if diff is not None and not diff.changes and not lease.is_due:
+            return proposal_of(diff, desired.findings, was_written=True, propagating=self._is_propagating)
 
         self._contents = None  # until the outcome is known
-        observation = await self._read_lease()
-        self._active_peer = active_peer(observation, self._node, _now())
-        if self._active_peer:
-            self._lease_due_at = _now() + self._lease_due_s
-            return Proposal(active_node=self._active_peer)
+        await lease.refresh(self._provider.read_lease, lambda: self._write((), may_write))
+        if lease.active_peer:
+            return Proposal(active_node=lease.active_peer)
+        if not lease.is_held and lease.details.propagating:
+            # Only the writer of that change knows its ID.
+            self._is_propagating = True
+            self._inherited_change_until = _now() + self._provider.propagation_s
 
-        lease = observation.lease
-        is_lease_holder = lease is not None and lease.holder == self._node
-        if contents is None or diff is None or diff.changes or not is_lease_holder:
+        if contents is None or diff is None or diff.changes or not lease.is_held:
             contents = await self._provider.read_zone()
+            lease.check_zone(contents)
             self._recheck_at = _now() + self._spec.recheck
             diff = self._compare(desired, contents, allow_mass_deletion=allow_mass_deletion)
         if one_by_one:
@@ -121,29 +123,13 @@ class HostedPublication:
             for batch in self._batches(diff.changes):
                 await self._write(batch, may_write)
         self._contents = apply(contents, diff.changes)
-        return proposal_of(diff, desired.findings, was_written=True)
+        return proposal_of(diff, desired.findings, was_written=True, propagating=self._is_propagating)
 
-    async def _read_lease(self) -> ObservedPublisherLease:
-        """Time in which the provider fails does not age the lease, because its holder cannot renew it."""
-        has_failed = True
-        try:
-            rdatas = await self._provider.read_lease()
-            has_failed = False
-        finally:
-            if (has_failed or self._read_has_failed) and (
-                observation := self._observations.get(self._lease_key)
-            ):
-                unchanged_since = (
-                    observation.unchanged_since + _now() - max(self._read_at, observation.unchanged_since)
-                )
-                self._observations[self._lease_key] = replace(observation, unchanged_since=unchanged_since)
-            self._read_at, self._read_has_failed = _now(), has_failed
-        return self._observe_lease(rdatas)
-
-    def _observe_lease(self, rdatas: Sequence[bytes]) -> ObservedPublisherLease:
-        observation = observe_lease(self._observations.get(self._lease_key), rdatas, _now())
-        self._observations[self._lease_key] = observation
-        return observation
+    async def _check_propagation(self) -> None:
+        """Other managers and nodes learn from the lease that the last change has propagated."""
+        if _now() >= self._inherited_change_until and not await self._provider.is_propagating():
+            self._is_propagating = False
+            self._lease.renew_soon()
 
     def _compare(
         self, desired: DesiredRecords, contents: ZoneContents, *, allow_mass_deletion: bool
@@ -186,11 +172,10 @@ class HostedPublication:
     async def _write(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> None:
         if not may_write():
             raise PublishFault("another manager has taken over publishing")
-        current = self._observations[self._lease_key].lease
-        lease = render_lease(next_lease(current, self._node, self._lease_s))
-        await self._provider.write(changes, lease)
-        self._observe_lease((lease,))
-        self._lease_due_at = _now() + self._lease_due_s
+        self._is_propagating |= bool(changes and self._provider.propagation_s)
+        rdatas = self._lease.render(changes, propagating=self._is_propagating)
+        await self._provider.write(changes, *rdatas)
+        self._lease.record_write(rdatas)
 
 
 def _failovers_first(changes: Sequence[NameChange]) -> list[NameChange]:

@@ -28,7 +28,7 @@ class PublisherIdentity:
 
 
 FLEET = PublisherIdentity("fleet", "elected")
-"""The managers of a fleet share one identity, because they elect their publisher in etcd."""
+"""The managers of a fleet share one identity. `gtm.dns.publish.fencing` chooses among them."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -46,6 +46,8 @@ class ObservedPublisherLease:
     unchanged_since: MonotonicTime
     is_initial: bool
     """Whether the lease is still the first one that this node read."""
+    had_quorum: bool = True
+    """Whether this node reached etcd. The wait for a lease starts again when that changes."""
 
 
 @dataclass(frozen=True, slots=True)

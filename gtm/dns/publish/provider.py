@@ -41,6 +41,8 @@ class Provider(ABC):
     """The extra of gtm's distribution that installs the SDK."""
     sdk_module: ClassVar[str]
     has_weights: ClassVar[bool] = False
+    propagation_s: ClassVar[float] = 0.0
+    """The time to allow for a change to reach all DNS servers, if its status is unknown."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
@@ -59,11 +61,15 @@ class Provider(ABC):
         """Return the fraction of the provider's batch size limit that a change takes."""
 
     @abstractmethod
-    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
-        """Apply the changes and replace the lease, in one transaction.
+    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes, *more_rdatas: bytes) -> None:
+        """Apply the changes and replace the lease's TXT records, in one transaction.
 
         Raises ChangeRejected if another writer has replaced the lease or an owner record.
         """
+
+    async def is_propagating(self) -> bool:
+        """Return whether records that this object wrote have yet to reach all DNS servers. Never raises."""
+        return False
 
     def adapt(self, names: Mapping[bytes, DesiredName]) -> Mapping[bytes, DesiredName]:
         """Return the desired records as the provider would store them."""

@@ -59,12 +59,16 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     owned: int = 0
     """The number of names that the publication owned before the changes."""
     active_node: str = ""
-    """The independent node that publishes instead of this one. Empty unless this node is a standby."""
+    """The node or manager that publishes instead of this one. Empty unless this node is a standby."""
     stale: tuple[DnsName, ...] = ()
     """Names in `foreign` whose earlier records stay published and no longer follow the plan."""
+    propagating: bool = False
+    """Whether the provider has accepted a change that may not have reached all of its DNS servers yet."""
 
 
-def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, was_written: bool) -> Proposal:
+def proposal_of(
+    diff: PublicationDiff, findings: tuple[str, ...], *, was_written: bool, propagating: bool = False
+) -> Proposal:
     return Proposal(
         changes=tuple(map(_line, diff.changes)),
         held=tuple(map(_line, diff.unconfirmed_deletions)),
@@ -75,6 +79,7 @@ def proposal_of(diff: PublicationDiff, findings: tuple[str, ...], *, was_written
         findings=findings,
         written=was_written,
         owned=diff.owned_count,
+        propagating=propagating,
     )
 
 

@@ -27,8 +27,9 @@ import dns.zone
 from gtm.dns.answer_table.table import Records
 from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.report import PublishFault
-from gtm.dns.publish.rfc2136_messages import batches, render_update
+from gtm.dns.publish.rfc2136_messages import batches, render_update, replace_txt
 from gtm.dns.publish.txt_registry import ZoneContents
+from gtm.dns.publish.zone_lease import ZoneLease
 from gtm.federation.key_files import require_private
 from gtm.model.document import Rfc2136Part, TsigPart
 from gtm.model.errors import ConfigError
@@ -45,6 +46,10 @@ _FIXES = {
     dns.rcode.SERVFAIL: "it failed; see its log",
 }
 _KEY_FILE = re.compile(r'\bsecret\s+"?([A-Za-z0-9+/=]+)"?\s*;')
+
+
+class NotAuthorized(PublishFault):
+    """The server's policy does not allow this key to make the request."""
 
 
 class ZoneServer:
@@ -65,6 +70,13 @@ class ZoneServer:
         raise PublishFault(
             f"{self._server_label}: has no SOA record of {self._origin}; is it the zone's server?"
         )
+
+    async def read_txt(self, name: bytes) -> tuple[bytes, ...]:
+        """Query a name's TXT records. They may come from a wildcard, and a rejected query returns none."""
+        owner = dns.name.from_wire(name, 0)[0]
+        response = await self._exchange(dns.message.make_query(owner, dns.rdatatype.TXT, flags=0))
+        rrset = response.get_rrset(response.answer, owner, dns.rdataclass.IN, dns.rdatatype.TXT)
+        return tuple(rdata.to_wire() or b"" for rdata in rrset or ())
 
     async def read(self) -> tuple[int, ZoneContents]:
         """Transfer the zone, and return its serial and contents."""
@@ -87,33 +99,46 @@ class ZoneServer:
         return int(soa[0].serial), await asyncio.to_thread(_contents, zone)
 
     async def write(
-        self, changes: Sequence[NameChange], *, may_write: Callable[[], bool]
+        self, changes: Sequence[NameChange], *, may_write: Callable[[], bool], lease: ZoneLease | None = None
     ) -> tuple[list[NameChange], list[NameChange]]:
         """Apply each change atomically. Return the applied changes and the conflicting ones.
 
-        `may_write` is checked before every message, so a manager stops when it loses leadership.
+        `may_write` is checked before every message, so a manager stops when it loses leadership. Every
+        message also replaces the `lease`, so the server rejects it if another writer has taken the lease.
         """
         applied: list[NameChange] = []
         conflicting: list[NameChange] = []
         for batch in batches(changes):
-            if await self._update(batch, may_write):
+            if await self._update(batch, may_write, lease):
                 applied += batch
                 continue
             for change in batch:
-                if len(batch) > 1 and await self._update((change,), may_write):
+                if len(batch) > 1 and await self._update((change,), may_write, lease):
                     applied.append(change)
                 else:
                     conflicting.append(change)
         return applied, conflicting
 
-    async def _update(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> bool:
+    async def renew(self, lease: ZoneLease, may_write: Callable[[], bool]) -> bool:
+        """Replace only the lease. Return False if another writer came first."""
+        return await self._update((), may_write, lease)
+
+    async def _update(
+        self, changes: Sequence[NameChange], may_write: Callable[[], bool], lease: ZoneLease | None
+    ) -> bool:
         """Send one update. Return False if a prerequisite failed."""
         if not may_write():
             raise PublishFault("another manager has taken over publishing")
-        response = await self._exchange(render_update(self._origin_wire, changes, secrets.randbelow(1 << 16)))
+        message = render_update(self._origin_wire, changes, secrets.randbelow(1 << 16))
+        if lease is not None:
+            renewal = lease.render(changes)
+            replace_txt(message, lease.name, lease.rdatas, renewal)
+        response = await self._exchange(message)
         if response.rcode() in _PREREQUISITE_RCODES:
             return False
         self._require_rcode(response, dns.rcode.NOERROR)
+        if lease is not None:
+            lease.record_write(renewal)
         return True
 
     async def _exchange(self, message: dns.message.Message) -> dns.message.Message:
@@ -140,7 +165,8 @@ class ZoneServer:
         if code == dns.rcode.NOERROR:
             raise PublishFault(f"{self._server_label}: the response isn't signed; add the key to the server")
         fix = _FIXES.get(code, "see its log")
-        raise PublishFault(
+        error_class = NotAuthorized if code in (dns.rcode.REFUSED, dns.rcode.NOTAUTH) else PublishFault
+        raise error_class(
             f"{self._server_label} rejects zone {self._origin} with {dns.rcode.to_text(code)}: {fix}"
         )
 
@@ -164,8 +190,8 @@ class ZoneServer:
         name = self._settings.tsig.name if self._settings.tsig else "none"
         try:
             yield
-        except dns.tsig.PeerBadKey as error:
-            raise PublishFault(
+        except dns.tsig.PeerBadKey as error:  # also Knot's response if no ACL matches
+            raise NotAuthorized(
                 f"{self._server_label}: doesn't know key {name} (BADKEY); add it there"
             ) from error
         except dns.tsig.PeerBadSignature as error:

@@ -36,18 +36,27 @@ def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int)
     return message
 
 
-def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) -> None:
-    registry = _name(change.registry_name)
-    if change.expected_registry_rdatas:
-        message.present(registry, *(_rdata(RRType.TXT, rdata) for rdata in change.expected_registry_rdatas))
+def replace_txt(
+    message: dns.update.UpdateMessage, name: bytes, expected: Sequence[bytes], rdatas: Sequence[bytes]
+) -> None:
+    """Add a compare-and-swap of a name's TXT records."""
+    owner = _name(name)
+    if expected:
+        message.present(owner, *(_rdata(RRType.TXT, rdata) for rdata in expected))
     else:
-        message.absent(registry, dns.rdatatype.TXT)
+        message.absent(owner, dns.rdatatype.TXT)
+    message.delete(owner, dns.rdatatype.TXT)
+    for rdata in rdatas:
+        message.add(owner, REGISTRY_TTL_S, _rdata(RRType.TXT, rdata))
+
+
+def _add_prerequisites(message: dns.update.UpdateMessage, change: NameChange) -> None:
     for rtype in change.required_absent_types:
         message.absent(_name(change.name), dns.rdatatype.RdataType.make(rtype))
 
 
 def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
-    name, registry = _name(change.name), _name(change.registry_name)
+    name = _name(change.name)
     types = sorted(change.old_rrsets.keys() | change.new_rrsets.keys())
     changed = [rtype for rtype in types if change.old_rrsets.get(rtype) != change.new_rrsets.get(rtype)]
     for rtype in changed:  # first, because a server ignores data beside a CNAME (section 3.4.2.2)
@@ -57,9 +66,8 @@ def _add_records(message: dns.update.UpdateMessage, change: NameChange) -> None:
         if records:
             for rdata in records.rdatas:
                 message.add(name, records.ttl, _rdata(rtype, rdata))
-    message.delete(registry, dns.rdatatype.TXT)
-    if change.new_claim is not None:
-        message.add(registry, REGISTRY_TTL_S, _rdata(RRType.TXT, render_claim(change.new_claim)))
+    claims = [render_claim(change.new_claim)] if change.new_claim else []
+    replace_txt(message, change.registry_name, change.expected_registry_rdatas, claims)
 
 
 def _name(wire: bytes) -> dns.name.Name:

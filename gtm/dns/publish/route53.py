@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads and writes one hosted zone of Amazon Route 53 with botocore, which is imported on first use."""
 
+import asyncio
 import os
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -31,6 +34,7 @@ from gtm.model.document import DnsPublicationSpec, Route53Part
 
 _RecordSets = dict[tuple[bytes, int], list[Route53RecordSet]]
 
+_MAX_PENDING_CHANGES = 100
 _REJECTED = ("InvalidChangeBatch", "InvalidInput")
 _BAD_CREDENTIALS = "the credentials are invalid or have expired; replace them"
 _FIXES = {
@@ -62,8 +66,19 @@ class _RecordPage(msgspec.Struct, rename="pascal"):
     next_record_identifier: str = ""
 
 
+class _ChangeInfo(msgspec.Struct, rename="pascal"):
+    id: str
+    status: str
+
+
 class _ChangeResult(msgspec.Struct, rename="pascal"):
-    change_info: dict[str, object]
+    change_info: _ChangeInfo
+
+
+@dataclass(slots=True)
+class _PendingChange:
+    id: str
+    last_pending_at: float
 
 
 class Route53(Provider):
@@ -71,6 +86,7 @@ class Route53(Provider):
     extra = "route53"
     sdk_module = "botocore"
     has_weights = True
+    propagation_s = 60.0
 
     def __init__(self, spec: DnsPublicationSpec, settings: Route53Part) -> None:
         super().__init__(settings.timeout)
@@ -79,6 +95,8 @@ class Route53(Provider):
         self._lease_name = lease_name(spec.zone, spec.owner)
         self._lease: list[Route53RecordSet] = []
         self._record_sets: _RecordSets = {}
+        self._pending: deque[_PendingChange] = deque(maxlen=_MAX_PENDING_CHANGES)
+        self._next_status_at = 0.0
         self._client: object = None
         self._credentials_version: object = None
         self._get_secrets: Callable[[], Sequence[str | None]] = tuple
@@ -112,15 +130,37 @@ class Route53(Provider):
     def batch_share(self, change: NameChange) -> float:
         return route53_records.batch_share(route53_records.render_change(change, self._record_sets))
 
-    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes) -> None:
-        renewal = route53_records.replace_txt(self._lease_name, self._lease, lease_rdata)
+    async def write(self, changes: Sequence[NameChange], lease_rdata: bytes, *more_rdatas: bytes) -> None:
+        renewal = route53_records.replace_txt(self._lease_name, self._lease, lease_rdata, *more_rdatas)
         steps = [
             step for change in changes for step in route53_records.render_change(change, self._record_sets)
         ]
         batch = [{"Action": action, "ResourceRecordSet": body} for action, body in steps + renewal]
         parameters = {"HostedZoneId": await self._find_zone(), "ChangeBatch": {"Changes": batch}}
-        await self._request(partial(self._send, "change_resource_record_sets", parameters), _ChangeResult)
+        send = partial(self._send, "change_resource_record_sets", parameters)
+        result = (await self._request(send, _ChangeResult)).change_info
         self._lease = [renewal[-1][1]]
+        if changes and result.status != "INSYNC":
+            self._pending.append(_PendingChange(result.id, asyncio.get_running_loop().time()))
+
+    async def is_propagating(self) -> bool:
+        while self._pending and await self._has_propagated(self._pending[0]):
+            self._pending.popleft()
+        return bool(self._pending)
+
+    async def _has_propagated(self, change: _PendingChange) -> bool:
+        """Ask for the change's status. A policy need not allow that, so an error falls back on the time."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._next_status_at:
+            send = partial(self._send, "get_change", {"Id": change.id})
+            try:
+                result = (await self._request(send, _ChangeResult)).change_info
+            except PublishFault as error:
+                self._next_status_at = now + max(error.retry_after_s or 0.0, self.propagation_s / 3)
+            else:
+                change.last_pending_at = now
+                return result.status == "INSYNC"
+        return now - change.last_pending_at >= self.propagation_s
 
     def _contents(self, listed_record_sets: Sequence[Route53RecordSet]) -> ZoneContents:
         self._record_sets = self._group(listed_record_sets)

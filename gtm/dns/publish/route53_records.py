@@ -90,10 +90,12 @@ def render_record_sets(name: bytes, rtype: int, records: Records) -> list[Route5
 
 
 def replace_txt(
-    name: bytes, existing_sets: Sequence[Route53RecordSet], new_rdata: bytes | None
+    name: bytes, existing_sets: Sequence[Route53RecordSet], new_rdata: bytes | None, *more_rdatas: bytes
 ) -> list[Route53Change]:
     """Return a compare-and-swap: DELETE fails unless the values match, and CREATE fails if a set exists."""
-    created = render_record_sets(name, RRType.TXT, Records(REGISTRY_TTL_S, (new_rdata,))) if new_rdata else []
+    created = []
+    if new_rdata:
+        created = render_record_sets(name, RRType.TXT, Records(REGISTRY_TTL_S, (new_rdata, *more_rdatas)))
     return [("DELETE", old) for old in existing_sets] + [("CREATE", new) for new in created]
 
 

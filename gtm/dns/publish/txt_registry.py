@@ -52,12 +52,16 @@ def registry_name(published_name: bytes, registry_label: str) -> bytes | None:
 
 
 def render_claim(claim: OwnerClaim) -> bytes:
-    """Encode a claim as TXT RDATA, in strings of at most 255 bytes."""
+    """Encode a claim as TXT RDATA."""
     types = "+".join(type_name(number) for number in claim.owned_types)
     fields = [_HERITAGE, f"owner={claim.owner_id}", f"types={types}", f"version={claim.write_counter}"]
     if claim.service:
         fields.append(f"service={claim.service}")
-    text = ",".join(fields).encode()
+    return txt_rdata(",".join(fields).encode())
+
+
+def txt_rdata(text: bytes) -> bytes:
+    """Encode text as TXT RDATA, in strings of at most 255 bytes."""
     strings = [text[start : start + _MAX_STRING_BYTES] for start in range(0, len(text), _MAX_STRING_BYTES)]
     return b"".join(bytes((len(string),)) + string for string in strings)
 

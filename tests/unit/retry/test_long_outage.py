@@ -26,9 +26,10 @@ from gtm.federation.identity.renewal import renew_identities
 from gtm.kubernetes import informer
 from gtm.kubernetes.kubeconfig import CredentialsError
 from gtm.kubernetes.plugins import CachedCredentialPlugin
-from gtm.manager.outputs import external_dns
 from gtm.manager.outputs import xds_handover as handover
 from gtm.manager.outputs.dns import AnswerOutput
+from gtm.manager.outputs.publication_runner import PublicationMetrics, PublicationRunner
+from gtm.manager.outputs.publication_source import PublicationSource
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.world_cache import WorldSaver
 from gtm.manager.tasks import bundle_refresh
@@ -297,13 +298,12 @@ async def state_saver(outage):
 async def dns_publication(outage):
     election = SimpleNamespace(leading=True)
     document = SimpleNamespace(
-        metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, hosted_provider=None)
+        metadata=SimpleNamespace(name="p"), spec=SimpleNamespace(recheck=300, lease_s=None)
     )
-    runner = external_dns._PublicationRunner(
-        document, election, external_dns._PublicationMetrics(CollectorRegistry()), lambda: None
-    )
+    source = PublicationSource(election, lambda: True, None, Cycle())
+    runner = PublicationRunner(document, source, None, PublicationMetrics(CollectorRegistry()), lambda: None)
     runner._publish = outage.raising(OSError)
-    runner.set_cycle(Cycle())
+    runner.wake()
     await runner.run()
 
 

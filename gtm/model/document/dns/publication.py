@@ -20,6 +20,7 @@ from gtm.model.syntax.quantity import Duration, Fraction
 _AbsolutePath = Annotated[str, StringConstraints(pattern=r"^/", max_length=4096)]
 
 CLOUDFLARE_MIN_TTL_S = 60
+_RFC2136_LEASE_S = 30.0
 
 
 def _is_loopback(host: str) -> bool:
@@ -52,6 +53,9 @@ class Rfc2136Part(Part):
     """TSIG key. Required unless the server is on a loopback address."""
     timeout: Duration = Field(default=5.0, ge=0.1, le=60)
     """Timeout of one exchange with the server."""
+    takeover_after: Duration | None = Field(default=None, ge=4, le=3600)
+    """How long a standby `gtm up` node, or a manager without a quorum, waits for a renewal of the lease in
+    the zone before it takes over. The lease is renewed four times in this period. The default is 30s."""
 
     @model_validator(mode="after")
     def _require_key_for_remote_server(self, info: ValidationInfo) -> Self:
@@ -115,8 +119,8 @@ class HostedPart(Part):
     timeout: Duration = Field(default=10.0, ge=0.1, le=60)
     """Timeout of one API request."""
     takeover_after: Duration = Field(default=60.0, ge=4, le=3600)
-    """How long a standby `gtm up` node waits for the publishing node to renew its lease before it takes over.
-    The lease is renewed four times in this period."""
+    """How long a standby `gtm up` node, or a manager without a quorum, waits for a renewal of the lease in
+    the zone before it takes over. The lease is renewed four times in this period."""
 
     @property
     def renewal_interval_s(self) -> float:
@@ -196,6 +200,13 @@ class DnsPublicationSpec(Part):
     def hosted_provider(self) -> HostedPart | None:
         """The hosted DNS provider, if the publication has one."""
         return self.route53 or self.cloudflare
+
+    @property
+    def lease_s(self) -> float | None:
+        """The duration of the lease in the zone. A publication through external-dns has none."""
+        if self.rfc2136 is not None:
+            return self.rfc2136.takeover_after or _RFC2136_LEASE_S
+        return self.hosted_provider.takeover_after if self.hosted_provider else None
 
 
 class DnsPublication(ClusterWideBase):
