@@ -26,7 +26,9 @@ from gtm.dns.publish.lease import FLEET, PublisherIdentity
 from gtm.manager.dns_service import DnsService
 from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
+from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.outputs.observe_filter import ObserveFilter, observe_only_services
+from gtm.manager.outputs.publication_source import FleetManager
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.loop import Planner, PlanOutput
 from gtm.manager.planning.world_cache import SavedWorld
@@ -104,6 +106,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         self.forecaster = DemandForecaster(self, settings.state_dir) if is_manager else None
         if self.forecaster:
             registry.register(self.forecaster)
+        self._publication_checks: LocalCheckTracker | None = None
         self._publications = self._make_publications() if is_manager else None
         self._notifier = self._make_notifier() if settings.notifications.destinations else None
         self._service_metrics = ServiceMetrics()
@@ -234,6 +237,8 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             yield from self._answers.tasks()
         if self._assignments:
             yield Task("assignments", self._assignments.run, is_essential=True)
+        if self._publication_checks:
+            yield Task("local answers", partial(self._check_for_publications, self._publication_checks))
         if self._publications:
             yield Task("publications", self._publications.run, is_essential=True)
             yield Task("audit log", self._audit.run)
@@ -278,7 +283,42 @@ class PlanningNode(ABC, Generic[NodeSettings]):
     def _make_publications(self) -> PublicationOutput:
         election = Election(self.store, PUBLICATION_ROLE, self.name, self._elections)
         node = self._publisher_identity()
-        return PublicationOutput(election, self._registry, lambda: self._follower.connected, node)
+        manager = self._make_fleet_manager() if node == FLEET else None
+        return PublicationOutput(election, self._registry, lambda: self._follower.connected, node, manager)
+
+    def _make_fleet_manager(self) -> FleetManager:
+        if self._dns:
+            checks = self._dns.local_answers
+        else:
+            checks = self._publication_checks = LocalCheckTracker(
+                self.name,
+                self._witness,
+                witness_timing(self._settings.witness),
+                CollectorRegistry(),  # its metric describes DNS nodes
+                is_etcd_connected=lambda: self._follower.connected,
+                state_dir=self._settings.state_dir,
+            )
+        return FleetManager(
+            name=self.name,
+            local_results=lambda: checks.results,
+            is_disputed=lambda: self._follower.is_disputed,
+            learn_rivals=self._follower.learn_rivals,
+        )
+
+    async def _check_for_publications(self, checks: LocalCheckTracker) -> None:
+        """Run the local checks of a manager that serves no DNS. It probes only for leased publications."""
+
+        def observe(cycle: Cycle) -> None:
+            if cycle.plan_digest:
+                is_needed = any(publication.spec.lease_s for publication in cycle.world.dns_publications())
+                checks.observe(cycle.world if is_needed else World())
+
+        observe(self._planner.cycle)
+        unsubscribe = self.subscribe(observe)
+        try:
+            await checks.run(lambda: None)
+        finally:
+            unsubscribe()
 
     def _publisher_identity(self) -> PublisherIdentity:
         return FLEET

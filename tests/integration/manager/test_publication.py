@@ -10,11 +10,14 @@ from typing import Any
 
 import pytest
 
+from gtm.model.document import GlobalService
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.dns_publish.servers import SECRET, ZONE, Primary
 from tests.integration.manager.stage import ADDRESSES, WEB, Node, Stage, running
+from tests.support.checked_servers import Site
 from tests.support.command import Command, Ran
+from tests.support.ports import free_port
 from tests.support.records import report
 from tests.support.waiting import until_answered
 
@@ -172,3 +175,38 @@ async def test_publishing_by_hand_shows_writes_and_records(
         assert (await fleet.gtm(node, *publish, "--once", "--force", "--reason", "trial")).code == 0
         records = [entry.value for entry in (await stage.store.list("audit/")).entries]
         assert any(b'"publish"' in value and b'"trial"' in value for value in records)
+
+
+@pytest.mark.own_etcd
+async def test_a_manager_without_dns_or_etcd_publishes_by_its_own_checks(stage, primary, tmp_path):
+    fleet, port, eu_site = Fleet(stage, primary, tmp_path), free_port(), Site()
+    for name, policy in (("www", "localChecks"), ("db", "hold")):
+        spec = {
+            "hosts": [f"{name}.{ZONE}"],
+            "targets": [{"cluster": "eu", "address": EU}, {"cluster": "us", "address": US}],
+            "healthCheck": {"port": port, "protocol": "HTTP", "interval": "1s", "timeout": "60s"},
+            "routing": {"strategy": "failover", "order": ["eu", "us"], "withoutQuorum": policy},
+        }
+        service = GlobalService.model_validate(
+            {"metadata": {"namespace": "shop", "name": name}, "spec": spec}
+        )
+        await stage.store.commit([], [Put(keys.document(service.key), codec.encode(service))])
+    publication = json.loads(document(primary, tmp_path))
+    publication["spec"]["rfc2136"]["takeoverAfter"] = "4s"
+
+    async def published(**addresses):
+        return all([await primary.texts(name) == [address] for name, address in addresses.items()])
+
+    checks = {"allowed_networks": ["127.0.0.0/8"]}
+    first, second = (stage.node(name, dns=None, checks=checks) for name in ("m1", "m2"))
+    async with eu_site.running(EU, port), Site().running(US, port), running(first), running(second):
+        await fleet.apply(first, json.dumps(publication))
+        await until_answered(lambda: published(www=EU, db=EU))
+        await (await stage.etcd.leader()).kill()
+        eu_site.response = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"
+        await until_answered(lambda: published(www=US, db=EU))
+
+        async def one_publishes():
+            return sorted((await fleet.states()).values()) == ["elsewhere", "published"]
+
+        await until_answered(one_publishes)
