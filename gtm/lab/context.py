@@ -21,7 +21,6 @@ UrlWithToken = str
 class LabMember(msgspec.Struct, frozen=True, kw_only=True):
     """The etcd member of one of the lab's sites."""
 
-    name: str
     site: str
     endpoint: str
     peer_url: str

@@ -38,7 +38,6 @@ def override_flags(data_dir: Path) -> list[str]:
 def describe_members(topology: Topology, data_dir: Path) -> tuple[LabMember, ...]:
     return tuple(
         LabMember(
-            name=member.name,
             site=member.site,
             endpoint=f"{member.address}:{member.client_port}",
             peer_url=f"https://{member.address}:{member.peer_port}",
@@ -60,7 +59,7 @@ def open_site(lab_dir: Path, context: LabContext, site: str) -> Iterator[Recover
     member = context.member_at(site)
     host = _LabMemberHost(
         site=site,
-        name=member.name,
+        name=site,
         client=client(member),
         peer_url=member.peer_url,
         listen_client_urls=(f"https://{member.endpoint}",),

@@ -29,13 +29,13 @@ _REVISION_BYTES = 17
 _DIGEST_BYTES = 32
 
 
-def read_database(path: Path, prefix: str) -> tuple[Listing, frozenset[str]]:
-    """Return the current keys under `prefix`, and the voting members' peer URLs. Raises ConfigError."""
+def read_database(path: Path, prefix: str) -> tuple[Listing, dict[str, bool]]:
+    """Return the current keys under `prefix`, and whether each peer URL votes. Raises ConfigError."""
     try:
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             database = _BoltFile(content)
             members = [json.loads(value) for _, value in database.bucket(b"members")]
-            voters = frozenset(member["peerURLs"][0] for member in members if not member.get("isLearner"))
+            voters = {member["peerURLs"][0]: not member.get("isLearner") for member in members}
             return _current_keys(database, prefix), voters
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}"]) from error

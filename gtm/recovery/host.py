@@ -61,6 +61,7 @@ class MemberHost(SiteMember, Protocol):
         """Restart the member as a cluster of one, on client and peer addresses that the fleet does not use.
 
         Run gtm.recovery.data_dir.commit_log on the stopped member, and start it with `--force-new-cluster`.
+        It must not reach its old peers.
         With `empty`, set its data aside instead, and start a new cluster with a random token.
         """
         ...

@@ -110,6 +110,8 @@ class LocalMember(DirectMember, ABC):
         overrides = {
             _CLIENT_URLS: ",".join(sorted(client_urls)),
             "ETCD_LISTEN_PEER_URLS": f"https://127.0.0.1:{peer_port}",
+            # While it replays its log, the member dials its old peers. It would exit if one had removed it.
+            "ETCD_PEER_TRUSTED_CA_FILE": "/dev/null",
             # A cluster of one has no peer to wait for.
             "ETCD_HEARTBEAT_INTERVAL": "20",
             "ETCD_ELECTION_TIMEOUT": "100",
@@ -123,6 +125,7 @@ class LocalMember(DirectMember, ABC):
             self._write_overrides(overrides)
             await asyncio.to_thread(commit_log, self.data_dir)
             overrides["ETCD_FORCE_NEW_CLUSTER"] = "true"
+            overrides["ETCD_SNAPSHOT_COUNT"] = "1"  # Later starts must not replay the old peers either.
         await self._start_with(overrides)
 
     async def resume(self) -> None:

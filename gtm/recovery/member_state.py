@@ -40,7 +40,7 @@ _SNAPSHOT_TIMEOUT_S = 1800.0
 class MemberState:
     listing: Listing
     voters: frozenset[str]
-    """The peer URLs of the voting members. A running learner reports none."""
+    """The peer URLs of the voting members. A learner has none."""
     responds: bool = False
     has_quorum: bool = False
 
@@ -95,6 +95,10 @@ class MemberClient:
             if "not supported for learner" not in (error.details() or ""):
                 raise
             return frozenset()
+
+    async def flush(self) -> None:
+        """Bring the database file up to date. etcd does so before it computes the file's hash."""
+        await etcdrpc.MaintenanceStub(self.channel).Hash(etcdrpc.HashRequest(), timeout=_SNAPSHOT_TIMEOUT_S)
 
     async def save_snapshot(self, path: Path) -> None:
         snapshot = etcdrpc.MaintenanceStub(self.channel).Snapshot
@@ -163,8 +167,9 @@ async def own_state(site: RecoverySite) -> MemberState | None:
     with tempfile.TemporaryDirectory() as directory, suppress(ConfigError):
         copy = Path(directory) / "db"
         if await site.host.copy_database(copy):
-            listing, voters = await asyncio.to_thread(read_database, copy, site.prefix)
-            return MemberState(listing=listing, voters=voters)
+            listing, has_vote = await asyncio.to_thread(read_database, copy, site.prefix)
+            voters = filter(has_vote.get, has_vote) if has_vote.get(site.host.peer_url, True) else ()
+            return MemberState(listing=listing, voters=frozenset(voters))
     return None
 
 

@@ -135,7 +135,7 @@ async def _read_lost_changes(
     site: RecoverySite, plan: RejoinPlan, report: Callable[[str], None]
 ) -> list[str]:
     host, own = site.host, plan.own
-    if not await host.has_data() or (own and (not own.listing.entries or host.peer_url not in own.voters)):
+    if not await host.has_data() or (own and not own.voters):
         report(f"{host.site} has no old data, so its lost changes cannot be listed")
         return []
     current = await _ask_cluster(site, plan, "reach a peer", lambda client: client.read(keys.audit("")))
@@ -164,10 +164,12 @@ def _lost_changes(old_audit_log: Listing, audit_log: Listing, lineage: Lineage) 
     takeover = lineage.takeover
 
     def is_lost(entry: Entry) -> bool:
+        if kept.get(entry.key) == entry.value:
+            return False
         # Retention removes the start of the log, and a backup has none of it.
         if entry.key < first_key or (takeover and takeover.lacks_reports):
             return takeover is not None and entry.mod_revision > takeover.fork_revision
-        return kept.get(entry.key) != entry.value
+        return True
 
     lost = [entry for entry in old_audit_log.entries if sequence_of(entry.key) and is_lost(entry)]
     lines = [_describe(entry)[:_MAX_LINE_LENGTH] for entry in lost[:_MAX_LISTED_CHANGES]]

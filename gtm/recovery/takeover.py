@@ -20,7 +20,7 @@ from gtm.files.atomic import replace_file, replacing
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.recovery.host import RecoverySite, SiteMember
+from gtm.recovery.host import RecoveryError, RecoverySite, SiteMember
 from gtm.recovery.journal import Journal, read_journal, write_journal
 from gtm.recovery.lost_sites import signs_of_life
 from gtm.recovery.member_state import (
@@ -87,7 +87,7 @@ async def plan_takeover(site: RecoverySite, seed: Listing | None = None) -> Take
             raise ConfigError([f"{host.site}: its etcd member lacks the fleet's data; {_SEED_ADVICE}"])
         if seed and own and is_usable:
             failed_checks.append(f"the etcd member of {host.site} has data that may be newer than the file")
-        if seed is None and own and host.peer_url not in own.voters:
+        if seed is None and own and (not own.voters or (journal and host.peer_url not in own.voters)):
             seed = own.listing  # etcd cannot force a learner to be a cluster.
         plan = replace(plan, failed_checks=failed_checks)
     if seed:
@@ -197,6 +197,7 @@ async def _commit_in_isolation(
         elif not snapshot_file:
             await _save_snapshot(site, report, responds=True)
         await commit_takeover(client.store, plan.decision, actor)
+        await client.flush()  # Without the journal, a repeated command may find only this file.
     await write_journal(host, None)
     seed_file.unlink(missing_ok=True)
 
@@ -208,7 +209,8 @@ async def _save_snapshot(site: RecoverySite, report: Callable[[str], None], *, r
             await client.save_snapshot(path)
     else:
         with replacing(path, ".partial-snapshot") as temporary:
-            await site.host.copy_database(temporary)
+            if not await site.host.copy_database(temporary):
+                raise RecoveryError(f"{site.host.site}: cannot copy etcd's database; run the command again")
     report(f"saved a snapshot to {path}")
     return str(path)
 

@@ -83,7 +83,7 @@ def add_audit_record_to_timeline(
     """Add one audit record, and update the active overrides. Return False if only a part of it fitted."""
     added: Sequence[str] = [record.override] if record.override else ()
     removed: Sequence[str] = record.overrides if record.action == "remove-override" else ()
-    if record.action == "switch":
+    if record.action in {"switch", "takeover"}:
         added = record.overrides
         removed = record.removed
     if record.documents:

@@ -177,14 +177,14 @@ def etcd_command(paths: LabPaths, topology: Topology, member: EtcdMemberLayout) 
         f"--peer-cert-allowed-hostname={ETCD_MEMBER_NAME}",
     ]
     peers = ",".join(
-        f"{peer_member.name}=https://{peer_member.address}:{peer_member.peer_port}"
+        f"{peer_member.site}=https://{peer_member.address}:{peer_member.peer_port}"
         for peer_member in topology.etcd_members
     )
     client = f"https://{member.address}:{member.client_port}"
     peer = f"https://{member.address}:{member.peer_port}"
     return [
         "etcd",
-        f"--name={member.name}",
+        f"--name={member.site}",
         f"--data-dir={paths.data_dir / member.name}",
         f"--listen-client-urls={client}",
         f"--advertise-client-urls={client}",
