@@ -9,6 +9,7 @@ from msgspec import UNSET
 from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.quorum import member_incidents, outage_incident
+from gtm.incidents.takeover import clusters_forced_down
 from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.pending_deletions import fleet_pending_deletions
@@ -105,6 +106,11 @@ def dead_process_incidents(
     """Yield an incident for each silent manager or DNS node. Its Witness resource says that it should run."""
     witnesses = world.witnesses()
     lost = [name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST]
+    lost += [
+        name
+        for name in clusters_forced_down(world) & plan.clusters.keys()
+        if plan.clusters[name].liveness is Liveness.STALE
+    ]
     lost_sites = {witnesses[name].site for name in lost if name in witnesses}
     for name in world.planners():
         ledger, site = world.cluster_ledgers.get(name), witnesses[name].site

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from gtm.control.writes import transactions
 from gtm.model.errors import StaleWrite
 from gtm.model.lineage import Lineage
-from gtm.model.override import Action, Override
+from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
 from gtm.recovery.lost_sites import clusters_at
 from gtm.recovery.member_state import world_of
@@ -16,7 +16,6 @@ from gtm.store import codec, keys
 from gtm.store.epochs import listed_lineage, takeover_write
 from gtm.store.protocol import Delete, Put, Store
 
-_OVERRIDE_PREFIX = "takeover-"
 _ATTEMPTS = 10
 
 
@@ -43,10 +42,10 @@ def override_changes(
     earlier = {
         override.cluster: override_id
         for override_id, override in world.overrides.items()
-        if override_id.startswith(_OVERRIDE_PREFIX)
+        if override_id.startswith(TAKEOVER_PREFIX)
     }
     added = {
-        f"{_OVERRIDE_PREFIX}{cluster}-{decision.lineage_id[:8]}": Override(
+        f"{TAKEOVER_PREFIX}{cluster}-{decision.lineage_id[:8]}": Override(
             cluster=cluster,
             action=Action.FORCE_DOWN,
             owner=actor.name,

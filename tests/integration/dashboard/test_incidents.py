@@ -296,3 +296,19 @@ async def test_a_lost_clusters_numbers_do_not_look_current(screen):
     )
     await browser.until("document.querySelector('gtm-chart').spec.marks.length")
     await check_accessibility(browser)
+
+
+async def test_without_etcd_no_cluster_or_service_looks_healthy(screen):
+    browser = screen.browser
+    await screen.show("world")
+    await screen.etcd.members[0].kill()
+    try:
+        await browser.until_text("m1 reaches 0 of")
+        await browser.until_text("checks by this manager")
+        await browser.until("!document.querySelector('main .tag.good')")
+        for view in ("services", "services/shop/search"):
+            await screen.show(view)
+            await browser.until_text("the health on this page is")
+            await browser.until("document.querySelector('main .tag.idle')?.textContent.includes('was ')")
+    finally:
+        await screen.etcd.members[0].start()

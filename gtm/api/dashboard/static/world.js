@@ -33,7 +33,7 @@ export function view({ status: reported, data, mayAct, width }) {
     incidentList(status.incidents),
     activityList(status.activity),
     h("section", { class: "card", "aria-labelledby": "flows" },
-      h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow"), legend()),
+      h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow", !status.etcd_connected && " (last known)"), legend(status)),
       flows.length ? flowPicture(flows, status.clusters, status.overrides, width) : h("p", { class: "quiet" }, !data ? "Loading…" : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
       flows.length > 0 && h("p", { class: "quiet small" }, "Widths show demand, split as planned. Demand is smoothed: it rises over 30 s and falls over 5 min."),
       flows.length > 0 && h("details", {}, h("summary", {}, "Show as a table"),
@@ -74,8 +74,8 @@ const shown = ({ clusters, overrides }) => {
   return clusters.filter((cluster) => rank(cluster) >= 0).sort((a, b) => rank(a) - rank(b)).slice(0, FEW);
 };
 
-const legend = () =>
-  h("p", { class: "legend" }, [["good", "healthy"], ["held", "stale or degraded"], ["bad", "out of rotation"], ["idle", "set by an operator, or old data"]].map(([tone, text]) => h("span", {}, h("i", { class: tone }), text)));
+const legend = (status) =>
+  h("p", { class: "legend" }, [["good", "healthy"], ["held", "stale or degraded"], ["bad", status.etcd_connected ? "out of rotation" : "unreachable"], ["idle", "set by an operator, or old data"]].map(([tone, text]) => h("span", {}, h("i", { class: tone }), text)));
 
 function card(cluster, overrides, flows, mayAct) {
   const { tone, word, text } = standing(cluster, overrides);
