@@ -285,7 +285,7 @@ class WitnessLoop:
             if (cached := self._encoded_votes.get(service)) and cached[0] is vote
             else (vote, keys.target_votes(self._name, service), encode(vote))
             for service, vote in self.checker.votes().items()
-            if vote.targets
+            if vote.targets or vote.errors
         }
         sizes = {service: len(value) for service, (_, _, value) in self._encoded_votes.items()}
         self._oversized_services = sorted(
