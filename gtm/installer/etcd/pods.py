@@ -40,6 +40,8 @@ class MemberTemplate:
         flags = self.flags | {
             "--listen-client-urls": f"https://127.0.0.1:{ETCD_CLIENT_PORT}",
             "--listen-peer-urls": f"https://127.0.0.1:{PEER_PORT}",
+            # While it replays its log, the member dials its old peers, and exits if they have removed it.
+            "--peer-trusted-ca-file": "/dev/null",
             # The member waits for one election timeout before it elects itself.
             "--heartbeat-interval": "100",
             "--election-timeout": "500",
@@ -52,6 +54,7 @@ class MemberTemplate:
         else:
             prepare = self.data_command("commit-log")
             flags["--force-new-cluster"] = ""
+            flags["--snapshot-count"] = "1"  # Later starts must not replay the old membership.
         etcd = {key: value for key, value in _container(self.etcd).items() if not key.endswith("Probe")}
         etcd["args"] = [f"{flag}={value}" if value else flag for flag, value in flags.items()]
         etcd["terminationMessagePolicy"] = "FallbackToLogsOnError"
