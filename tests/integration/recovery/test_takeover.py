@@ -1,0 +1,240 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Takeovers and rejoins with real etcd members."""
+
+import asyncio
+import shutil
+import socket
+import time
+from contextlib import closing
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from gtm.api.handlers.backup import take_backup
+from gtm.model.errors import ConfigError, GtmError, GuardRefused
+from gtm.recovery import systemd
+from gtm.recovery.data_dir import commit_log, log_files
+from gtm.recovery.local_member import DirectMember
+from gtm.recovery.lost_sites import signs_of_life
+from gtm.recovery.member_state import open_client, probe, wait_for_quorum
+from gtm.recovery.seed import read_backup, read_snapshot
+from gtm.recovery.takeover import plan_keep, record_takeover
+from gtm.recovery.unmanaged import plan_unmanaged
+from gtm.routing.answered_addresses import answered_targets
+from gtm.routing.compute import compute_plan
+from gtm.store import keys
+from gtm.store.etcd.channel import TlsFiles
+from gtm.store.protocol import Delete, Put
+from tests.integration.recovery.machines import ALICE, Interrupted, Machines
+from tests.support.waiting import until_answered
+
+pytestmark = pytest.mark.integration
+
+
+def answers(world):
+    return set(answered_targets(compute_plan(world)[0].services["shop/web"]))
+
+
+def services(world):
+    return {key.name for key in world.global_services()}
+
+
+async def test_takeover_works_in_both_directions_and_only_without_a_quorum(tmp_path):
+    async with Machines(tmp_path) as machines:
+        async with machines.client("us") as client:
+            leader = Put(keys.election("publisher"), b"{}", await client.store.grant(3600))
+            await client.store.commit([], [Put(keys.OVERRIDES_LOCK, b"bob"), leader])
+        before = await machines.world("us")
+        assert answers(before) == {"127.0.0.1"}
+        with pytest.raises(GuardRefused, match="has a quorum at us"):
+            await machines.take_over("us", actor=replace(ALICE, forced=True))
+        with pytest.raises(GtmError, match="another etcd process"):
+            commit_log(tmp_path / "us")
+
+        await machines.lose("eu", survivor="us")
+        with socket.create_server(("127.0.0.1", machines.service_port)):
+            assert await signs_of_life(before, ["eu"], 0.1) == [], "a frozen server does not serve"
+        with closing(
+            await asyncio.start_server(lambda _, out: out.close(), "127.0.0.1", machines.service_port)
+        ):
+            with pytest.raises(GuardRefused, match="eu still serves"):
+                await machines.take_over("us")
+            await machines.take_over("us", actor=replace(ALICE, forced=True))
+        await machines.take_over("us")
+
+        listing = await machines.listing("us")
+        written = {
+            entry.key.split("/")[0] for entry in listing.entries if entry.mod_revision == listing.revision
+        }
+        assert (listing.revision, written) == (before.position.revision + 1, {"audit", "epoch", "overrides"})
+        assert leader.key not in {entry.key for entry in listing.entries}
+        world = await machines.world("us")
+        assert world.lineage.supersedes(before.lineage)
+        assert answers(world.evolve(clock=1e10)) == {"127.0.0.2"}
+        (snapshot,) = machines.sites["us"].snapshot_dir.glob("*.db")
+        assert read_snapshot(snapshot, keys.DEFAULT_PREFIX).revision == before.position.revision
+
+        with pytest.raises(GuardRefused, match="gtm rejoin eu"):
+            await machines.take_over("eu")
+        assert await machines.rejoin("eu") == []
+        await machines.processes.kill("us")
+        await machines.start("us")
+        assert answers(await machines.world("eu")) == {"127.0.0.2"}
+
+        await machines.lose("us", survivor="eu")
+        await machines.take_over("eu")
+        assert answers(await machines.world("eu")) == {"127.0.0.1"}
+
+
+async def test_the_last_acknowledged_write_survives_a_power_failure_at_both_sites(tmp_path):
+    async with Machines(tmp_path) as machines:
+        await machines.add_service("eu", "last")
+        await machines.processes.kill("eu", "us")
+        await machines.take_over("us")
+        assert services(await machines.world("us")) == {"web", "last"}
+
+
+async def test_interrupted_commands_finish_when_repeated_and_list_the_lost_changes(tmp_path):
+    async with Machines(tmp_path, ("eu", "us", "ap")) as machines:
+        await machines.lose("eu", "ap", survivor="us")
+        as_the_fleet_sees_it = machines.sites["eu"].others[0]
+        for machines.steps_left in range(1, 5):
+            with pytest.raises(Interrupted):
+                await machines.take_over("us")
+        await machines.processes.kill("us")
+        await machines.start("us", "eu", "ap")
+        await wait_for_quorum(machines.sites["us"])
+        assert await probe(as_the_fleet_sees_it, 5) is None
+        await machines.add_service("eu", "lost")
+        machines.steps_left = 5
+        with pytest.raises(Interrupted):
+            await machines.take_over("us")
+        await machines.take_over("us")
+
+        for machines.steps_left in (2, 4, 5, 2, 3):
+            with pytest.raises(Interrupted):
+                await machines.rejoin("eu")
+        (change,) = await machines.rejoin("eu")
+        assert "alice  apply GlobalService" in change
+        assert "shop/lost" in change
+        assert any(log_files(directory) for directory in (tmp_path / "eu").glob("set-aside-*"))
+
+        await machines.processes.kill("ap")
+        shutil.rmtree(tmp_path / "ap")
+        assert await machines.rejoin("ap") == []
+        world = await machines.world("ap")
+        assert (services(world), answers(world)) == ({"web"}, {"127.0.0.2"})
+        assert world.lineage.ancestors == ()
+
+
+async def test_keep_chooses_between_takeovers_on_both_sides(tmp_path):
+    async with Machines(tmp_path) as machines:
+        await machines.lose("eu", survivor="us")
+        await machines.take_over("us")
+        await machines.processes.kill("us")
+        await machines.take_over("eu")
+        await machines.start("us")
+        rival = await machines.world("us")
+        with pytest.raises(GuardRefused, match="gtm takeover eu --keep"):
+            await machines.rejoin("us")
+
+        site = machines.sites["eu"]
+        await record_takeover(site.host, await plan_keep(site), ALICE)
+        with pytest.raises(GuardRefused, match="already replaced"):
+            await plan_keep(machines.sites["us"])
+        assert await machines.rejoin("eu") == []
+        (change,) = await machines.rejoin("us")
+        assert "takeover" in change
+        world = await machines.world("us")
+        assert world.lineage.supersedes(rival.lineage)
+        assert answers(world) == {"127.0.0.1"}
+
+
+async def test_a_learner_can_take_over(tmp_path):
+    async with Machines(tmp_path) as machines:
+        await machines.lose("eu", survivor="us")
+        await machines.take_over("us")
+        await machines.add_service("us", "new")
+        machines.steps_left = 6
+        with pytest.raises(Interrupted):
+            await machines.rejoin("eu")
+        await until_answered(lambda: probe(machines.sites["eu"].host, 5))
+        await machines.processes.kill("us")
+        await machines.take_over("eu")
+        world = await machines.world("eu")
+        assert (services(world), answers(world)) == ({"web", "new"}, {"127.0.0.1"})
+
+
+async def test_a_site_without_data_starts_from_a_snapshot_or_a_backup(tmp_path):
+    snapshot, backup = tmp_path / "snapshot.db", tmp_path / "backup.json"
+    async with Machines(tmp_path) as machines:
+        await machines.add_service("us", "api")
+        async with machines.client("us") as client:
+            for part in "abc":
+                await client.store.commit([], [Put(f"demand/{part}{n}", b"x" * n * 100) for n in range(100)])
+            await client.store.commit([], [Delete("demand/a7"), Put("demand/a8", b"changed")])
+            await client.save_snapshot(snapshot)
+        assert read_snapshot(snapshot, keys.DEFAULT_PREFIX).entries == (await machines.listing("us")).entries
+        before = await machines.world("us")
+        backup.write_bytes(msgspec.json.encode(take_backup(before, time.time())))
+
+        for seed in (await read_backup(backup), read_snapshot(snapshot, keys.DEFAULT_PREFIX)):
+            await machines.processes.kill("eu", "us")
+            shutil.rmtree(tmp_path / "us")
+            with pytest.raises(ConfigError, match="--snapshot FILE or --backup FILE"):
+                await machines.take_over("us")
+            machines.steps_left = 3
+            with pytest.raises(Interrupted):
+                await machines.take_over("us", seed)
+            await machines.take_over("us")
+            world = await machines.world("us")
+            assert (world.documents, answers(world)) == (before.documents, {"127.0.0.2"})
+            await _assert_dns_nodes_can_only_read(machines)
+        assert [key.name for key in sorted(world.created, key=world.created.get)] == ["web", "api"]
+
+    content = snapshot.read_bytes()
+    for damaged in (b"", b"text" * 100, content[:20000], content[:-40] + b"damaged!" + content[-32:]):
+        snapshot.write_bytes(damaged)
+        with pytest.raises(ConfigError, match="is not a complete etcd snapshot"):
+            read_snapshot(snapshot, keys.DEFAULT_PREFIX)
+        with pytest.raises(ConfigError, match="is not a file of `gtm backup`"):
+            await read_backup(snapshot)
+
+
+async def _assert_dns_nodes_can_only_read(machines):
+    tls = TlsFiles(*(machines.directory / "dns" / name for name in ("bundle.pem", "svid.pem", "key.pem")))
+    member = DirectMember(site="us", client=replace(machines.sites["us"].host.client, tls=tls))
+    async with open_client(member) as client:
+        assert (await client.read("config/")).entries
+        with pytest.raises(GtmError, match="permission denied"):
+            await client.store.commit([], [Put("config/x", b"")])
+
+
+async def test_a_takeover_is_recorded_in_an_etcd_that_the_operator_recovered(tmp_path):
+    async with Machines(tmp_path) as machines:
+        host = machines.sites["us"].host
+        with pytest.raises(GuardRefused, match="etcd has 2 members"):
+            await plan_unmanaged(host, ["eu"], keep=False)
+        await machines.processes.kill("eu")
+        await host.isolate()
+        await wait_for_quorum(machines.sites["us"], alone=True)
+        with pytest.raises(ConfigError, match="ue: there is no such site"):
+            await plan_unmanaged(host, ["ue"], keep=False)
+        await record_takeover(host, await plan_unmanaged(host, ["eu"], keep=False), ALICE)
+        assert answers(await machines.world("us")) == {"127.0.0.2"}
+
+
+async def test_a_machine_controls_only_its_own_unit_and_one_command_at_a_time(tmp_path, monkeypatch):
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text('#!/bin/sh\necho "denied: $*" >&2\nexit 1\n')
+    systemctl.chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    files = (Machines(tmp_path).tls, tmp_path / "us.env", tmp_path / "state")
+    with pytest.raises(ConfigError, match="runs the etcd member of us"), systemd.open_site("eu", *files):
+        pass
+    with systemd.open_site("us", *files) as site:
+        with pytest.raises(GtmError, match="another takeover"), systemd.open_site("us", *files):
+            pass
+        with pytest.raises(GtmError, match="denied: stop gtm-etcd"):
+            await site.host.isolate()
