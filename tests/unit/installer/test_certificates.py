@@ -9,6 +9,7 @@ import pytest
 import yaml
 from cryptography import x509
 
+from gtm.federation.ca.certificates import build_subject, new_leaf
 from gtm.federation.ca.operations import init_trust_domain, issue_identity
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.certificates.consumers import is_mount_current
@@ -22,7 +23,9 @@ from gtm.installer.certificates.rotation import describe_roots, rotate_roots
 from gtm.installer.cluster import InstallError
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
 from gtm.installer.identities import plan_secrets
+from gtm.installer.values import manager_values
 from gtm.model.errors import ConfigError
+from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.fleet_secrets import MemorySecrets
 from tests.unit.renewal.fleet import verify
 
@@ -78,6 +81,24 @@ def test_a_new_etcd_address_replaces_only_the_etcd_certificates(host):
     }
     assert names >= {host, "127.0.0.1", "gtm-etcd.gtm.svc"}
     assert install(after, etcd_host=host) == after
+
+
+def test_a_member_without_the_peer_name_gets_a_new_certificate(domains):
+    def names(secrets):
+        extensions = x509.load_pem_x509_certificate(secrets[ETCD]["tls.crt"]).extensions
+        return list(extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+
+    stored, now, peer_name = install(), datetime.now(UTC), x509.DNSName("etcd.gtm.internal")
+    ca = stored_ca(domains[0], stored).ca
+    other_names = x509.SubjectAlternativeName(name for name in names(stored) if name != peer_name)
+    leaf = new_leaf(build_subject(""), other_names, ca.signer(now), now, now + timedelta(days=30))
+    stored[ETCD] = IdentitySecret((leaf.certificate,), leaf.key, ca.bundle_pem).to_data()
+    assert peer_name in names(install(stored))
+
+
+def test_with_cert_manager_the_peer_name_is_the_name_of_the_service():
+    fleet = load_fleet_file(EXAMPLES / "cert-manager/fleet.yaml")
+    assert manager_values(fleet, fleet.clusters[0], {})["etcd"]["member"]["peerName"] == "gtm-etcd.gtm.svc"
 
 
 def test_an_expired_agent_certificate_is_replaced(domains):
