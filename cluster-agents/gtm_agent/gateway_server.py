@@ -121,6 +121,7 @@ class GatewayServer:
         self.load_tracker.record(node_id, load, asyncio.get_running_loop().time())
         self.signal_tracker.record(node_id, load)
         self.replicas[gateway_of(node_id)].record_traffic(node_id, load.listener_traffic)
+        self.replicas[gateway_of(node_id)].record_backend_traffic(node_id, load.backend_traffic)
         self.replicas[gateway_of(node_id)].record_ejected(node_id, load.ejected_by_service)
         for callback in self.load_callbacks:
             callback(load)

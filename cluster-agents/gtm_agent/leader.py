@@ -17,6 +17,7 @@ from gtm.witness.registry import WitnessView
 from gtm.witness.settings import witness_timing
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor
+from gtm_agent.gateways.drains import follow_drains
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
@@ -86,6 +87,8 @@ class Leader:
         yield Task(
             "log levels", partial(local.gateway_server.log_levels.run, self._store, self._publisher.want)
         )
+        if gateways := local.gateway_server.replicas:
+            yield Task("drains", partial(follow_drains, self._store, self._settings.cluster, gateways))
         yield Task("first report", self._start_reporting, is_essential=True)
         kubernetes_source = self._settings.sources[0].kubernetes
         if local.importer and kubernetes_source and kubernetes_source.imports:

@@ -12,10 +12,12 @@ from functools import partial, reduce
 import msgspec
 
 from gtm.model.report import GatewayStatus, SideTraffic
+from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import LISTENER, RUNTIME, XdsSnapshot
+from gtm.xds.resources.names import BACKEND_TRAFFIC
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.session import GatewaySession, ServicesByListener
 
@@ -41,6 +43,8 @@ class GatewayReplicas:
         self._injected_faults: FaultRuntimeValues = {}
         self._published: dict[str, XdsSnapshot] = {}
         self._without_runtime: set[str] = set()
+        self._drain_scopes: frozenset[str] = frozenset()
+        self._backend_traffic: dict[str, Mapping[str, SideTraffic]] = {}
         self._sessions = {gateway_name: self._open_session(gateway_name)}
 
     @property
@@ -84,7 +88,25 @@ class GatewayReplicas:
             remaining=_sum_traffic_by_listener([status.remaining for status in statuses]),
             ejected=dict(sorted(ejected.items())),
             old_bootstrap=any(status.old_bootstrap for status in statuses),
+            backend_traffic=self._drained_traffic(),
         )
+
+    def _drained_traffic(self) -> dict[str, SideTraffic]:
+        """Sum the traffic of each drain. The result is empty if a replica has not reported."""
+        if self._sessions.keys() - self._backend_traffic.keys():
+            return {}
+        reports = self._backend_traffic.values()
+        return {
+            scope: _total(
+                [
+                    traffic
+                    for report in reports
+                    for service, traffic in report.items()
+                    if scope in ("", service)
+                ]
+            )
+            for scope in sorted(self._drain_scopes)
+        }
 
     @property
     def nack_state(self) -> NackRecoveryState:
@@ -148,6 +170,8 @@ class GatewayReplicas:
             self._without_runtime.add(node_id)
         else:
             self._without_runtime.discard(node_id)
+        if not client_status.connected:
+            self._backend_traffic.pop(node_id, None)
         if node_id not in self._sessions:
             if not client_status.connected:
                 return
@@ -161,6 +185,20 @@ class GatewayReplicas:
         """Record an Envoy's connections and requests by listener."""
         if node_id in self._sessions:
             self._sessions[node_id].record_traffic(traffic_by_listener)
+
+    def set_drain_scopes(self, scopes: frozenset[str]) -> None:
+        """Set the drained services, whose traffic the status reports. '' means the whole cluster."""
+        if scopes != self._drain_scopes:
+            self._drain_scopes = scopes
+            self._on_change()
+
+    def record_backend_traffic(self, node_id: str, traffic_by_service: Mapping[str, SideTraffic]) -> None:
+        """Record an Envoy's traffic to local endpoints, unless that Envoy cannot count all of it."""
+        extensions = self.extensions.get(node_id, frozenset())
+        if BACKEND_TRAFFIC in extensions and can_count_attempts(extensions):
+            self._backend_traffic[node_id] = traffic_by_service
+            if self._drain_scopes:
+                self._on_change()
 
     def record_ejected(self, node_id: str, ejected_by_service: Mapping[str, int]) -> None:
         """Record the number of endpoints that one Envoy has ejected, by service."""
@@ -214,12 +252,16 @@ def _sum_traffic_by_listener(replica_traffic: Sequence[Mapping[str, SideTraffic]
     totals = {}
     for listener in sorted({listener for by_listener in replica_traffic for listener in by_listener}):
         samples = [by_listener[listener] for by_listener in replica_traffic if listener in by_listener]
-        totals[listener] = SideTraffic(
-            connections=sum(traffic.connections for traffic in samples),
-            streams=sum(traffic.streams for traffic in samples),
-            requests_per_second=round(sum(traffic.requests_per_second for traffic in samples), 2),
-        )
+        totals[listener] = _total(samples)
     return totals
+
+
+def _total(samples: Sequence[SideTraffic]) -> SideTraffic:
+    return SideTraffic(
+        connections=sum(traffic.connections for traffic in samples),
+        streams=sum(traffic.streams for traffic in samples),
+        requests_per_second=round(sum((traffic.requests_per_second for traffic in samples), 0.0), 2),
+    )
 
 
 def _worst_first_key(status: GatewayStatus) -> tuple[bool, bool, float]:

@@ -32,7 +32,7 @@ from gtm.model.ledger import ClusterAndSideText, SourceClusterName
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
-from gtm.model.report import GatewayTrafficByListener, ServiceReport
+from gtm.model.report import GatewayTrafficByListener, ServiceReport, SideTraffic
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
 
@@ -146,6 +146,9 @@ class GatewayRow(Struct):
     """The remaining traffic by listener. Reported only while the cluster is drained."""
     nacks: list[Refusal]
     """The configuration that the gateway rejected."""
+    backend_traffic: dict[ServiceName, SideTraffic] = {}
+    """The traffic that still reaches the cluster's endpoints, for each service that is drained there. The key
+    '' has the total during a drain of the cluster. Only connections of TCP and TLS services are counted."""
 
 
 class ServiceRow(Struct):

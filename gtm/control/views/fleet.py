@@ -328,6 +328,9 @@ def gateway_views(
             "wanted": status.wanted_digest,
             "assignment": assignment_digest_by_cluster.get(cluster, ""),
             "remaining": {listener: to_json_value(traffic) for listener, traffic in status.remaining.items()},
+            "backend_traffic": {
+                name: to_json_value(traffic) for name, traffic in status.backend_traffic.items()
+            },
             "nacks": [
                 {
                     "type": nack.type_url.rpartition(".")[2],

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes a gateway count each attempt at its own cluster's endpoints, for traffic signals. Pure.
+"""Makes a gateway count each attempt at its own cluster's endpoints, for signals and drains. Pure.
 
 Envoy's cluster statistics cannot do this: an egress cluster mixes local endpoints with peer gateways, and the
 per-zone statistics omit attempts that were retried. The router's upstream log sees every attempt, so stats
@@ -20,16 +20,18 @@ from envoy.config.accesslog.v3.accesslog_pb2 import (
     GrpcStatusFilter,
 )
 from envoy.config.listener.v3 import listener_pb2
-from envoy.data.accesslog.v3.accesslog_pb2 import UpstreamEnd, UpstreamPeriodic
+from envoy.data.accesslog.v3.accesslog_pb2 import TcpPeriodic, UpstreamEnd, UpstreamPeriodic
 from envoy.extensions.access_loggers.stats.v3 import stats_pb2
 from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
+from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.signals import CallerClass
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
+from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, WAITED_MS, ListenerName
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
@@ -40,6 +42,8 @@ _CALLERS: dict[str, CallerClass] = {
     ListenerName.INGRESS: CallerClass.EAST_WEST,
     ListenerName.PUBLIC: CallerClass.PUBLIC,
 }
+_OUTSIDE_CALLERS = ("partner", "plaintext")
+"""The ingress filter chains whose attempts are no part of a signal."""
 _RESET_FLAGS = ("UF", "UC", "UR", "LR", "UPE", "UO")
 """No connection, a closed connection, a reset stream, a protocol error or a full circuit breaker."""
 _GRPC_SERVER_CODES = "['2', '4', '12', '13', '14', '15']"
@@ -92,6 +96,52 @@ def with_attempt_stats(resource: Resource) -> Resource:
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
+
+
+@lru_cache(maxsize=1 << 8)
+def with_backend_stats(resource: Resource) -> Resource:
+    """Count the traffic at local endpoints that signals omit: open streams, TCP, and outside callers."""
+    message = listener_pb2.Listener.FromString(resource.body)
+    caller = _CALLERS.get(resource.name, CallerClass.LOCAL)
+    for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
+        manager, proxy = hcm_pb2.HttpConnectionManager(), tcp_proxy_pb2.TcpProxy()
+        if network_filter.name.startswith(GTM_FILTER_PREFIX) and network_filter.typed_config.Unpack(proxy):
+            _count_connections(proxy, caller)
+            network_filter.typed_config.CopyFrom(pack(proxy))
+        elif network_filter.typed_config.Unpack(manager) and manager.stat_prefix in (
+            *_CALLERS,
+            *_OUTSIDE_CALLERS,
+        ):
+            _count_streams(manager, caller)
+            network_filter.typed_config.CopyFrom(pack(manager))
+    return make_resource(LISTENER, resource.name, message)
+
+
+def _count_connections(proxy: tcp_proxy_pb2.TcpProxy, caller: CallerClass) -> None:
+    is_open, ended = _log_type_filter(TcpPeriodic), _log_type_filter(TcpPeriodic)
+    ended.log_type_filter.exclude = True
+    for log in proxy.access_log:  # The user's logs keep their one entry for each connection.
+        log.filter.CopyFrom(_all(ended, log.filter) if log.HasField("filter") else ended)
+    proxy.access_log.append(_event_logger(caller, is_open, names.OPEN_CONNECTION))
+    proxy.access_log.append(_event_logger(caller, ended, names.ENDED))
+    proxy.access_log_options.access_log_flush_interval.FromMilliseconds(names.CONNECTION_SAMPLE_MS)
+
+
+def _count_streams(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) -> None:
+    router = router_pb2.Router()
+    if not (manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router)):
+        return
+    router.upstream_log.append(_event_logger(caller, _log_type_filter(UpstreamPeriodic), names.OPEN_STREAM))
+    if manager.stat_prefix in _OUTSIDE_CALLERS:
+        router.upstream_log.append(_event_logger(caller, _log_type_filter(UpstreamEnd), names.ENDED))
+    router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(WAITED_MS[0])
+    manager.http_filters[-1].typed_config.CopyFrom(pack(router))
+
+
+def _event_logger(caller: CallerClass, log_filter: AccessLogFilter, event: str) -> AccessLog:
+    return _logger(
+        caller, [log_filter], _counter_config(caller, names.BACKEND_STAT, {names.EVENT_TAG: event})
+    )
 
 
 @cache

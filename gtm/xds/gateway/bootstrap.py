@@ -19,7 +19,14 @@ from gtm.xds.gateway.log_control import LOG_CONTROL, render_log_control
 from gtm.xds.gateway.overload_manager import render_overload_manager
 from gtm.xds.protocol.messages import TTL_FEATURE
 from gtm.xds.resources.listener.http_limits import CONNECTION_BUFFER_BYTES
-from gtm.xds.resources.names import INTERNAL_LISTENERS, PUBLIC_SDS, SIGNALS, agent_id, gateway_id
+from gtm.xds.resources.names import (
+    BACKEND_TRAFFIC,
+    INTERNAL_LISTENERS,
+    PUBLIC_SDS,
+    SIGNALS,
+    agent_id,
+    gateway_id,
+)
 from gtm.xds.server.load_reports import LATENCY_BUCKETS, render_stats_sink
 
 _MAX_REGEX_PROGRAM_SIZE = 32768
@@ -171,7 +178,7 @@ def render_bootstrap(
 
 def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool) -> Json:
     """Return the node, which tells the agent the gateway's name, locality and features."""
-    features = (INTERNAL_LISTENERS, *([SIGNALS] if send_load_reports else []), LOG_CONTROL)
+    features = (INTERNAL_LISTENERS, *([SIGNALS, BACKEND_TRAFFIC] if send_load_reports else []), LOG_CONTROL)
     return {
         "id": node_id,
         "cluster": cluster,

@@ -13,10 +13,10 @@ from functools import lru_cache
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
-from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats
+from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats, with_backend_stats
 from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
-from gtm.xds.resources.names import INTERNAL_LISTENERS
+from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS
 from gtm.xds.resources.proto import pack
 
 _LOGGERS = "envoy.access_loggers."
@@ -32,6 +32,9 @@ def adapt_to_extensions(
     snapshot = _without_missing_loggers(snapshot, envoy_extensions)
     if can_count_attempts(envoy_extensions):
         listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
+        # New loggers close a listener's connections, so only an Envoy that has started with them gets them.
+        if BACKEND_TRAFFIC in envoy_extensions:
+            listeners = {name: with_backend_stats(listener) for name, listener in listeners.items()}
         snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
     return (
         (hop_inserter or InternalHopInserter()).apply(snapshot)

@@ -79,6 +79,14 @@ INTERNAL_LISTENERS = "gtm.internal_listeners"
 SIGNALS = "gtm.signals"
 """Listed among a node's extensions by a bootstrap that reports attempts, errors and latency to the agent."""
 
+BACKEND_TRAFFIC = "gtm.backend_traffic"
+"""Listed among a node's extensions by a bootstrap that reports `BACKEND_STAT` to the agent."""
+BACKEND_STAT, EVENT_TAG = "gtm_backends.events", "gtm_event"
+ENDED, OPEN_STREAM, OPEN_CONNECTION = "ended", "open_stream", "open_connection"
+"""The values of `EVENT_TAG`. An open stream or connection is counted each time that it is sampled."""
+CONNECTION_SAMPLE_MS = 2500
+"""Half of the interval of load reports, so that each report sees every open connection."""
+
 LATENCY_STAT, ERRORS_STAT = "gtm_attempts.latency", "gtm_attempts.errors"
 SERIES_TAG = "gtm_series"
 """The only tag of the statistics of attempts: the class of caller, a colon and the Envoy cluster."""

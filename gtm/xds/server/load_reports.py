@@ -18,6 +18,7 @@ outcome of the request.
 The same reports carry the attempts at the cluster's own endpoints (gtm.xds.gateway.attempt_stats).
 """
 
+import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -70,6 +71,7 @@ _OUTLIERS = {
 """An ejection can begin and end between two reports, so the counter is sent beside the gauge."""
 
 _LATENCY, _ERRORS = "gtm.attempts.latency", "gtm.attempts.errors"
+_BACKEND_EVENTS = "gtm.backends.events"
 _BOUNDS = [bound - 0.001 for bound in LATENCY_BOUNDS_MS]
 """Envoy truncates to whole milliseconds, so a recorded 4 is above the bound of 4 ms."""
 LATENCY_BUCKETS = {"match": {"prefix": LATENCY_STAT}, "buckets": _BOUNDS}
@@ -140,6 +142,8 @@ class GatewayLoad:
     ejected_by_service: Mapping[str, int] = field(default_factory=dict)
     attempts: Sequence[LocalAttemptCounts] = ()
     attempts_interval_s: float = 0.0
+    backend_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
+    """The traffic at the cluster's own endpoints, for each service that has any."""
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -168,6 +172,7 @@ def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: floa
                     *(_conversion_rule(metric, suffix=name) for metric, name in _OUTLIERS.items()),
                     _conversion_rule(_LATENCY, prefix=LATENCY_STAT),
                     _conversion_rule(_ERRORS, prefix=ERRORS_STAT),
+                    _conversion_rule(_BACKEND_EVENTS, prefix=names.BACKEND_STAT),
                     _conversion_rule(_LIVE, exact="server.live"),
                     *(
                         _conversion_rule(metric, safe_regex=_listener_stat_regex(name))
@@ -233,6 +238,7 @@ def read_load(export_request: _Untyped) -> GatewayLoad:
         ejected_by_service=_read_ejected(export_request),
         attempts=attempts,
         attempts_interval_s=attempts_s,
+        backend_traffic=_read_backend_traffic(export_request),
     )
 
 
@@ -315,6 +321,36 @@ def _read_attempts(export_request: _Untyped) -> tuple[list[LocalAttemptCounts], 
         if service is not None and not names.is_service_entry_host(service):
             attempts.append(stats.counts(service, names.subset_of(cluster), caller))
     return attempts, interval_s
+
+
+def _read_backend_traffic(export_request: _Untyped) -> dict[str, SideTraffic]:
+    """Estimate the traffic at local endpoints by service. Any event gives a number above zero."""
+    rates = defaultdict[str, dict[str, float]](lambda: defaultdict(float))
+    for metric, point in _data_points(export_request, (_LATENCY, _BACKEND_EVENTS)):
+        count = point.count if metric == _LATENCY else point.as_int
+        if count <= 0:
+            continue
+        tags = {tag.key: tag.value.string_value for tag in point.attributes}
+        series = tags.get(SERIES_TAG if metric == _LATENCY else names.DETAIL_SERIES_TAG, "")
+        try:
+            service = names.service_of(series.partition(":")[2])
+        except ValueError:
+            continue
+        if not names.is_service_entry_host(service):
+            interval_s = max(_MIN_INTERVAL_S, (point.time_unix_nano - point.start_time_unix_nano) / 1e9)
+            rates[str(service)][tags.get(names.EVENT_TAG, names.ENDED)] += count / interval_s
+    return {
+        name: SideTraffic(
+            connections=_open_count(by_event[names.OPEN_CONNECTION], names.CONNECTION_SAMPLE_MS),
+            streams=_open_count(by_event[names.OPEN_STREAM], names.WAITED_MS[0]),
+            requests_per_second=math.ceil(100 * by_event[names.ENDED]) / 100,
+        )
+        for name, by_event in rates.items()
+    }
+
+
+def _open_count(samples_per_second: float, sample_interval_ms: int) -> int:
+    return max(1, round(samples_per_second * sample_interval_ms / 1000)) if samples_per_second else 0
 
 
 def _read_ejected(export_request: _Untyped) -> dict[str, int]:

@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 
 from gtm.api.client import ApiClient
-from gtm.cli.output import emit, invalid_value
+from gtm.cli.output import emit, invalid_value, print_stderr
 from gtm.model.errors import GtmError
-from gtm.model.plan import ServicePlan
+from gtm.model.plan import Liveness, ServicePlan
 from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
 from gtm.routing.answered_addresses import answered_targets
 
@@ -30,6 +30,9 @@ _REPORT_TIMEOUT_S = 15.0
 """How long to wait for gateways to report their remaining traffic. Those that can do so every 5 s."""
 _IDLE_S = 6.0
 """How long the gateways must be idle. This is longer than their reporting interval."""
+_FIRST_SAMPLE_S = 12.0
+"""A new stream is first sampled after 4.1 s. Its report takes up to 6 s more to reach etcd."""
+_UNREPORTED_CAUSES = {"DISCONNECTED": "it is not connected to its agent", "UNKNOWN": "its last report is old"}
 _WEIGHT_RESOURCE_TYPES = ("ClusterLoadAssignment", "Assignment")
 _CLIENT_SOURCE_PREFIX = "clients:"
 _CALLERS_BY_LISTENER = {"public": "clients", "ingress": "other clusters"}
@@ -56,6 +59,21 @@ def describe_remaining_traffic(drained_cluster_gateways: list[_Row]) -> str:
     return "; ".join(descriptions)
 
 
+def _describe_backend_traffic(gateways: list[_Row], service: str) -> str:
+    """Describe what these gateways send to their cluster's endpoints, or return '' if there is nothing."""
+    reports = [row.get("backend_traffic", {}).get(service, {}) for row in gateways]
+    connections, streams, rate = (
+        sum(report.get(name, 0) for report in reports)
+        for name in ("connections", "streams", "requests_per_second")
+    )
+    if not (connections or streams or rate):
+        return ""
+    return (
+        f"{service or 'traffic'} at its endpoints: {rate:.1f} requests/s, {streams} in flight, "
+        f"{connections} open connection{'' if connections == 1 else 's'}"
+    )
+
+
 def unsynced_gateways(gateways: list[_Row], *, nacked_only: bool) -> list[str]:
     """Return the connected gateways that are not synced, or only those that NACKed the weights."""
     if nacked_only:
@@ -78,6 +96,8 @@ class ClusterDrainTracker:
         self._started_at = time.monotonic()
         self._cached_until = self._longest_ttl_s = 0.0
         self._last_message = ""
+        self._unknown_gateways: list[_Row] = []
+        self._was_busy: dict[str, bool] = {}
 
     async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
@@ -89,10 +109,11 @@ class ClusterDrainTracker:
         return max((row["targets"][self._cluster] for row in rows_with_share), default=0)
 
     async def wait_until_drained(self) -> None:
-        """Wait until the cluster has no share, DNS answers have expired, and the gateways are synced."""
+        """Wait until the cluster has no share, DNS answers have expired, and the gateways are idle."""
         while share := await self.poll():
             self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
             await asyncio.sleep(_POLL_S)
+        sampled_at = time.monotonic() + _FIRST_SAMPLE_S
         await self._wait_until_answers_expire()
         settle_until = time.monotonic() + _SETTLE_S
         while unsynced := unsynced_gateways(
@@ -100,9 +121,13 @@ class ClusterDrainTracker:
         ):
             self._print_progress(f"waiting for gateways: {', '.join(unsynced)}")
             await asyncio.sleep(_POLL_S)
-        if not self._service:
-            await self._wait_until_gateways_idle()
-        self._print_progress("gone")
+        self._unknown_gateways = await self._wait_until_gateways_idle(sampled_at)
+        for row in self._unknown_gateways:
+            cause = _UNREPORTED_CAUSES.get(row["state"], "upgrade its agent, and see `gtm xds bootstrap`")
+            print_stderr(f"warning: {row['gateway']}: remaining traffic is not reported; {cause}")
+        self._print_progress(
+            "no share left, but connections may remain" if self._unknown_gateways else "gone"
+        )
 
     def _note_answers(self, answered_at: float, ttl_s: float) -> None:
         self._longest_ttl_s = max(self._longest_ttl_s, ttl_s)
@@ -126,7 +151,9 @@ class ClusterDrainTracker:
             return str(error)
         names = [change["name"] for change in (*proposal["changes"], *proposal["held"]) if change["before"]]
         names += proposal.get("stale", ())
-        return f"{names[0]} still has its old records" if names else ""
+        if names:
+            return f"{names[0]} still has its old records"
+        return "the provider is still propagating a change" if proposal.get("propagating") else ""
 
     async def _wait_until_answers_expire(self) -> None:
         await self._wait_until_published()
@@ -136,27 +163,53 @@ class ClusterDrainTracker:
             )
             await asyncio.sleep(min(1.0, left_s))
 
-    async def _wait_until_gateways_idle(self) -> None:
-        """Wait until the cluster's gateways are idle, or give up if they report nothing."""
-        report_deadline = time.monotonic() + _REPORT_TIMEOUT_S
-        idle_since = time.monotonic()
-        while time.monotonic() - idle_since < _IDLE_S:
-            gateways: list[_Row] = await self._client.get("gateways")
-            cluster_gateways = [
-                row for row in gateways if row["cluster"] == self._cluster and row["state"] != "DISCONNECTED"
-            ]
-            silent = [row["gateway"] for row in cluster_gateways if not row["remaining"]]
-            if silent:
-                idle_since = time.monotonic()
-                if time.monotonic() > report_deadline:
-                    self._print_progress(
-                        f"{', '.join(silent)}: remaining traffic is not reported; see `gtm xds bootstrap`"
-                    )
-                    return
-            elif traffic := describe_remaining_traffic(cluster_gateways):
-                idle_since = time.monotonic()
+    async def _wait_until_gateways_idle(self, not_before: float) -> list[_Row]:
+        """Wait until the cluster's gateways are idle. Return those whose traffic stays unknown."""
+        idle_since = reported_at = time.monotonic()
+        while gateways := [
+            row for row in await self._client.get("gateways") if row["cluster"] == self._cluster
+        ]:
+            now = time.monotonic()
+            current = [row for row in gateways if row["state"] not in ("DISCONNECTED", "UNKNOWN")]
+            unknown = [row for row in gateways if row not in current or not self._reports_traffic(row)]
+            self._was_busy |= {
+                row["gateway"]: bool(self._describe_traffic([row])) for row in gateways if row not in unknown
+            }
+            if not unknown:
+                reported_at = now
+            if traffic := self._describe_traffic(current):
+                idle_since = now
                 self._print_progress(f"{self._cluster} still serves {traffic}")
+            elif now >= max(not_before, idle_since + _IDLE_S) and (
+                not unknown or now > reported_at + _REPORT_TIMEOUT_S
+            ):
+                return unknown
             await asyncio.sleep(_POLL_S)
+        return []
+
+    def _reports_traffic(self, gateway: _Row) -> bool:
+        has_listeners = bool(self._service or gateway["remaining"])
+        return has_listeners and self._service in gateway.get("backend_traffic", {})
+
+    def _describe_traffic(self, gateways: list[_Row]) -> str:
+        at_listeners = "" if self._service else describe_remaining_traffic(gateways)
+        return "; ".join(filter(None, (at_listeners, _describe_backend_traffic(gateways, self._service))))
+
+    async def require_current_reports(self) -> None:
+        """Raise GtmError if the cluster may still run, but the wait could not see its gateways."""
+        reasons = [row["why"] for row in self._unknown_gateways if row["state"] == "UNKNOWN"]
+        reasons += [
+            f"{row['gateway']} had traffic when it stopped reporting"
+            for row in self._unknown_gateways
+            if self._was_busy.get(row["gateway"])
+        ]
+        if not reasons:
+            return
+        liveness = {row["name"]: row["liveness"] for row in await self._client.get("clusters")}
+        if liveness.get(self._cluster) != Liveness.LOST:
+            raise GtmError(
+                f"{self._cluster} may still serve traffic, because {reasons[0]}; the drain stays in effect"
+            )
 
     def _print_progress(self, text: str) -> None:
         if text != self._last_message and not self._quiet:

@@ -75,6 +75,10 @@ ServicesOption = Annotated[
 ClusterWideOption = Annotated[
     bool, typer.Option("--cluster-wide", help="End only the overrides that were set without --service.")
 ]
+_TimeoutOption = Annotated[
+    str | None,
+    typer.Option("--timeout", metavar="DURATION", help="Stop waiting after this long and exit with 1."),
+]
 ForceOption = Annotated[
     bool, typer.Option("--force", help=("Override the safety checks. Requires --reason and is audited."))
 ]
@@ -121,10 +125,7 @@ async def drain(
     step: Annotated[str, typer.Option("--step", help="Traffic to move per step. 100% is all.")] = "10%",
     every: Annotated[str, typer.Option("--every", help="Time between steps.")] = "5s",
     wait: Annotated[bool, typer.Option("--wait", help="Wait until the traffic is gone.")] = False,
-    timeout: Annotated[
-        str | None,
-        typer.Option("--timeout", metavar="DURATION", help=("Stop waiting after this long and exit with 1.")),
-    ] = None,
+    timeout: _TimeoutOption = None,
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
     namespace: NamespaceOption = "",
@@ -140,11 +141,12 @@ async def drain(
 
     --wait returns when all of these are true: the plan gives the cluster no traffic; DNS answers that named
     it have expired; connected gateways have acknowledged the plan, or have had 5 s and sent no NACK; and the
-    cluster's own gateways have received nothing for 6 s. With --service, the last condition is skipped.
+    cluster's own gateways have been idle for 6 s. Open TCP connections and streams to its endpoints count as
+    traffic, and so do partners' calls. With --service, only the traffic at that service's endpoints counts.
 
     While it waits, the command shows the remaining traffic. Clients that ignore the TTL are forwarded to
-    other clusters, and long-lived connections close within Envoy's --drain-time-s. Ctrl-C stops the wait but
-    not the drain.
+    other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
+    closes no connections. Ctrl-C stops the wait but not the drain.
 
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
@@ -208,6 +210,7 @@ async def _wait_until_drained(progress: ClusterDrainTracker, timeout_s: float | 
     try:
         async with asyncio.timeout(timeout_s):
             await progress.wait_until_drained()
+            await progress.require_current_reports()
     except TimeoutError:
         raise GtmError(f"traffic isn't gone after {timeout_s:g} s; the drain stays in effect") from None
 

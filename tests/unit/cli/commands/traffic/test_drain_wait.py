@@ -1,7 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm drain --wait` counts requests and streams as traffic, but not idle connections."""
+"""`gtm drain --wait` counts requests and streams as traffic, but not idle HTTP connections."""
 
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from gtm.cli.commands.traffic import drain_wait
 from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
+from gtm.model.errors import GtmError
+from tests.support.virtual_time import run_in_virtual_time
 
 
 def gateway(**sides: dict[str, float]) -> dict[str, object]:
@@ -39,3 +47,67 @@ def test_only_a_refusal_of_shares_is_waited_for_without_an_end() -> None:
     rows = [{"gateway": name, "state": "NACK", "nacks": [{"type": kind}]} for name, kind in kinds.items()]
     assert unsynced_gateways(rows, nacked_only=False) == ["a (NACK)", "b (NACK)"]
     assert unsynced_gateways(rows, nacked_only=True) == ["b (NACK)"]
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+class ScriptedApi:
+    """Gives one state of eu's gateway for 100 s, and then another."""
+
+    def __init__(self, before, after, *, propagates_s=0, liveness="FRESH"):
+        self.states, self.propagates_s, self.liveness = (before, after), propagates_s, liveness
+
+    async def get(self, path):
+        row = gateway() | {"cluster": "eu", "state": "SYNCED", "nacks": []} | self.states[now() > 100]
+        return {
+            "services": [],
+            "gateways": [row],
+            "clusters": [{"name": "eu", "liveness": self.liveness}],
+            "publications": [{"name": "aws", "state": "published", "min_ttl_s": 30}],
+        }[path]
+
+    async def post(self, _path, _body):
+        return {"changes": [], "held": [], "propagating": now() < self.propagates_s}
+
+
+@pytest.fixture
+def waited_s(monkeypatch):
+    monkeypatch.setattr(drain_wait, "time", SimpleNamespace(monotonic=now))
+
+    async def wait(api):
+        tracker = drain_wait.ClusterDrainTracker(api, "eu", "shop/db", quiet=False)
+        await asyncio.wait_for(tracker.wait_until_drained(), 1000)
+        await tracker.require_current_reports()
+        return now()
+
+    return lambda *states, **options: run_in_virtual_time(wait(ScriptedApi(*states, **options)))
+
+
+IDLE = {"backend_traffic": {"shop/db": {}, "shop/web": {"streams": 1}}}
+BUSY = {"backend_traffic": {"shop/db": {"connections": 1}}}
+SILENT = IDLE | {"state": "UNKNOWN", "why": "its agent is silent"}
+
+
+@pytest.mark.parametrize("field", ["connections", "streams", "requests_per_second"])
+def test_only_the_traffic_of_the_drained_service_is_awaited(waited_s, field):
+    assert waited_s(IDLE, IDLE) < 100 < waited_s({"backend_traffic": {"shop/db": {field: 1}}}, IDLE)
+
+
+def test_the_ttl_starts_when_the_provider_has_propagated(waited_s):
+    assert waited_s(IDLE, IDLE, propagates_s=200) >= 230
+
+
+@pytest.mark.parametrize("states", [(SILENT, SILENT), (BUSY, {"state": "DISCONNECTED"})])
+def test_missing_reports_fail_the_wait_unless_the_cluster_is_lost(waited_s, states):
+    with pytest.raises(GtmError, match="may still serve traffic"):
+        waited_s(*states)
+    assert waited_s(*states, liveness="LOST")
+
+
+def test_an_older_gateway_gets_a_warning_instead_of_gone(waited_s, capfd):
+    waited_s({}, {})
+    out, err = capfd.readouterr()
+    assert "gone" not in out
+    assert "remaining traffic is not reported" in err
