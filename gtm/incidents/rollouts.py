@@ -23,8 +23,9 @@ def rollout_incidents(world: World) -> Iterator[Incident]:
             started_s = rollout.events[-1].at if rollout.events else None
             effect = f"{rollout.new_version} keeps {rollout.weight} % of the traffic."
             reaction = "The checks continue, and a failed check still rolls back."
-            resume = "`gtm rollout resume` or " if rollout.pause_cause is PauseCause.OPERATOR else ""
-            next_step += f", then {resume}`gtm rollout abort`{'' if resume else ' if the cause persists'}."
+            resume = f"`gtm rollout resume {name}` or " if rollout.pause_cause is PauseCause.OPERATOR else ""
+            next_step += f", then {resume}`gtm rollout abort {name}`"
+            next_step += "." if resume else " if the cause persists."
         elif (
             rollout.phase is RolloutPhase.ROLLED_BACK
             and world.clock - (rollout.finished_at or 0.0) < ROLLBACK_SHOWN_S
