@@ -28,7 +28,10 @@ _GROUPS = {
     "overrides": ("Drain and override commands", ("drain", "undrain", "failback", "override")),
     "rollout": ("Rollout commands", ("rollout",)),
     "drill": ("Drill commands", ("drill",)),
-    "audit": ("Audit and recovery commands", ("audit", "rollback", "backup", "restore")),
+    "audit": (
+        "Audit and recovery commands",
+        ("audit", "rollback", "backup", "restore", "takeover", "rejoin"),
+    ),
     "dns": ("DNS commands", ("dns",)),
     "xds": ("Gateway commands", ("xds",)),
     "identity": ("Identity and access commands", ("ca", "federation", "token", "whoami")),

@@ -110,6 +110,12 @@ spec:
                     description: 'Timeout of one exchange with the server. Default: 5s.'
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  takeoverAfter:
+                    description: How long a standby `gtm up` node, or a manager without a quorum, waits for a renewal of the
+                      lease in the zone before it takes over. The lease is renewed four times in this period. The default
+                      is 30s.
+                    type: string
+                    pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
               dnsEndpoint:
                 description: Publish DNSEndpoint objects for external-dns.
                 type: object
@@ -160,8 +166,9 @@ spec:
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   takeoverAfter:
-                    description: 'How long a standby `gtm up` node waits for the publishing node to renew its lease before
-                      it takes over. The lease is renewed four times in this period. Default: 1m.'
+                    description: 'How long a standby `gtm up` node, or a manager without a quorum, waits for a renewal of
+                      the lease in the zone before it takes over. The lease is renewed four times in this period. Default:
+                      1m.'
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   hostedZoneId:
@@ -188,8 +195,9 @@ spec:
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   takeoverAfter:
-                    description: 'How long a standby `gtm up` node waits for the publishing node to renew its lease before
-                      it takes over. The lease is renewed four times in this period. Default: 1m.'
+                    description: 'How long a standby `gtm up` node, or a manager without a quorum, waits for a renewal of
+                      the lease in the zone before it takes over. The lease is renewed four times in this period. Default:
+                      1m.'
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   tokenFile:
