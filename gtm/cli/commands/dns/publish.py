@@ -176,6 +176,8 @@ def _print_proposal(dns_proposal: PublicationJson, console: Console) -> None:
         console.print("the records are up to date" if not dns_proposal["held"] else "nothing else changes")
     warnings = [f"pending deletion: {_describe_deletion(change)}" for change in dns_proposal["held"]]
     warnings += [*dns_proposal["foreign"], *dns_proposal["findings"]]
+    if dns_proposal.get("propagating"):
+        warnings.append("the provider is still propagating the last change")
     if warnings:
         console.print(make_grid(*((Text("!", style="yellow"), line) for line in warnings)))
     if dns_proposal["changes"]:
