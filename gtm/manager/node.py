@@ -28,7 +28,7 @@ from gtm.manager.outputs.external_dns import ROLE as PUBLICATION_ROLE
 from gtm.manager.outputs.external_dns import PublicationOutput
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.outputs.observe_filter import ObserveFilter, observe_only_services
-from gtm.manager.outputs.publication_source import FleetManager
+from gtm.manager.outputs.publication_source import FleetPublisher
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.loop import Planner, PlanOutput
 from gtm.manager.planning.world_cache import SavedWorld
@@ -283,10 +283,10 @@ class PlanningNode(ABC, Generic[NodeSettings]):
     def _make_publications(self) -> PublicationOutput:
         election = Election(self.store, PUBLICATION_ROLE, self.name, self._elections)
         node = self._publisher_identity()
-        manager = self._make_fleet_manager() if node == FLEET else None
+        manager = self._make_fleet_publisher() if node == FLEET else None
         return PublicationOutput(election, self._registry, lambda: self._follower.connected, node, manager)
 
-    def _make_fleet_manager(self) -> FleetManager:
+    def _make_fleet_publisher(self) -> FleetPublisher:
         if self._dns:
             checks = self._dns.local_answers
         else:
@@ -298,7 +298,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
                 is_etcd_connected=lambda: self._follower.connected,
                 state_dir=self._settings.state_dir,
             )
-        return FleetManager(
+        return FleetPublisher(
             name=self.name,
             local_results=lambda: checks.results,
             is_disputed=lambda: self._follower.is_disputed,

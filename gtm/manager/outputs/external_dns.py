@@ -27,7 +27,7 @@ from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.health.target_quorum import awaits_first_check
 from gtm.manager.outputs.local_answers import NO_FAILURES, narrow_plan
 from gtm.manager.outputs.publication_runner import PublicationMetrics, PublicationRunner
-from gtm.manager.outputs.publication_source import FleetManager, PublicationSource, PublisherRole
+from gtm.manager.outputs.publication_source import FleetPublisher, PublicationSource, PublisherRole
 from gtm.manager.outputs.publication_view import publication_view
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.document import DnsPublication, DnsPublicationSpec, DnsZone
@@ -141,7 +141,7 @@ class PublicationOutput:
         registry: CollectorRegistry,
         is_synced_with_store: Callable[[], bool] = lambda: True,
         publisher_identity: PublisherIdentity = FLEET,
-        manager: FleetManager | None = None,
+        manager: FleetPublisher | None = None,
     ) -> None:
         self.election = election
         self._zone_leases = PublisherLeaseObservations(publisher_identity)

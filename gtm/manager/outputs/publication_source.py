@@ -26,7 +26,7 @@ class PublisherRole(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FleetManager:
+class FleetPublisher:
     """Connects publications to a manager in a fleet. A `gtm up` node has its own store, and needs none."""
 
     name: str
@@ -43,7 +43,7 @@ class PublicationSource:
 
     election: Election
     is_synced: Callable[[], bool]
-    manager: FleetManager | None
+    manager: FleetPublisher | None
     cycle: Cycle | None = None
 
     @property

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The lease in a zone at BIND and Knot."""
 
+import asyncio
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -119,3 +120,20 @@ async def test_a_policy_that_forbids_the_lease_still_publishes_with_a_quorum(kin
         with pytest.raises(PublishFault, match="etcd is unreachable"):
             await put(manager("us", has_quorum=False), TO_EU)
         assert await primary.texts("web") == US
+
+
+async def test_a_cancellation_that_arrives_with_a_response_stops_the_publication(kind, tmp_path, monkeypatch):
+    read = asyncio.StreamReader.read
+
+    async def read_and_cancel(reader, size):
+        data = await read(reader, size)
+        monkeypatch.setattr(asyncio.StreamReader, "read", read)
+        task.cancel()
+        return data
+
+    with serving(kind, tmp_path) as (primary, manager):
+        monkeypatch.setattr(asyncio.StreamReader, "read", read_and_cancel)
+        task = asyncio.create_task(put(manager("eu"), TO_EU))
+        await asyncio.wait([task])
+        assert task.cancelled()
+        assert await primary.texts("web") == ["NXDOMAIN"]

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput
 from gtm.manager.outputs.local_answers import NO_FAILURES
-from gtm.manager.outputs.publication_source import FleetManager
+from gtm.manager.outputs.publication_source import FleetPublisher
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.ids import Position
 from gtm.model.lineage import Lineage
@@ -35,7 +35,7 @@ class Manager:
         self.has_quorum, self.rivals = has_quorum, []
         document, registry = publication(zone), CollectorRegistry()
         self._documents = Map({document.key: document})
-        fleet_manager = FleetManager(
+        fleet_manager = FleetPublisher(
             name=name,
             local_results=lambda: NO_FAILURES,
             is_disputed=lambda: bool(self.rivals),
