@@ -181,6 +181,9 @@ def _whitespace_cause(error: yaml.YAMLError, lines: list[str], line_offset: int)
             continue
         if match := _ODD_INDENTATION.match(lines[index]) or _ODD_SEPARATOR.match(lines[index]):
             return _whitespace_error(match[1], index + 1).parse_error
+        # After a mapping's first key, the parser fails only on the next line.
+        if index and (match := _ODD_SEPARATOR.match(lines[index - 1])):
+            return _whitespace_error(match[1], index).parse_error
     return None
 
 

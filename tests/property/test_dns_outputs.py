@@ -4,7 +4,7 @@
 from ipaddress import ip_address
 
 import pytest
-from hypothesis import example, given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gtm.dns.answer_table.service_inputs import service_dns
@@ -26,6 +26,7 @@ from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.support.dns import ask
 from tests.support.dns_transfer import content, fresh, of_type, transfer_into, zone_of
+from tests.support.effort import tries
 from tests.support.targets import fleet, later, service, voted
 
 HOSTS = [f"{label}.example.com" for label in "abcd"]
@@ -184,6 +185,7 @@ STEPS = [
 ]
 
 
+@settings(max_examples=tries(30))
 @given(
     st.sampled_from(ALL_DOWN),
     st.sampled_from(["failover", "weighted"]),

@@ -35,6 +35,12 @@ def test_an_error_names_the_character_in_the_indentation(text, line, space, name
     assert error.line == line
 
 
+@pytest.mark.parametrize(("text", "line"), [("a:\xa01\nb: 2\n", 1), ("a: 1\nb:\xa02\nc: 3\n", 2)])
+def test_an_error_names_a_non_breaking_space_after_a_key(text, line):
+    _, (error,) = parse_yaml_or_json(text)
+    assert ("non-breaking space" in error.reason, error.line) == (True, line)
+
+
 def test_text_may_contain_any_space():
     (document,), errors = parse_yaml_or_json('a: |\n  x\n  \ty\n  \xa0z\nb: "\xa0"\nc: x\xa0y\n')
     assert (document.value, errors) == ({"a": "x\n\ty\n\xa0z\n", "b": "\xa0", "c": "x\xa0y"}, [])
