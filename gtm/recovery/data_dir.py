@@ -136,7 +136,9 @@ def _decode(message: bytes) -> tuple[dict[int, int], bytes]:
     """Return a protobuf message's numeric fields by number, and its only bytes field."""
     numbers = {}
     data = b""
-    for item in UnknownFieldSet(Empty.FromString(message)):
+    fields = UnknownFieldSet(Empty.FromString(message))
+    for index in range(len(fields)):
+        item = fields[index]
         if isinstance(item.data, int):
             numbers[item.field_number] = item.data
         elif isinstance(item.data, bytes):

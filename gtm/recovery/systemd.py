@@ -45,9 +45,7 @@ def open_site(
         raise ConfigError([f"{settings_file}: {name} is not set" for name in missing])
     if site != settings["ETCD_NAME"]:
         raise ConfigError(
-            [
-                f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run it at {site}"
-            ]
+            [f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run it at {site}"]
         )
     client_url = settings["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0]
     prefix = settings.get("GTM_ETCD_PREFIX", DEFAULT_PREFIX).rstrip("/") + "/"

@@ -151,7 +151,7 @@ def _load_seed(path: Path) -> Listing:
 def require_force(plan: TakeoverPlan, actor: Actor) -> None:
     """Raise GuardRefused if a safety check failed and the takeover is not forced."""
     if plan.failed_checks and not actor.forced:
-        advice = f"To take over anyway, run `gtm takeover {plan.decision.site} --force`"
+        advice = "To take over anyway, repeat the command with --force"
         raise GuardRefused("\n".join([*plan.failed_checks, advice]))
 
 

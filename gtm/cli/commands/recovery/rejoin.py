@@ -27,7 +27,7 @@ async def rejoin(
     """Bring a site's etcd member back after a takeover or the loss of its disk.
 
     Sets the member's old data aside, and lists the changes that only that data has. Moves no traffic. If it
-    is interrupted, run it again. On Kubernetes, `gtm fleet apply` does the same.
+    is interrupted, run it again. On Kubernetes, `gtm fleet apply` also does this after a takeover.
 
     Example: gtm rejoin eu
     """

@@ -11,7 +11,6 @@ import typer
 
 from gtm.cli.commands.fleet.options import print_progress
 from gtm.cli.output import split_addresses
-from gtm.installer.etcd.sites import open_site
 from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.lab import recovery as lab_recovery
 from gtm.lab.context import default_lab_dir, read_context
@@ -58,6 +57,8 @@ def _has_local_member() -> bool:
 
 @asynccontextmanager
 async def _kubernetes_site(name: str) -> AsyncIterator[RecoverySite | None]:
+    from gtm.installer.etcd.sites import open_site  # lazy: the lab and machines need no installer
+
     # As for other commands, GTM_API selects another fleet than the saved one.
     fleet = None if os.environ.get("GTM_API") else load_saved_fleet()
     if fleet is None:
