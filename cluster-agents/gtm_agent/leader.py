@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.ids import ServiceKey
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
-from gtm.waiting import until_tick_s
+from gtm.waiting import until_tick_s, wait_for_event
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.registry import WitnessView
 from gtm.witness.settings import witness_timing
@@ -131,7 +131,11 @@ class Leader:
     async def _start_reporting(self) -> None:
         """Start reporting once the stored reports, the endpoints and the region are known."""
         local, reporter, publisher = self._local, self._reporter, self._publisher
-        await publisher.listed.wait()
+        while not await wait_for_event(publisher.listed, _REGION_POLL_INTERVAL_S):
+            # Without a quorum, an agent that has no saved state takes its region from one member's copy.
+            cluster = self._etcd_view.world.clusters().get(self._settings.cluster)
+            if cluster and local.observer.settled.is_set() and not local.merger.region:
+                local.set_region(cluster.spec.locality.region)
         if isinstance(local.source, StaticSource):
             local.source.set_has_reports(has_stored_service_reports=reporter.has_stored_services())
         await self._etcd_view.listed.wait()

@@ -140,8 +140,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def quorum_facts(self) -> LocalProcessHealth:
         return LocalProcessHealth(
             etcd_members=self._members.members,
-            etcd_endpoint_count=len(self._settings.etcd.endpoints),
             superseded_by=self.superseded_by(),
+            etcd_endpoint_count=len(self._settings.etcd.endpoints),
             is_on_kubernetes="KUBERNETES_SERVICE_HOST" in os.environ and "GTM_LAB" not in os.environ,
         )
 

@@ -39,6 +39,8 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The ancestors that were takeovers. Restores cannot push them out of this list."""
     cluster_ids: tuple[int, ...] = ()
     """The etcd cluster IDs of this history and its ancestors. 0 is an unknown ID."""
+    continues: str = ""
+    """The ancestor whose data this history continues without loss, if only the epoch number was raised."""
 
     @property
     def takeover_id(self) -> str:

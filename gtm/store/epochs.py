@@ -108,5 +108,13 @@ def with_new_lineage(epoch: Epoch, world: World, followed: Lineage, lineage_id: 
         takeover=followed.takeover if followed.supersedes(epoch.lineage) else epoch.lineage.takeover,
         cluster_ids=(epoch.cluster_id, world.epoch_cluster_id or epoch.cluster_id),
     )
+    listed = epoch.lineage
+    if (
+        listed == followed
+        and listed.supersedes(world.lineage)
+        and listed.cluster_ids[:1] == (epoch.cluster_id,)
+    ):
+        # This process comes from a superseded store with a higher epoch. The listed store lost nothing.
+        lineage = replace(lineage, continues=listed.continues or listed.id)
     rivals = tuple(rival for rival in epoch.rivals if rival.conflicts_with(lineage))
     return replace(epoch, number=number, lineage=lineage, rivals=rivals)

@@ -63,7 +63,7 @@ def fold_listing(world: World, listing: Listing) -> World:
     """Return the state after applying its differences from a full listing. Deletions may become pending."""
     entries = {entry.key: entry for entry in listing.entries}
     epoch = listed_epoch(listing)
-    lost_history = epoch is not None and 0 < world.position.epoch < epoch.number
+    lost_history = epoch is not None and _has_lost_history(world, listing, epoch)
     if not lost_history and _is_outdated(world, listing):
         return world
     builder = WorldBuilder(world)
@@ -119,6 +119,12 @@ def changed_keys(before: World, after: World) -> frozenset[str]:
         if old is not new:
             changed.update(key for key in {*old, *new} if old.get(key) != new.get(key))
     return frozenset(changed)
+
+
+def _has_lost_history(world: World, listing: Listing, epoch: Epoch) -> bool:
+    origin = world.lineage.continues or world.lineage.id
+    is_continued = bool(origin) and epoch.lineage.continues == origin and not _is_outdated(world, listing)
+    return 0 < world.position.epoch < epoch.number and not is_continued
 
 
 def _discarded_by_takeover(world: World, listing: Listing, epoch: Epoch) -> Callable[[str], bool]:

@@ -9,19 +9,24 @@ nodes already have the full state.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.health.quorum import clusters_probed_by
+from gtm.model.errors import StoreUnavailable
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import StoreKeyKind
+from gtm.store.known_lineages import FencedStore
 from gtm.store.protocol import Listing, Store, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
+from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 
+_QUORUM_WAIT_S = 1.0
 _CLUSTERS = "config/cluster/"
 _ALWAYS_WATCHED = (_CLUSTERS, "config/witness/", "ledger/", "trust/")
 _SERVICES = "config/globalservice/"
@@ -71,10 +76,20 @@ class WitnessView:
                 group.create_task(self._follow(prefix))
             group.create_task(self._follow(target_votes_prefix(self._name)))
             group.create_task(self._follow_services())
+            if isinstance(self._store, FencedStore):
+                group.create_task(self._read_clusters_without_quorum(self._store))
             while True:
                 await self._documents_changed.wait()
                 self._documents_changed.clear()
                 self._update_watches(group)
+
+    async def _read_clusters_without_quorum(self, store: FencedStore) -> None:
+        """Read one member's Clusters, because an agent labels its endpoints with its cluster's region."""
+        while not await wait_for_event(self.listed, _QUORUM_WAIT_S) and not self._world.clusters():
+            with suppress(StoreUnavailable):
+                listing = await store.list_without_quorum(_CLUSTERS)
+                if not self.listed.is_set():
+                    self._apply_listing(_CLUSTERS, listing, remove_absent=True)
 
     def _update_watches(self, group: asyncio.TaskGroup) -> None:
         world = self._world

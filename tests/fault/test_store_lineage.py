@@ -21,7 +21,9 @@ from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Put
 from gtm.store.state_file import dump_world
+from gtm.waiting import cancel_and_wait
 from gtm.witness import peer_lineages
+from gtm.witness.registry import WitnessView
 from tests.integration.manager.stage import agent, running, stage_in
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.waiting import until
@@ -93,11 +95,11 @@ async def test_a_manager_leaves_a_superseded_store_and_never_returns(tmp_path):
         await set_epoch(old, 7)
         await declare(old, "only-old")
         node = manager(stage, "m1", old, new)
-        await new.kill()
+        takeover = await take_over(new, "us")
+        new.stop()
         async with running(node) as app:
             await until(lambda: "only-old" in app.world.witnesses())
-            await new.start()
-            takeover = await take_over(new, "us")
+            new.resume()
             await until(lambda: app.connected and app.world.lineage.takeover == takeover)
             assert "only-old" not in app.world.witnesses()
             assert not app.world.held
@@ -202,6 +204,10 @@ async def test_processes_start_from_a_member_without_a_quorum(tmp_path):
             await eu.first()
             assert not app.connected
             listed = app.world
+            view = WitnessView("eu", app.store, CollectorRegistry())
+            watching = asyncio.create_task(view.run())
+            await until(lambda: "eu" in view.world.clusters())
+            await cancel_and_wait(watching)
         node = manager(stage, "m1", *stage.etcd.members)
         for saved in (Position(1, 1), Position(1, listed.position.revision + 5)):
             (node.state / "world").write_bytes(dump_world(listed.evolve(position=saved)))
