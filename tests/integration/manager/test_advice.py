@@ -8,6 +8,7 @@ import ast
 import asyncio
 import re
 import shlex
+import ssl
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -17,10 +18,8 @@ from prometheus_client import CollectorRegistry
 from typer.testing import CliRunner
 
 from gtm.api.app import api_application
-from gtm.api.client import ApiClient
 from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.cli.app import app
-from gtm.cli.output import ApiAccess
 from gtm.incidents.compute import compute_incidents
 from gtm.manager.break_glass import BreakGlassBackend, FixedCallerAuthenticator
 from gtm.routing.compute import compute_plan
@@ -30,6 +29,7 @@ from gtm.store.protocol import Delete, Put
 from gtm.store.state_file import records_of
 from gtm.waiting import cancel_and_wait
 from tests.integration.manager.advice_cases import CASES, later
+from tests.support.pki import make_pki
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -76,28 +76,36 @@ def test_every_kind_that_suggests_a_command_has_a_case():
     assert kinds - TESTED_ELSEWHERE == {case.kind for case in CASES}
 
 
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory):
+    return make_pki(tmp_path_factory.mktemp("advice") / "pki", [])
+
+
 async def catch_up(manager):
     revision = (await manager.store.list()).revision
     await until(lambda: manager.world.position.revision >= revision)
 
 
 @asynccontextmanager
-async def serving(case, monkeypatch):
+async def serving(case, pki):
     world, store = case.build(), MemoryStore()
     records = dict(records_of(world)) | {keys.CLOCK: float(world.clock)}
     await store.commit([], [Put(key, codec.encode(record)) for key, record in records.items()])
     manager = BreakGlassBackend(store)
     task = asyncio.create_task(manager.run())
     admin = FixedCallerAuthenticator(Caller(name="kim", role=Role.ADMIN, auth_method=AuthMethod.BREAK_GLASS))
+    server = TestServer(api_application(manager, CollectorRegistry(), authenticator=admin))
+    identity, context = pki.manager(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(identity.svid_path, identity.key_path)
     try:
         await catch_up(manager)
         await store.commit([], [Delete(key) for key in case.deleted_keys])
         await catch_up(manager)
-        async with TestServer(api_application(manager, CollectorRegistry(), authenticator=admin)) as server:
-            address = f"127.0.0.1:{server.port}"
-            monkeypatch.setattr(ApiAccess, "connect", lambda _: ApiClient([address], None, token="test"))
-            yield manager
+        await server.start_server(ssl=context)
+        environment = {"GTM_API": f"127.0.0.1:{server.port}", "GTM_IDENTITY": str(pki.operator().directory)}
+        yield manager, CliRunner(env=environment)
     finally:
+        await server.close()
         await cancel_and_wait(task)
         await store.close()
 
@@ -112,15 +120,13 @@ def shares_after(world, seconds):
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.kind)
-async def test_the_advice_helps_and_changes_no_other_service(case, monkeypatch):
-    async with serving(case, monkeypatch) as manager:
+async def test_the_advice_helps_and_changes_no_other_service(case, pki):
+    async with serving(case, pki) as (manager, cli):
         before, incident = manager.world, incidents_of(manager, case.kind)[0]
         commands, output = COMMAND.findall(incident.next_step), ""
         assert commands
         for command in commands:
-            result = await asyncio.to_thread(
-                CliRunner().invoke, app, shlex.split(command), catch_exceptions=False
-            )
+            result = await asyncio.to_thread(cli.invoke, app, shlex.split(command), catch_exceptions=False)
             # A report exits with 1, 4 or 7 if it shows a problem.
             is_report = command.startswith(READ_ONLY) and result.stdout
             assert result.exit_code in ((0, 1, 4, 7) if is_report else (0,)), (command, result.output)

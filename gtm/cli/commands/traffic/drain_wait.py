@@ -8,6 +8,7 @@ idle for a while.
 
 import asyncio
 import time
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -87,13 +88,20 @@ class ClusterDrainTracker:
     """Tracks the drain of a cluster, for one service or all, and prints its progress."""
 
     def __init__(
-        self, client: ApiClient, cluster_or_address: str, service_filter: str, *, quiet: bool
+        self,
+        client: ApiClient,
+        cluster_or_address: str,
+        service_filter: str,
+        *,
+        quiet: bool,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._client = client
         self._cluster = cluster_or_address
         self._service = service_filter
         self._quiet = quiet
-        self._started_at = time.monotonic()
+        self._clock = clock
+        self._started_at = self._clock()
         self._cached_until = self._longest_ttl_s = 0.0
         self._last_message = ""
         self._unknown_gateways: list[_Row] = []
@@ -101,7 +109,7 @@ class ClusterDrainTracker:
 
     async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
-        polled_at = time.monotonic()
+        polled_at = self._clock()
         rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
         rows_with_share = [row for row in rows if row["targets"].get(self._cluster)]
         ttls = [row["ttl_s"] for row in rows_with_share if row["source"].startswith(_CLIENT_SOURCE_PREFIX)]
@@ -113,11 +121,11 @@ class ClusterDrainTracker:
         while share := await self.poll():
             self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
             await asyncio.sleep(_POLL_S)
-        sampled_at = time.monotonic() + _FIRST_SAMPLE_S
+        sampled_at = self._clock() + _FIRST_SAMPLE_S
         await self._wait_until_answers_expire()
-        settle_until = time.monotonic() + _SETTLE_S
+        settle_until = self._clock() + _SETTLE_S
         while unsynced := unsynced_gateways(
-            await self._client.get("gateways"), nacked_only=time.monotonic() > settle_until
+            await self._client.get("gateways"), nacked_only=self._clock() > settle_until
         ):
             self._print_progress(f"waiting for gateways: {', '.join(unsynced)}")
             await asyncio.sleep(_POLL_S)
@@ -141,7 +149,7 @@ class ClusterDrainTracker:
             while reason := await self._unpublished_reason(publication["name"]):
                 self._print_progress(f"waiting for DnsPublication {publication['name']}: {reason}")
                 await asyncio.sleep(_PROVIDER_POLL_S)
-            self._note_answers(time.monotonic(), max(self._longest_ttl_s, publication.get("min_ttl_s", 0)))
+            self._note_answers(self._clock(), max(self._longest_ttl_s, publication.get("min_ttl_s", 0)))
 
     async def _unpublished_reason(self, publication_name: str) -> str:
         """Return why a publication's server may not have the plan, or an empty string."""
@@ -157,7 +165,7 @@ class ClusterDrainTracker:
 
     async def _wait_until_answers_expire(self) -> None:
         await self._wait_until_published()
-        while (left_s := self._cached_until - time.monotonic()) > 0:
+        while (left_s := self._cached_until - self._clock()) > 0:
             self._print_progress(
                 f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s"
             )
@@ -165,11 +173,11 @@ class ClusterDrainTracker:
 
     async def _wait_until_gateways_idle(self, not_before: float) -> list[_Row]:
         """Wait until the cluster's gateways are idle. Return those whose traffic stays unknown."""
-        idle_since = reported_at = time.monotonic()
+        idle_since = reported_at = self._clock()
         while gateways := [
             row for row in await self._client.get("gateways") if row["cluster"] == self._cluster
         ]:
-            now = time.monotonic()
+            now = self._clock()
             current = [row for row in gateways if row["state"] not in ("DISCONNECTED", "UNKNOWN")]
             unknown = [row for row in gateways if row not in current or not self._reports_traffic(row)]
             self._was_busy |= {
@@ -213,7 +221,7 @@ class ClusterDrainTracker:
 
     def _print_progress(self, text: str) -> None:
         if text != self._last_message and not self._quiet:
-            emit(f"{time.monotonic() - self._started_at:5.1f} s  {text}\n")
+            emit(f"{self._clock() - self._started_at:5.1f} s  {text}\n")
         self._last_message = text
 
 
@@ -224,7 +232,7 @@ class AddressDrainTracker(ClusterDrainTracker):
         """Return the number of services that still answer with the address, and note when answers expire."""
         with invalid_value("ADDRESS"):
             address = canonical_ip_or_host_name(self._cluster)
-        polled_at = time.monotonic()
+        polled_at = self._clock()
         addresses_by_service = dict[str, set[str]]()
         for row in await self._client.get("checks", service=self._service, find=address):
             if row["service"] and address in (row["address"], address_in_target_key(row["target"])):

@@ -2,7 +2,6 @@
 """`gtm drain --wait` counts requests and streams as traffic, but not idle HTTP connections."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
@@ -73,11 +72,9 @@ class ScriptedApi:
 
 
 @pytest.fixture
-def waited_s(monkeypatch):
-    monkeypatch.setattr(drain_wait, "time", SimpleNamespace(monotonic=now))
-
+def waited_s():
     async def wait(api):
-        tracker = drain_wait.ClusterDrainTracker(api, "eu", "shop/db", quiet=False)
+        tracker = drain_wait.ClusterDrainTracker(api, "eu", "shop/db", quiet=False, clock=now)
         await asyncio.wait_for(tracker.wait_until_drained(), 1000)
         await tracker.require_current_reports()
         return now()
