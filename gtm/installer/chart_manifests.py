@@ -19,7 +19,7 @@ _PLACEHOLDERS = ClusterAddresses(etcd=_HOST, manager=_HOST, dns=_HOST, gateway=_
 
 async def preview_manifests(fleet: FleetFile, cluster: ClusterClient) -> list[Manifest]:
     """Return the objects of a cluster's releases, with placeholder addresses. Raises ConfigError."""
-    addresses = {spec.name: _PLACEHOLDERS for spec in fleet.clusters}
+    addresses = {spec.name: _PLACEHOLDERS for spec in fleet.kubernetes_clusters}
     manifests: list[Manifest] = []
     for release, values in release_values(fleet, cluster.spec, addresses).items():
         prefix = f"cluster {cluster.name}: invalid values for {release.chart}"

@@ -92,7 +92,7 @@ class ClusterClient:
 
 
 def cluster_clients(fleet: FleetFile) -> list[ClusterClient]:
-    return [ClusterClient(cluster, fleet.namespace) for cluster in fleet.clusters]
+    return [ClusterClient(cluster, fleet.namespace) for cluster in fleet.kubernetes_clusters]
 
 
 async def in_parallel(

@@ -32,7 +32,10 @@ from gtm.installer.resources import (
     zone_resource,
 )
 from gtm.installer.state import RecordedFleetMember
-from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
+from gtm.model.document import GlobalService
+from gtm.model.errors import GtmError, GuardRefused, StaleWrite, StoreUnavailable
+from gtm.policy.analysis.two_sites import needs_quorum_to_fail_over
+from gtm.policy.load import load_documents
 from gtm.retry import Backoff
 
 _Result = TypeVar("_Result")
@@ -173,6 +176,27 @@ class FleetApi:
             await _end_drains(client, [member.name])
 
         await self._call(deregister)
+
+    async def services_that_need_a_quorum(self) -> list[str]:
+        """Ask only once, and return nothing on an error, because the run may be the managers' repair."""
+        try:
+            async with self.connect() as client:
+                stored = await client.get("documents", kind="GlobalService")
+        except GtmError:
+            return []
+        services, _ = load_documents(yaml.safe_dump_all(stored))
+        return sorted(
+            str(service.service)
+            for service in services
+            if isinstance(service, GlobalService) and needs_quorum_to_fail_over(service)
+        )
+
+    async def delete_witnesses(self, site: str) -> None:
+        async def delete(client: ApiClient) -> None:
+            stored = await client.get("documents", kind="Witness")
+            await _delete_gtm_resources(client, "Witness", obsolete_witnesses(self.fleet, stored, [site]))
+
+        await self._call(delete)
 
     async def _call(self, operation: Callable[[ApiClient], Awaitable[_Result]]) -> _Result:
         async def attempt() -> _Result:

@@ -4,19 +4,20 @@
 from collections import Counter
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, ClassVar, Self
 
 from pydantic import Field, ValidationInfo, field_validator, model_validator
 
 from gtm import __version__
 from gtm.federation.ca_file import read_ca_file
 from gtm.model.document_base import CoordinatesPart, Label
-from gtm.model.syntax.target_address import canonical_host_name
+from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
 from gtm.settings.address import DialAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.load import load_settings
 
 HelmValues = dict[str, Any]
+_MAX_SITE_NAME = 32
 
 
 class Images(SettingsPart):
@@ -63,6 +64,8 @@ class ExistingEtcd(SettingsPart):
 class FleetCluster(SettingsPart):
     """One Kubernetes cluster of the fleet."""
 
+    is_tie_breaker: ClassVar[bool] = False
+
     name: Label
     """The cluster's name in gtm."""
     region: str = Field(min_length=1)
@@ -94,6 +97,49 @@ class FleetCluster(SettingsPart):
         return self
 
 
+class _TieBreakerCluster(FleetCluster):
+    """It has the managers' Helm release, with a witness in place of the managers, and no agent."""
+
+    is_tie_breaker: ClassVar[bool] = True
+
+
+class TieBreaker(SettingsPart):
+    """A site with only an etcd member and a witness. Set `context` for a cluster, or `address` for a VM."""
+
+    name: Label
+    """The site's name in gtm."""
+    region: str = Field(min_length=1)
+    """The site's region. To survive the loss of a region, it must differ from the clusters' regions."""
+    address: str | None = None
+    """The VM's IP address or host name. The clusters must reach its TCP ports 2379, 2380 and 8080."""
+    context: str | None = Field(default=None, min_length=1)
+    """The kubeconfig context of a cluster that is not in `clusters`."""
+    kubeconfig: Path | None = None
+    """The kubeconfig file, relative to the fleet file."""
+    values: ChartValues = Field(default_factory=ChartValues)
+    """Helm values for this site. The chart's `manager.settings` configure the witness, also on a VM."""
+
+    @field_validator("kubeconfig")
+    @classmethod
+    def _resolve_kubeconfig(cls, path: Path | None, info: ValidationInfo) -> Path | None:
+        return _resolve_path(path, info)
+
+    @field_validator("address")
+    @classmethod
+    def _normalize_address(cls, address: str | None) -> str | None:
+        return None if address is None else canonical_ip_or_host_name(address)
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if bool(self.address) == bool(self.context or self.kubeconfig):
+            raise ValueError("needs either `address` for a VM, or `context` for a Kubernetes cluster")
+        if self.name == "control" or len(self.name) > _MAX_SITE_NAME:
+            raise ValueError(f"name: must not be `control`, or longer than {_MAX_SITE_NAME} characters")
+        if self.values.agent:
+            raise ValueError("values.agent: a tie-breaker runs no agent")
+        return self
+
+
 class FleetFile(SettingsPart):
     """The clusters of a fleet, and the software that they run."""
 
@@ -111,6 +157,15 @@ class FleetFile(SettingsPart):
     """Helm values for all clusters."""
     clusters: tuple[FleetCluster, ...] = Field(min_length=1)
     """The clusters, in the order in which they are upgraded."""
+    tie_breaker: TieBreaker | None = None
+    """A third site that makes failover between two sites automatic. It serves no traffic."""
+
+    @property
+    def kubernetes_clusters(self) -> tuple[FleetCluster, ...]:
+        """`clusters`, followed by the tie-breaker's cluster if it has one."""
+        if self.tie_breaker is None or self.tie_breaker.address:
+            return self.clusters
+        return (*self.clusters, _TieBreakerCluster(**self.tie_breaker.model_dump(exclude={"address"})))
 
     @property
     def zone_origin(self) -> str:
@@ -129,7 +184,7 @@ class FleetFile(SettingsPart):
         """The clusters that run an etcd member."""
         if self.etcd:
             return ()
-        return tuple(cluster for cluster in self.control_plane_clusters if cluster.etcd_member)
+        return tuple(site for site in self.kubernetes_clusters if site.control_plane and site.etcd_member)
 
     def trust_domain(self, cluster_name: str) -> str:
         return f"{cluster_name}.{self.domain}"
@@ -146,7 +201,11 @@ class FleetFile(SettingsPart):
                 raise ValueError(f"clusters: {count} clusters are named {name} (give each its own name)")
         if not self.control_plane_clusters:
             raise ValueError("clusters: no cluster runs the managers (set `control_plane: true` for one)")
-        if not self.etcd and not self.etcd_clusters:
+        if self.tie_breaker and self.etcd:
+            raise ValueError("tie_breaker: cannot join an existing etcd (remove `tie_breaker` or `etcd`)")
+        if self.tie_breaker and any(cluster.name == self.tie_breaker.name for cluster in self.clusters):
+            raise ValueError(f"tie_breaker: a cluster is named {self.tie_breaker.name} (choose another name)")
+        if not self.etcd and not any(cluster.etcd_member for cluster in self.control_plane_clusters):
             raise ValueError(
                 "clusters: no cluster runs etcd (set `etcd_member: true` for one, or set `etcd.endpoints`)"
             )

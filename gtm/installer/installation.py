@@ -29,9 +29,14 @@ from gtm.installer.state import (
     ClusterInstallState,
     FleetRecord,
     RecordedFleetMember,
+    RecordedMachine,
     UnverifiedUpgrade,
     read_state,
     write_record,
+)
+from gtm.installer.tie_breaker.record import (
+    machine_addresses,
+    recorded_machine,
 )
 from gtm.installer.uninstall_checks import injected_pod_warnings
 from gtm.installer.workloads import wait_for_workloads
@@ -79,6 +84,10 @@ class Installation:
     state_by_removed_cluster: Mapping[str, ClusterInstallState] = field(default_factory=dict)
     known_incidents: PreUpgradeIncidents | None = None
     """The incidents from before the first upgrade, or None until then."""
+    machine: RecordedMachine | None = None
+    """The tie-breaker's VM."""
+    machine_has_vote: bool = False
+    """Whether this run has seen the VM's member among etcd's voters."""
 
     @property
     def clusters(self) -> list[ClusterClient]:
@@ -86,7 +95,8 @@ class Installation:
 
     @property
     def addresses(self) -> FleetAddresses:
-        return {name: state.addresses for name, state in self.state_by_cluster.items()}
+        addresses = {name: state.addresses for name, state in self.state_by_cluster.items()}
+        return addresses | machine_addresses(self.fleet, self.machine)
 
     def etcd_clusters(self) -> list[ClusterClient]:
         """Return the clusters with an installed etcd member, including those still to be removed."""
@@ -149,6 +159,7 @@ class Installation:
             cluster=cluster.name,
             members=(*self._members(), *self.pending_removals) if cluster.spec.control_plane else (),
             unverified_upgrade=unverified_upgrade,
+            machine=self.machine if cluster.spec.control_plane else None,
         )
         if record != self.state_by_cluster[cluster.name].fleet_record:
             await write_record(cluster, record)
@@ -165,7 +176,7 @@ class Installation:
                 control_plane=spec.control_plane,
                 addresses=self.state_by_cluster[spec.name].addresses,
             )
-            for spec in self.fleet.clusters
+            for spec in self.fleet.kubernetes_clusters
         ]
 
 
@@ -194,7 +205,10 @@ async def plan_installation(
     if options.changes_workloads:
         check_helm_ownership({**state_by_cluster, **removed_states})
     if not options.wait_for_ready and (
-        plan.removed_clusters or plan.clusters_joining_etcd or plan.clusters_rejoining_etcd
+        plan.removed_clusters
+        or plan.removed_machine
+        or plan.clusters_joining_etcd
+        or plan.clusters_rejoining_etcd
     ):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
     if (
@@ -218,6 +232,7 @@ async def plan_installation(
         state_by_cluster=state_by_cluster,
         pending_removals=list(plan.removed_clusters),
         state_by_removed_cluster=removed_states,
+        machine=recorded_machine(state_by_cluster),
     )
 
 

@@ -7,6 +7,7 @@ import grpc
 import grpc.aio
 
 from gtm.installer import etcd_users
+from gtm.installer.addresses import host_port
 from gtm.installer.cluster import ClusterClient, CommandFailed
 from gtm.installer.etcd.pods import MEMBER_POD, VOLUME_CLAIM
 from gtm.installer.etcd.sites import root_config
@@ -100,6 +101,16 @@ async def change_members(
                 errors.append(f"{cluster.name}: {error.details()}")
             except CommandFailed as error:
                 errors.append(str(error))
+        if (machine := installation.machine) and installation.machine_has_vote:
+            try:  # The tie-breaker may be the leader, which alone can promote a learner.
+                address = host_port(machine.address, ETCD_CLIENT_PORT)
+                async with connect_to_member(address, credentials) as members:
+                    await apply_change(members)
+                return ""
+            except grpc.aio.AioRpcError as error:
+                errors.append(
+                    f"{machine.name}: {error.details()} (if it is the leader, restart its gtm-etcd)"
+                )
         return f"etcd has not accepted the membership change ({'; '.join(errors)})"
 
     fix = (

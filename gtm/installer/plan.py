@@ -7,7 +7,13 @@ from dataclasses import dataclass
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition
-from gtm.installer.state import ClusterInstallState, RecordedFleetMember
+from gtm.installer.state import ClusterInstallState, RecordedFleetMember, RecordedMachine
+from gtm.installer.tie_breaker.record import (
+    describe_machine,
+    is_listed,
+    machine_addresses,
+    recorded_machine,
+)
 from gtm.installer.values import override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
@@ -28,6 +34,7 @@ class FleetMembershipPlan:
     removed_clusters: tuple[RecordedFleetMember, ...]
     clusters_rejoining_etcd: tuple[str, ...] = ()
     """The clusters whose installed member has lost its place in etcd."""
+    removed_machine: RecordedMachine | None = None
 
 
 def plan_changes(
@@ -51,7 +58,7 @@ def plan_changes(
     has_live_member = is_live and any(state.etcd_member for state in state_by_cluster.values())
     errors = [
         f"cluster {spec.name}: {error}"
-        for spec in fleet.clusters
+        for spec in fleet.kubernetes_clusters
         for error in (
             *_identity_errors(fleet, spec, state_by_cluster[spec.name], members.get(spec.name)),
             *_role_errors(fleet, spec, state_by_cluster[spec.name], has_live_member=has_live_member),
@@ -69,20 +76,14 @@ def plan_changes(
     if errors:
         raise ConfigError(errors)
     removed = tuple(member for name, member in members.items() if name not in state_by_cluster)
+    machine = recorded_machine(state_by_cluster)
     if is_live:
+        machine_votes = sum(not has_left_etcd(name) for name in machine_addresses(fleet, machine))
         voters = [member for member in removed if not has_left_etcd(member.name)]
-        _check_quorum(state_by_cluster, voters, forgotten_clusters)
+        _check_quorum(state_by_cluster, voters, forgotten_clusters, machine_votes)
     if not members:
         _check_adoption(state_by_cluster)
-    added = tuple(
-        spec.name
-        for spec in fleet.clusters
-        if (spec in fleet.etcd_clusters and not state_by_cluster[spec.name].etcd_member)
-        or not all(
-            state_by_cluster[spec.name].workload_values(release)
-            for release in release_values(fleet, spec, {})
-        )
-    )
+    added = tuple(_incomplete_clusters(fleet, state_by_cluster))
     joining_etcd = tuple(
         spec.name
         for spec in fleet.etcd_clusters
@@ -94,10 +95,19 @@ def plan_changes(
         clusters_not_yet_installed=added,
         clusters_joining_etcd=joining_etcd,
         removed_clusters=removed,
+        removed_machine=machine if machine and not is_listed(fleet, machine) else None,
         clusters_rejoining_etcd=tuple(
             spec.name for spec in fleet.etcd_clusters if spec.name not in added and has_left_etcd(spec.name)
         ),
     )
+
+
+def _incomplete_clusters(fleet: FleetFile, state_by_cluster: FleetState) -> Iterator[str]:
+    for spec in fleet.kubernetes_clusters:
+        state = state_by_cluster[spec.name]
+        lacks_member = spec in fleet.etcd_clusters and not state.etcd_member
+        if lacks_member or not all(map(state.workload_values, release_values(fleet, spec, {}))):
+            yield spec.name
 
 
 def check_helm_ownership(state_by_cluster: FleetState) -> None:
@@ -155,6 +165,8 @@ def _etcd_member_values(
 def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMembershipPlan) -> Iterator[str]:
     """Yield the action for each cluster, and its warnings."""
     addresses = {name: state.addresses for name, state in state_by_cluster.items()}
+    machine = recorded_machine(state_by_cluster)
+    addresses |= machine_addresses(fleet, machine)
     for name in plan.clusters_rejoining_etcd:
         yield f"{name}: rejoin etcd, and set superseded data aside. Its overrides stay in effect."
     for name, host in moved_etcd_members(fleet, state_by_cluster).items():
@@ -164,12 +176,14 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMem
             f"warning: Service gtm-etcd changes in {changed}. If that replaces a load balancer, "
             "the upgrade stops, and the next run moves the member to its new address."
         )
-    for spec in fleet.clusters:
+    for spec in fleet.kubernetes_clusters:
         if spec.name in plan.clusters_not_yet_installed:
             parts = ["an etcd member"] if spec in fleet.etcd_clusters else []
             parts += ["managers", "DNS nodes"] if spec.control_plane else []
             state = state_by_cluster[spec.name]
-            if state.workload_values(MANAGER) and state.workload_values(AGENT):
+            if spec.is_tie_breaker:
+                yield f"{spec.name}: install the tie-breaker's etcd member and witness"
+            elif state.workload_values(MANAGER) and state.workload_values(AGENT):
                 yield f"{spec.name}: add an etcd member"
             else:
                 yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
@@ -179,6 +193,7 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMem
                 state_by_cluster[spec.name],
                 desired_values(fleet, spec, state_by_cluster, addresses),
             )
+    yield from describe_machine(fleet, machine)
     for member in plan.removed_clusters:
         etcd_step = ", remove its etcd member" if member.addresses.etcd else ""
         yield f"{member.name}: drain{etcd_step}, uninstall, and delete its volumes and keys"
@@ -246,7 +261,10 @@ def _role_errors(
     fleet: FleetFile, spec: FleetCluster, state: ClusterInstallState, *, has_live_member: bool
 ) -> Iterator[str]:
     fix = "Remove the cluster from the fleet, and then add it again."
-    if MANAGER in state.releases and not spec.control_plane:
+    was_tie_breaker = any(release.values.get("tieBreaker") for release in state.releases.values())
+    if state.releases and was_tie_breaker != spec.is_tie_breaker:
+        yield f"an installed cluster cannot move between `clusters` and `tie_breaker`. {fix}"
+    elif MANAGER in state.releases and not spec.control_plane:
         yield f"`control_plane` cannot be turned off in an installed cluster. {fix}"
     elif state.workload_values(MANAGER) and bool(state.etcd_member) != (spec in fleet.etcd_clusters):
         if state.etcd_member or not has_live_member:
@@ -290,14 +308,16 @@ def _check_quorum(
     state_by_cluster: FleetState,
     removed_clusters: Collection[RecordedFleetMember],
     forgotten_clusters: Collection[str],
+    machine_votes: int,
 ) -> None:
-    if not any(state.workload_values(MANAGER) for state in state_by_cluster.values()):
+    releases = (state.workload_values(MANAGER) for state in state_by_cluster.values())
+    if not any(values and not values.get("tieBreaker") for values in releases):
         raise GuardRefused(
             "the file keeps none of the installed control plane clusters, which would break etcd's quorum. "
             "Nothing was changed. Add the new clusters first, then remove the old ones one at a time."
         )
     leaving = sorted(member.name for member in removed_clusters if member.addresses.etcd)
-    staying_count = sum(1 for state in state_by_cluster.values() if state.etcd_member)
+    staying_count = machine_votes + sum(1 for state in state_by_cluster.values() if state.etcd_member)
     if not leaving or staying_count > len(leaving):
         return
     if staying_count == len(leaving) == 1 and leaving[0] not in forgotten_clusters:

@@ -38,6 +38,8 @@ class _LiveCluster:
 
 async def render_fleet(fleet: FleetFile, output_dir: Path, progress: Progress) -> None:
     """Write the files. Until the load balancers have addresses, the values create only the Services."""
+    if fleet.tie_breaker and fleet.tie_breaker.address:
+        raise ConfigError(["--render: cannot add a VM to etcd; run the tie-breaker in a Kubernetes cluster"])
     live = await check_each(cluster_clients(fleet), partial(_read_cluster, fleet))
     if errors := list(override_errors(fleet)):
         raise ConfigError(errors)
@@ -47,7 +49,7 @@ async def render_fleet(fleet: FleetFile, output_dir: Path, progress: Progress) -
         raise InstallError(f"{pending}: a load balancer has no address, so nothing was written. {_PREPARE}.")
     addresses = {} if pending else {name: cluster.addresses for name, cluster in live.items()}
     documents = {"resources.yaml": fleet_resources(fleet, addresses) if addresses else []}
-    for spec in fleet.clusters:
+    for spec in fleet.kubernetes_clusters:
         documents |= _cluster_files(fleet, spec, addresses, live, progress)
     _write_files(output_dir, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
 

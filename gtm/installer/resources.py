@@ -10,11 +10,12 @@ from gtm.installer.fleet_file import FleetCluster, FleetFile
 from gtm.installer.releases import MANAGER, merge_values
 from gtm.installer.values import MANAGER_API_PORT, process_names
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.renewal.tie_breaker_request import witness_name
 
 _DNS_API_PORT = 8082
 _PENDING_ANNOTATION = "gtm.internal/pending-activation"
 """Marks a Cluster that the installer registered as `joining`, so that a later run can also activate it."""
-_WITNESS_NAME = re.compile(rf"(?P<cluster>.+)-{MANAGER.name}-(manager|dns)-\d+")
+_WITNESS_NAME = re.compile(rf"(?P<cluster>.+)-{MANAGER.name}-((manager|dns)-\d+|witness)")
 
 
 def fleet_resources(
@@ -25,13 +26,16 @@ def fleet_resources(
     Fields that the installer does not set keep their values in `stored_resources`.
     """
     resources = [_desired_cluster_resource(fleet, spec, stored_resources) for spec in fleet.clusters]
-    for spec in fleet.control_plane_clusters:
-        resources += [
-            merge_values(
-                find_gtm_resource(stored_resources, "Witness", witness["metadata"]["name"]) or {}, witness
-            )
-            for witness in _witnesses(fleet, spec, addresses)
-        ]
+    witnesses = [
+        witness for spec in fleet.control_plane_clusters for witness in _witnesses(fleet, spec, addresses)
+    ]
+    if (site := fleet.tie_breaker) and site.name in addresses:
+        ready = host_port(addresses[site.name].manager, MANAGER_API_PORT)
+        fields = {"site": site.name, "region": site.region, "ready": ready}
+        witnesses.append(_resource("Witness", witness_name(site.name), fields))
+    for witness in witnesses:
+        stored = find_gtm_resource(stored_resources, "Witness", witness["metadata"]["name"])
+        resources.append(merge_values(stored or {}, witness))
     if name_servers(fleet, addresses):
         resources.append(zone_resource(fleet, addresses, stored_resources))
     return resources

@@ -15,6 +15,7 @@ from gtm.installer.identities import ensure_identities
 from gtm.installer.installation import FleetApplyStage, Installation
 from gtm.installer.membership import join_etcd, remove_cluster, remove_etcd_member
 from gtm.installer.releases import AGENT, MANAGER, create_for_helm
+from gtm.installer.tie_breaker.machine import invite_machine, update_machine
 from gtm.installer.upgrade import resume_upgrade, upgrade_release
 from gtm.installer.values import release_process_names, release_values
 
@@ -85,6 +86,7 @@ async def _install_control_plane(installation: Installation) -> None:
     ]
     if plan.is_fleet_live:
         await repair_etcd(installation)
+    await update_machine(installation)
     await resume_upgrade(installation)
     # Founding members need each other for a quorum, so none is awaited before all are installed.
     await in_parallel(
@@ -125,14 +127,15 @@ async def _create_etcd_users(installation: Installation) -> None:
 async def _install_agents(installation: Installation) -> None:
     if installation.options.wait_for_ready:
         await installation.api.register_clusters()
+    clusters = [cluster for cluster in installation.clusters if not cluster.spec.is_tie_breaker]
     new_clusters = [
         cluster
-        for cluster in installation.clusters
+        for cluster in clusters
         if not installation.state_by_cluster[cluster.name].workload_values(AGENT)
     ]
     await in_parallel(new_clusters, lambda cluster: installation.install(cluster, AGENT))
     await in_parallel(new_clusters, lambda cluster: installation.wait_until_ready(cluster, AGENT))
-    for cluster in installation.clusters:
+    for cluster in clusters:
         if cluster not in new_clusters:
             await upgrade_release(installation, cluster, AGENT)
 
@@ -146,6 +149,7 @@ async def _apply_resources(installation: Installation) -> None:
     await installation.api.activate_clusters(installation.addresses)
     for member in installation.plan.removed_clusters:
         await remove_cluster(installation, member)
+    await invite_machine(installation)
 
 
 _STAGES: dict[FleetApplyStage, tuple[str, Callable[[Installation], Awaitable[None]]]] = {

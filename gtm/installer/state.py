@@ -42,6 +42,15 @@ class RecordedFleetMember(msgspec.Struct, frozen=True, kw_only=True):
         return ClusterClient(spec, namespace)
 
 
+class RecordedMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """A tie-breaker on a VM. It is recorded before etcd learns of it."""
+
+    name: str
+    address: str
+    has_joined: bool = False
+    """Whether its member was ever promoted. Until then, no client dials it, and its witness has no vote."""
+
+
 class UnverifiedUpgrade(msgspec.Struct, frozen=True, kw_only=True):
     """An upgrade that has not passed the incident check. The next run starts with it."""
 
@@ -60,6 +69,7 @@ class FleetRecord(msgspec.Struct, frozen=True, kw_only=True):
     members: tuple[RecordedFleetMember, ...] = ()
     """All clusters of the fleet. Only control plane clusters have this list."""
     unverified_upgrade: UnverifiedUpgrade | None = None
+    machine: RecordedMachine | None = None
 
 
 @dataclass(slots=True, kw_only=True)

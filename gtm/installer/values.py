@@ -7,6 +7,7 @@ from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition, merge_values
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.renewal.tie_breaker_request import witness_name
 
 ROOT_SECRET_NAME = f"{MANAGER.name}-root"
 ETCD_CLIENT_PORT = 2379
@@ -19,11 +20,11 @@ def release_values(
 ) -> dict[ReleaseDefinition, HelmValues]:
     """Return the values of the cluster's releases, in the order of installation."""
     values = {MANAGER: manager_values(fleet, spec, addresses)} if spec.control_plane else {}
-    return values | {AGENT: agent_values(fleet, spec, addresses)}
+    return values if spec.is_tie_breaker else values | {AGENT: agent_values(fleet, spec, addresses)}
 
 
 def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> HelmValues:
-    overrides = merge_values(fleet.values.manager, spec.values.manager)
+    overrides = _manager_overrides(fleet, spec)
     provider = _identity_provider(overrides)
     values: HelmValues = {
         "site": spec.name,
@@ -37,16 +38,14 @@ def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddress
                 "enabled": spec == fleet.control_plane_clusters[0],
                 "identitySecret": ROOT_SECRET_NAME,
                 "clusters": sorted(cluster.name for cluster in fleet.clusters),
-                "dnsNodes": sorted(
-                    name
-                    for site in fleet.control_plane_clusters
-                    for name in process_names(fleet, site, "dns")
-                ),
+                "dnsNodes": sorted(_dns_identity_users(fleet)),
             },
         },
     }
+    if spec.is_tie_breaker:
+        values |= {"tieBreaker": True, "manager": {"replicas": 1}, "dns": {"enabled": False}}
     if provider == "secret":
-        values["identity"]["renewal"] = {"enabled": True, "extraSecrets": ["gtm-operator-identity"]}
+        values["identity"]["renewal"] = _renewal_values(fleet, spec)
     if spec in fleet.etcd_clusters:
         members = _etcd_members(fleet, addresses)
         values["etcd"]["member"] = {
@@ -63,6 +62,34 @@ def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddress
             # The members' Certificates of every release have this name, so an upgrade awaits no reissue.
             values["etcd"]["member"]["peerName"] = f"{MANAGER.name}-etcd.{fleet.namespace}.svc"
     return merge_values(values, overrides)
+
+
+def _manager_overrides(fleet: FleetFile, spec: FleetCluster) -> HelmValues:
+    """A tie-breaker does not inherit the values for tasks that it lacks, or for their files."""
+    shared = merge_values(fleet.values.manager)
+    if spec.is_tie_breaker:
+        for section in ("dns", "documents", "dnsEndpoints"):
+            shared.pop(section, None)
+        if isinstance(shared.get("manager"), dict):
+            for key in ("replicas", "settings", "ports", "volumes", "volumeMounts"):
+                shared["manager"].pop(key, None)
+    return merge_values(shared, spec.values.manager)
+
+
+def _dns_identity_users(fleet: FleetFile) -> Iterator[str]:
+    for site in fleet.control_plane_clusters:
+        yield from process_names(fleet, site, "dns")
+    if fleet.tie_breaker:
+        yield witness_name(fleet.tie_breaker.name)
+
+
+def _renewal_values(fleet: FleetFile, spec: FleetCluster) -> HelmValues:
+    values: HelmValues = {"enabled": True}
+    if not spec.is_tie_breaker:
+        values["extraSecrets"] = ["gtm-operator-identity"]
+    if fleet.tie_breaker and fleet.tie_breaker.address:
+        values["tieBreaker"] = f"{fleet.tie_breaker.name}={fleet.tie_breaker.address}"
+    return values
 
 
 def agent_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses) -> HelmValues:
@@ -90,11 +117,18 @@ def agent_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddresses
 
 def override_errors(fleet: FleetFile) -> Iterator[str]:
     """Yield an error for each Helm value that would add or delete pods without the etcd safety checks."""
-    for spec in fleet.clusters:
+    for spec in fleet.kubernetes_clusters:
         prefix = f"cluster {spec.name}: remove the Helm value"
         manager = merge_values(fleet.values.manager, spec.values.manager) if spec.control_plane else {}
         if "onlyServices" in merge_values(manager, fleet.values.agent, spec.values.agent):
             yield f"{prefix} onlyServices. To create only the Services, pass `--stop-after services`."
+        if "tieBreaker" in manager:
+            yield f"{prefix} tieBreaker. The file's `tie_breaker` selects the site."
+        if fleet.tie_breaker and fleet.tie_breaker.address and _identity_provider(manager) != "secret":
+            yield (
+                f"cluster {spec.name}: {_identity_provider(manager)} cannot renew the certificates of a VM. "
+                "Run the tie-breaker in a Kubernetes cluster."
+            )
         member = (manager.get("etcd") or {}).get("member") or {}
         has_member = spec in fleet.etcd_clusters
         if member.get("enabled", has_member) != has_member:
@@ -120,6 +154,8 @@ def process_names(fleet: FleetFile, spec: FleetCluster, control_plane_role: str)
 
 
 def release_process_names(cluster_name: str, values: HelmValues, control_plane_role: str) -> list[str]:
+    if values.get("tieBreaker"):  # Its witness has a DNS node's identity.
+        return [witness_name(cluster_name)] if control_plane_role == "dns" else []
     section = MANAGER.with_defaults(values)[control_plane_role]
     # The chart's schema rejects values of other types, with a better message than a failure here.
     if not isinstance(section, dict) or not isinstance(section["replicas"], int):
@@ -149,5 +185,7 @@ def _etcd_members(fleet: FleetFile, addresses: FleetAddresses) -> dict[str, str]
 def _etcd_connection(fleet: FleetFile, addresses: FleetAddresses) -> HelmValues:
     if fleet.etcd:
         return {"endpoints": [str(endpoint) for endpoint in fleet.etcd.endpoints], "ca": fleet.etcd.ca_pem}
-    hosts = _etcd_members(fleet, addresses).values()
+    hosts = list(_etcd_members(fleet, addresses).values())
+    if fleet.tie_breaker and fleet.tie_breaker.address and fleet.tie_breaker.name in addresses:
+        hosts.append(fleet.tie_breaker.address)
     return {"endpoints": [host_port(host, ETCD_CLIENT_PORT) for host in hosts]}

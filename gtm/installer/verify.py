@@ -108,7 +108,8 @@ async def verify_fleet(
             progress(f"  {spec.name}: no east-west listener to test")
     probes = plan_probes(fleet, addresses, bundles)
     await in_parallel(
-        clusters, lambda cluster: run_probes(cluster, probes[cluster.name], progress, timeout_s)
+        (cluster for cluster in clusters if cluster.name in probes),
+        lambda cluster: run_probes(cluster, probes[cluster.name], progress, timeout_s),
     )
     for line in describe_delegation(fleet, addresses):
         progress(line)

@@ -25,7 +25,7 @@ class EtcdMembershipClient:
 
     async def add_learner(self, name: str, member_peer_url: str) -> dict[str, str]:
         """Add a member unless it exists. Return the hosts of all members by name, for its first start."""
-        if await self._member_id(member_peer_url) is None:
+        if await self.member_id(member_peer_url) is None:
             request = rpc_pb2.MemberAddRequest(peerURLs=[member_peer_url])
             request.MergeFromString(_AS_LEARNER)
             await self._stub.MemberAdd(request, timeout=_REQUEST_TIMEOUT_S)
@@ -65,7 +65,7 @@ class EtcdMembershipClient:
     async def promote(self, member_peer_url: str) -> None:
         """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
         # MemberPromoteRequest has the same single field as MemberRemoveRequest.
-        request = rpc_pb2.MemberRemoveRequest(ID=await self._member_id(member_peer_url))
+        request = rpc_pb2.MemberRemoveRequest(ID=await self.member_id(member_peer_url))
         try:
             await self._promote(request.SerializeToString(), timeout=_REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:
@@ -79,7 +79,10 @@ class EtcdMembershipClient:
                 request = rpc_pb2.MemberRemoveRequest(ID=member.ID)
                 await self._stub.MemberRemove(request, timeout=_REQUEST_TIMEOUT_S)
 
-    async def _member_id(self, member_peer_url: str) -> int | None:
+    async def has_started(self, member_peer_url: str) -> bool:
+        return any(member.name and member_peer_url in member.peerURLs for member in await self._list())
+
+    async def member_id(self, member_peer_url: str) -> int | None:
         return next((member.ID for member in await self._list() if member_peer_url in member.peerURLs), None)
 
     async def _list(self) -> list[rpc_pb2.Member]:

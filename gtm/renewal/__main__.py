@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The command of the charts' renewal CronJobs. Exits with 1 if a certificate or a CA needs an operator.
+"""The command of the renewal CronJobs and timer. Exits with 1 if a certificate or a CA needs an operator.
 
 It is not part of the `gtm` command, whose dependencies the agent's image lacks.
 """
@@ -15,9 +15,10 @@ import structlog
 
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
-from gtm.renewal.connections import KubernetesSecrets, open_etcd
+from gtm.renewal.connections import DirectorySecrets, KubernetesSecrets, open_etcd
 from gtm.renewal.identity_secret import DEFAULT_LIFETIME, parse_lifetime
-from gtm.renewal.job import SecretRenewalSettings, run_renewal
+from gtm.renewal.job import SecretRenewalSettings, renew_tie_breaker, run_renewal
+from gtm.renewal.tie_breaker_request import TieBreakerHost
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
@@ -30,10 +31,20 @@ def _lifetime(text: str) -> timedelta:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
+def _tie_breaker(text: str) -> TieBreakerHost:
+    site, _, address = text.partition("=")
+    if not site or not address:
+        raise argparse.ArgumentTypeError("must be SITE=ADDRESS")
+    return TieBreakerHost(site, address)
+
+
 def _parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m gtm.renewal", description="Renew certificates once.")
     add = parser.add_argument
-    add("--namespace", required=True, help="the namespace of all Secrets")
+    place = parser.add_mutually_exclusive_group(required=True)
+    place.add_argument("--namespace", help="the namespace of all Secrets")
+    place.add_argument("--directory", type=Path, help="on a tie-breaker's VM, the parent of its identities")
+    add("--tie-breaker", type=_tie_breaker, metavar="SITE=ADDRESS", help="also sign the requests of this VM")
     add("--kubeconfig", type=Path, help="defaults to the pod's service account")
     add("--lifetime", type=_lifetime, default=DEFAULT_LIFETIME, help="of new certificates, such as 30d")
     add("--ca-secret", default="", help="the CA whose key is in this cluster")
@@ -60,9 +71,12 @@ async def _run(arguments: argparse.Namespace) -> list[str]:
         agent_secret_name=arguments.agent_secret,
         control_ca_secret_name=arguments.control_ca_secret,
         lifetime=arguments.lifetime,
+        tie_breaker=arguments.tie_breaker,
     )
     etcd = EtcdClientConfig(tuple(arguments.etcd_endpoint), arguments.etcd_prefix)
     open_store = partial(open_etcd, etcd, server_ca=arguments.etcd_ca)
+    if arguments.directory:
+        return await renew_tie_breaker(DirectorySecrets(arguments.directory), open_store, datetime.now(UTC))
     try:
         async with KubernetesApi(arguments.kubeconfig) as api:
             secrets = KubernetesSecrets(api, arguments.namespace)

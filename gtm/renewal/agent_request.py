@@ -28,6 +28,10 @@ class CertificateExchange(msgspec.Struct, frozen=True, omit_defaults=True):
 
     request: PemText = ""
     certificate: PemText = ""
+    requester: PemText = ""
+    """A tie-breaker's current certificate."""
+    proof: bytes = b""
+    """The signature of `request` by the key of `requester`."""
 
 
 def certificate_exchange_key(cluster: str) -> str:
@@ -63,11 +67,16 @@ def sign_request(
 
     Raises WireError for an invalid request or a CA that cannot sign.
     """
-    exchange = _decode(encoded_exchange)
+    exchange = decode_exchange(encoded_exchange)
     if not exchange.request:
         return None
-    public_key = _requested_key(exchange.request)
     template = IdentitySecret.issue(ca, AGENT, cluster, now, lifetime=lifetime).chain[0]
+    return build_response(exchange.request, template, ca, now)
+
+
+def build_response(request: PemText, template: x509.Certificate, ca: CaSecret, now: datetime) -> bytes:
+    """Return the value to store: a copy of `template` with the request's key. Raises WireError."""
+    public_key = _requested_key(request)
     builder = x509.CertificateBuilder(
         issuer_name=template.issuer,
         subject_name=template.subject,
@@ -97,7 +106,7 @@ def accept_response(
     if identity_secret.pending_key is None:
         return identity_secret
     try:
-        certificate = load_pem_chain(_decode(encoded_exchange).certificate.encode())[0]
+        certificate = load_pem_chain(decode_exchange(encoded_exchange).certificate.encode())[0]
         spiffe_id = check_leaf(certificate, now)
     except WireError:
         return identity_secret
@@ -110,7 +119,7 @@ def accept_response(
     return replace(identity_secret, chain=(certificate,), key=identity_secret.pending_key, pending_key=None)
 
 
-def _decode(encoded_exchange: bytes) -> CertificateExchange:
+def decode_exchange(encoded_exchange: bytes) -> CertificateExchange:
     try:
         return msgspec.json.decode(encoded_exchange, type=CertificateExchange)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:

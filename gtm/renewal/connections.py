@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Connects the renewal job to the Kubernetes API server and to etcd."""
+"""Connects the renewal job to the Kubernetes API server or local files, and to etcd."""
 
 import base64
 import tempfile
@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry
 from gtm.files.atomic import replace_files
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
-from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
+from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, PENDING_KEY, IdentitySecret
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
@@ -53,6 +53,29 @@ class KubernetesSecrets:
         }
         with _translate_errors():
             self._last_seen[name] = await self._api.patch(f"{self._path}/{name}", _Secret, patch)
+
+
+class DirectorySecrets:
+    """Implements `gtm.renewal.job.SecretReaderWriter` with subdirectories, for a single writer."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    async def read(self, name: str) -> Mapping[str, bytes]:
+        paths = (self._directory / name / file for file in (BUNDLE, CHAIN, KEY, PENDING_KEY))
+        try:
+            return {path.name: path.read_bytes() for path in paths if path.exists()}
+        except OSError as error:
+            raise GtmError(str(error)) from error
+
+    async def write(self, name: str, data: Mapping[str, bytes]) -> None:
+        directory = self._directory / name
+        try:
+            replace_files([(directory / file, content, 0o600) for file, content in data.items()])
+            if PENDING_KEY not in data:
+                (directory / PENDING_KEY).unlink(missing_ok=True)
+        except OSError as error:
+            raise GtmError(str(error)) from error
 
 
 @contextmanager

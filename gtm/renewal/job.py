@@ -9,15 +9,18 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Protocol
 
 import structlog
 
+from gtm.federation.spiffe_id import DNS
 from gtm.model.errors import GtmError, StaleWrite, WireError
 from gtm.model.ids import DocumentKey
-from gtm.renewal import agent_request
+from gtm.renewal import agent_request, tie_breaker_request
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import DEFAULT_LIFETIME, IdentitySecret
+from gtm.renewal.tie_breaker_request import IDENTITY_DIRS, TieBreakerHost
 from gtm.store import keys
 from gtm.store.protocol import Compare, Entry, Put, Store
 
@@ -28,6 +31,7 @@ OVERDUE_AFTER = 1 / 2
 
 StoreOpener = Callable[[IdentitySecret], AbstractAsyncContextManager[Store]]
 """Connects to etcd with an identity."""
+_Signer = Callable[[bytes, CaSecret, datetime, timedelta], bytes | None]
 
 
 class SecretReaderWriter(Protocol):
@@ -55,6 +59,8 @@ class SecretRenewalSettings:
     control_ca_secret_name: str = ""
     """The control plane's trust bundle, for `agent_secret_name`."""
     lifetime: timedelta = DEFAULT_LIFETIME
+    tie_breaker: TieBreakerHost | None = None
+    """The VM whose requests are signed together with the agents'."""
 
 
 async def run_renewal(
@@ -71,6 +77,29 @@ async def run_renewal(
             with run.recording_errors(f"Secret {settings.agent_secret_name}"):
                 await run.renew_agent(control_ca)
     return run.errors
+
+
+async def renew_tie_breaker(
+    identities: SecretReaderWriter, open_store: StoreOpener, now: datetime
+) -> list[str]:
+    """Renew the certificates of a tie-breaker's VM, and return the errors that need an operator."""
+    run = _RenewalRun(SecretRenewalSettings(), identities, open_store, now)
+    for name in IDENTITY_DIRS.values():
+        with run.recording_errors(f"identity {name}"):
+            await run.renew_tie_breaker(name)
+    return run.errors
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Requester:
+    """How an identity without a local CA key asks for its next certificate."""
+
+    site: str
+    key: str
+    etcd_identity: IdentitySecret
+    build_request: Callable[[IdentitySecret], bytes]
+    requirement: str
+    """The condition under which the managers' sites respond."""
 
 
 class _RenewalRun:
@@ -122,52 +151,82 @@ class _RenewalRun:
         prefix = keys.document(DocumentKey("Cluster", "", ""))
         for resource in (await store.list(prefix, keys_only=True)).entries:
             cluster = resource.key.removeprefix(prefix)
-            entry = await _read_certificate_exchange(store, cluster)
-            if entry is None:
-                continue
-            try:
-                response = agent_request.sign_request(
-                    cluster, entry.value, ca, self._now, self._settings.lifetime
-                )
-                if response is not None:
-                    await store.commit([Compare(entry.key, entry.mod_revision)], [Put(entry.key, response)])
-                    log.info("agent_certificate_signed", cluster=cluster)
-            except WireError as error:
-                log.warning("agent_request_rejected", cluster=cluster, reason=str(error))
-            except StaleWrite:
-                continue  # Another site signed first, or the cluster replaced its request.
+            key = agent_request.certificate_exchange_key(cluster)
+            await self._respond(store, ca, cluster, key, partial(agent_request.sign_request, cluster))
+        if host := self._settings.tie_breaker:
+            for kind in IDENTITY_DIRS:
+                key = tie_breaker_request.exchange_key(host.site, kind)
+                sign = partial(tie_breaker_request.sign_request, host, kind)
+                await self._respond(store, ca, host.site, key, sign)
+
+    async def _respond(self, store: Store, ca: CaSecret, cluster: str, key: str, sign: _Signer) -> None:
+        entry = await _read_certificate_exchange(store, key)
+        if entry is None:
+            return
+        try:
+            response = sign(entry.value, ca, self._now, self._settings.lifetime)
+            if response is not None:
+                await store.commit([Compare(key, entry.mod_revision)], [Put(key, response)])
+                log.info("agent_certificate_signed", cluster=cluster)
+        except WireError as error:
+            log.warning("agent_request_rejected", cluster=cluster, reason=str(error))
+        except StaleWrite:
+            return  # Another site signed first, or the cluster replaced its request.
 
     async def renew_agent(self, control_plane_trust_bundle: CaSecret) -> None:
         name = self._settings.agent_secret_name
         stored = await self._read(name)
         cluster = agent_request.cluster_of_agent_identity(stored)
         identity = await self._save(name, stored, stored.with_bundle(control_plane_trust_bundle))
-        if not identity.is_due(control_plane_trust_bundle, self._now):
+        requester = _Requester(
+            site=cluster,
+            key=agent_request.certificate_exchange_key(cluster),
+            etcd_identity=identity,
+            build_request=_agent_request,
+            requirement=f"Cluster {cluster} exists",
+        )
+        await self._renew_through_etcd(name, identity, control_plane_trust_bundle, requester)
+
+    async def renew_tie_breaker(self, name: str) -> None:
+        identity = await self._read(name)
+        role = identity.spiffe_id.role()
+        if role is None or IDENTITY_DIRS.get(role[0]) != name:
+            raise WireError(f"{identity.spiffe_id} is not the identity of a tie-breaker's {name}")
+        kind, site = role
+        requester = _Requester(
+            site=site,
+            key=tie_breaker_request.exchange_key(site, kind),
+            etcd_identity=await self._read(IDENTITY_DIRS[DNS]),  # A member has no etcd user.
+            build_request=tie_breaker_request.build_signing_request,
+            requirement=f"{site} is the fleet file's tie_breaker",
+        )
+        await self._renew_through_etcd(name, identity, await self.read_ca(name), requester)
+
+    async def _renew_through_etcd(
+        self, name: str, identity: IdentitySecret, bundle: CaSecret, requester: _Requester
+    ) -> None:
+        if not identity.is_due(bundle, self._now):
             return
         if self._now >= identity.not_after:
             raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
-        async with self._open_store(identity) as store:
-            entry = await _read_certificate_exchange(store, cluster)
+        async with self._open_store(requester.etcd_identity) as store:
+            entry = await _read_certificate_exchange(store, requester.key)
             if entry is not None:
-                renewed = agent_request.accept_response(
-                    identity, entry.value, control_plane_trust_bundle, self._now
-                )
+                renewed = agent_request.accept_response(identity, entry.value, bundle, self._now)
                 identity = await self._save(name, identity, renewed)
-            if not identity.is_due(control_plane_trust_bundle, self._now):
+            if not identity.is_due(bundle, self._now):
                 return
             identity = await self._save(name, identity, agent_request.with_pending_key(identity))
-            assert identity.pending_key
-            key = agent_request.certificate_exchange_key(cluster)
-            request = Put(key, agent_request.build_signing_request(identity.pending_key))
+            request = Put(requester.key, requester.build_request(identity))
             try:
-                await store.commit([Compare(key, entry.mod_revision if entry else 0)], [request])
+                await store.commit([Compare(requester.key, entry.mod_revision if entry else 0)], [request])
             except StaleWrite:
                 return  # A site has just responded. The next run collects the certificate.
-        log.info("agent_certificate_requested", cluster=cluster)
+        log.info("agent_certificate_requested", cluster=requester.site)
         if identity.lifetime_used(self._now) >= OVERDUE_AFTER:
             raise WireError(
                 f"the certificate expires at {identity.not_after:%Y-%m-%d %H:%M} UTC, and no site has signed "
-                f"its renewal yet; check the renewal jobs of gtm-manager, and that Cluster {cluster} exists"
+                f"its renewal yet; check the renewal jobs of gtm-manager, and that {requester.requirement}"
             )
 
     async def _read(self, secret_name: str) -> IdentitySecret:
@@ -187,7 +246,11 @@ class _RenewalRun:
         return identity_secret
 
 
-async def _read_certificate_exchange(store: Store, cluster: str) -> Entry | None:
-    key = agent_request.certificate_exchange_key(cluster)
+def _agent_request(identity: IdentitySecret) -> bytes:
+    assert identity.pending_key
+    return agent_request.build_signing_request(identity.pending_key)
+
+
+async def _read_certificate_exchange(store: Store, key: str) -> Entry | None:
     entries = (await store.list(key, limit=1)).entries
     return entries[0] if entries and entries[0].key == key else None

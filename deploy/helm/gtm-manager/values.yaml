@@ -8,6 +8,10 @@ site: ""
 # -- Create only the Services, to get the load balancer addresses before you configure anything that refers to them.
 onlyServices: false
 
+# -- Run a witness with a DNS node's identity in place of the managers, named `<site>-<release>-witness`.
+# Requires manager.replicas=1 and dns.enabled=false.
+tieBreaker: false
+
 image:
   # -- Image with `gtm`, built by deploy/docker/manager.Dockerfile.
   repository: gtm-manager
@@ -95,6 +99,8 @@ identity:
     caSecret: ""
     # -- More identity Secrets of this CA to renew, for example an operator's.
     extraSecrets: []
+    # -- Also sign the renewals of a tie-breaker on a VM, given as `SITE=ADDRESS`.
+    tieBreaker: ""
     # -- Lifetime of new certificates, including the agents' control plane certificates. They are renewed after a third of it.
     lifetime: 30d
     # -- Schedule of the CronJob. Allow at least 20 runs per lifetime.

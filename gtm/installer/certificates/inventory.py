@@ -80,7 +80,8 @@ def operator_supplied_secrets(fleet: FleetFile) -> Iterator[ClusterSecretRef]:
     for cluster, values in managers.items():
         etcd = values["etcd"]
         yield ClusterSecretRef(cluster, etcd["bootstrap"]["identitySecret"])
-        if not values["documents"]["enabled"] or values["identity"]["secrets"]["operator"]:
+        lacks_operator = not values["documents"]["enabled"] or values["identity"]["secrets"]["operator"]
+        if lacks_operator and not values["tieBreaker"]:
             yield ClusterSecretRef(cluster, OPERATOR_IDENTITY)
         if etcd["member"]["enabled"] and etcd["member"]["identitySecret"]:
             yield ClusterSecretRef(cluster, etcd["member"]["identitySecret"])
@@ -100,7 +101,8 @@ def _chart_values(
     """Return the complete values of the managers' and the agents' releases, by cluster."""
     managers = {
         spec.name: MANAGER.with_defaults(manager_values(fleet, spec, addresses))
-        for spec in fleet.control_plane_clusters
+        for spec in fleet.kubernetes_clusters
+        if spec.control_plane
     }
     agents = {spec.name: AGENT.with_defaults(agent_values(fleet, spec, addresses)) for spec in fleet.clusters}
     return managers, agents
@@ -177,6 +179,9 @@ def _site_identities(fleet: FleetFile, manager_helm_values: HelmValues) -> dict[
     kinds = (
         ["manager", "operator", "dns"] if manager_helm_values["dns"]["enabled"] else ["manager", "operator"]
     )
+    if manager_helm_values["tieBreaker"]:
+        kinds = ["dns"]
+        del identities[OPERATOR_IDENTITY]
     for kind in kinds:
         name = manager_helm_values["identity"]["secrets"][kind] or f"{MANAGER.name}-{kind}-identity"
         identities[name] = IdentitySpec(kind)

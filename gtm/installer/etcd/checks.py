@@ -66,6 +66,10 @@ async def check_members(installation: Installation, members: list[ClusterClient]
     hosts = {
         member.name: installation.state_by_cluster[member.name].etcd_member["address"] for member in members
     }
+    machine_fix = ""
+    if (machine := installation.machine) and installation.machine_has_vote:
+        hosts[machine.name] = machine.address
+        machine_fix = f" If the VM of {machine.name} is gone, apply the file without `tie_breaker`."
 
     async def find_obstacle() -> str:
         failures = await in_parallel(_members(installation), lambda source: _dial_members(source, hosts))
@@ -75,7 +79,7 @@ async def check_members(installation: Installation, members: list[ClusterClient]
         "No further cluster was upgraded. Correct the firewall or the Helm value etcd.member.service, "
         "and run the command again."
     )
-    await wait_until_clear(find_obstacle, timeout_s, progress, fix)
+    await wait_until_clear(find_obstacle, timeout_s, progress, fix + machine_fix)
 
 
 def _members(installation: Installation) -> list[ClusterClient]:

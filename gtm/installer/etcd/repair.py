@@ -107,7 +107,8 @@ async def _rejoin(installation: Installation, cluster: ClusterClient) -> None:
         installation.progress(f"  {cluster.name}: {line}")
 
     async with _open_host(installation, cluster) as host:
-        site = recovery_site(host, [other for other in installation.etcd_clusters() if other != cluster])
+        others = [other for other in installation.etcd_clusters() if other != cluster]
+        site = recovery_site(host, others, installation.machine)
         plan = await plan_rejoin(site)
         if not plan.members:  # Only this member has the current data.
             return
@@ -116,7 +117,8 @@ async def _rejoin(installation: Installation, cluster: ClusterClient) -> None:
         report(f"lost change: {change}")
     if not plan.is_member:
         report("rejoined etcd" if lost_changes else "rejoined etcd, and found no lost changes")
-        if plan.lineage.takeover and cluster.name in plan.lineage.takeover.lost_sites:
+        takeover = plan.lineage.takeover
+        if takeover and cluster.name in takeover.lost_sites and not cluster.spec.is_tie_breaker:
             report(f"to return its traffic, run `gtm override clear {cluster.name} --cluster-wide`")
     if release := await read_release(cluster, MANAGER):
         installation.state_by_cluster[cluster.name].releases[MANAGER] = release

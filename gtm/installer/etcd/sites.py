@@ -5,6 +5,7 @@ import asyncio
 from base64 import b64decode
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -12,16 +13,18 @@ import yaml
 
 from gtm.files.atomic import write_file
 from gtm.installer.access import server_version
+from gtm.installer.addresses import host_port
 from gtm.installer.cluster import ClusterClient, InstallError, Progress, cluster_clients
 from gtm.installer.etcd.host import KubernetesHost, KubernetesMember
 from gtm.installer.etcd.pods import STATEFUL_SET, MemberTemplate
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.releases import MANAGER, read_release
 from gtm.installer.saved_fleet import saved_fleet_path
-from gtm.installer.state import list_stateful_sets, read_record
-from gtm.installer.values import ROOT_SECRET_NAME
+from gtm.installer.state import RecordedMachine, list_stateful_sets, read_record
+from gtm.installer.values import ETCD_CLIENT_PORT, ROOT_SECRET_NAME
 from gtm.model.errors import ConfigError
-from gtm.recovery.host import RecoverySite
+from gtm.recovery.host import RecoverySite, SiteMember
+from gtm.recovery.local_member import DirectMember
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 
 _MANAGER_NAME = f"{MANAGER.name}-manager"
@@ -32,7 +35,11 @@ _PROBE_TIMEOUT_S = 10.0
 @asynccontextmanager
 async def open_site(fleet: FleetFile, name: str, progress: Progress) -> AsyncIterator[RecoverySite | None]:
     """Yield a site, or None if gtm does not run the fleet's etcd. Raises ConfigError or InstallError."""
-    clusters = {cluster.name: cluster for cluster in cluster_clients(fleet) if cluster.spec.control_plane}
+    clusters = {
+        cluster.name: cluster
+        for cluster in cluster_clients(fleet)
+        if cluster.spec in fleet.control_plane_clusters
+    }
     if name not in clusters:
         raise ConfigError([f"{name!r} is not a control plane cluster. Choose from: {', '.join(clusters)}"])
     cluster = clusters.pop(name)
@@ -52,13 +59,20 @@ async def open_site(fleet: FleetFile, name: str, progress: Progress) -> AsyncIte
         )
     others = [clusters.get(other) or member.client(fleet.namespace) for other, member in members.items()]
     async with root_config(cluster) as config:
-        yield recovery_site(KubernetesHost(cluster, config, await read_template(cluster), progress), others)
+        host = KubernetesHost(cluster, config, await read_template(cluster), progress)
+        yield recovery_site(host, others, record.machine)
 
 
-def recovery_site(host: KubernetesHost, others: Sequence[ClusterClient]) -> RecoverySite:
+def recovery_site(
+    host: KubernetesHost, others: Sequence[ClusterClient], machine: RecordedMachine | None = None
+) -> RecoverySite:
+    members: list[SiteMember] = [KubernetesMember(other, host.root_config) for other in others]
+    if machine and machine.has_joined:
+        client = replace(host.root_config, endpoints=(host_port(machine.address, ETCD_CLIENT_PORT),))
+        members.append(DirectMember(site=machine.name, client=client))
     return RecoverySite(
         host=host,
-        others=[KubernetesMember(other, host.root_config) for other in others],
+        others=members,
         snapshot_dir=saved_fleet_path().parent / "snapshots",
         rejoin_command="gtm fleet apply",
         prefix=host.root_config.prefix,

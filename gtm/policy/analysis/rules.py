@@ -42,6 +42,7 @@ from gtm.policy.analysis.rollouts import invalid_rollouts
 from gtm.policy.analysis.scoping import scoping
 from gtm.policy.analysis.targets import targets_unwatched
 from gtm.policy.analysis.telemetry import check_telemetry
+from gtm.policy.analysis.two_sites import manual_failover
 from gtm.policy.analysis.virtual_service import (
     build_analysis_host_index,
     check_jwt_claim_matches,
@@ -450,6 +451,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     ttls,
     targets_unwatched,
     sites_too_few,
+    manual_failover,
     regions_too_few,
     client_localities,
 )

@@ -51,7 +51,9 @@ priorityClassName: {{ . }}
 {{- end }}
 
 {{- define "gtm.identitySecret" -}}
-{{ get .root.Values.identity.secrets .role | default (printf "%s-%s-identity" .root.Release.Name .role) }}
+{{- $kind := .role -}}
+{{- if and .root.Values.tieBreaker (eq .role "manager") }}{{ $kind = "dns" }}{{ end -}}
+{{ get .root.Values.identity.secrets $kind | default (printf "%s-%s-identity" .root.Release.Name $kind) }}
 {{- end }}
 
 {{- define "gtm.etcdSecret" -}}
@@ -121,6 +123,7 @@ localhost
   (dict "xds" (dict "listen" (printf "%s:18000" $values.listenAddress)))
   (dict "dns" (dict "listen" $places "workers" $values.dns.workers))
   (eq .role "manager") -}}
+{{- if $values.tieBreaker }}{{ $own = dict "witness_only" true }}{{ end -}}
 {{- if and (eq .role "dns") $values.dns.dnssecKeys -}}
   {{- $_ := set $own.dns "dnssec" (dict "keys" "/dnssec") -}}
 {{- end -}}
@@ -216,7 +219,7 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: GTM_NAME
-              value: {{ $values.site }}-$(POD_NAME)
+              value: {{ $values.site }}-{{ if $values.tieBreaker }}{{ .root.Release.Name }}-witness{{ else }}$(POD_NAME){{ end }}
           ports:
             {{- range .ports }}
             - {{ toJson . }}

@@ -2,6 +2,7 @@
 {{- if and (eq .Values.identity.provider "cert-manager") (not .Values.onlyServices) }}
 {{- $domain := required "identity.trustDomain is required with cert-manager: set it to the control plane's trust domain" .Values.identity.trustDomain }}
 {{- $roles := list "manager" }}
+{{- if .Values.tieBreaker }}{{ $roles = list "dns" }}{{ end }}
 {{- if .Values.dns.enabled }}{{ $roles = append $roles "dns" }}{{ end }}
 {{- if .Values.documents.enabled }}{{ $roles = append $roles "operator" }}{{ end }}
 {{- if and .Values.etcd.member.enabled (not .Values.etcd.member.identitySecret) }}{{ $roles = append $roles "etcd" }}{{ end }}

@@ -62,7 +62,12 @@ spec:
                 {{- range $identities }}
                 - --identity-secret={{ . }}
                 {{- end }}
+                {{- if not .Values.tieBreaker }}
                 - --manager-secret={{ $manager }}
+                {{- end }}
+                {{- with $renewal.tieBreaker }}
+                - {{ printf "--tie-breaker=%s" . | quote }}
+                {{- end }}
                 - --etcd-prefix={{ $etcd.prefix }}
                 {{- if .Values.etcd.ca }}
                 - --etcd-ca=/etcd-ca/ca.crt

@@ -18,7 +18,9 @@ spec:
   {{- end }}
   selector: {{- include "gtm.selector" $manager | nindent 4 }}
   ports:
+    {{- if not .Values.tieBreaker }}
     - {name: xds, port: 18000, targetPort: xds, appProtocol: grpc}
+    {{- end }}
     - {name: api, port: 8080, targetPort: api, appProtocol: https}
     {{- range .Values.manager.ports }}
     - {{ include "gtm.servicePort" . }}

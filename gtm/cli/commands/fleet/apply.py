@@ -29,13 +29,14 @@ from gtm.installer.installation import (
     inspect_fleet,
     plan_warnings,
 )
-from gtm.installer.layout import describe_layout
+from gtm.installer.layout import describe_layout, describe_manual_failover, has_two_sites
 from gtm.installer.plan import describe_plan
 from gtm.installer.releases import merge_values, parse_set_flag
 from gtm.installer.render import render_fleet
 from gtm.installer.resources import fleet_resources
 from gtm.installer.saved_fleet import save_fleet
 from gtm.installer.stages import run_stages
+from gtm.installer.tie_breaker.machine import remaining_steps
 from gtm.installer.verify import verify_fleet
 from gtm.model.errors import ConfigError
 
@@ -134,7 +135,8 @@ async def apply(
     installation = await _check_and_show_plan(fleet, options)
     if dry_run:
         return
-    if removed := ", ".join(member.name for member in installation.plan.removed_clusters):
+    leaving = (*installation.plan.removed_clusters, installation.plan.removed_machine)
+    if removed := ", ".join(site.name for site in leaving if site):
         confirm(f"Remove {removed} from the fleet?", yes)
     if options.wait_for_ready and options.changes_workloads:
         await check_image_pulls(fleet, installation.clusters, print_progress, options.timeout_s)
@@ -148,7 +150,9 @@ async def apply(
         )
         return
     await _verify(installation, skip=skip_verify)
-    print_progress(f"The fleet matches {file}. Try `gtm status` or `gtm dashboard`.")
+    success = f"The fleet matches {file}. Try `gtm status` or `gtm dashboard`."
+    for line in remaining_steps(installation) or [success]:
+        print_progress(line)
 
 
 async def _verify(installation: Installation, *, skip: bool) -> None:
@@ -178,6 +182,9 @@ async def _check_and_show_plan(fleet: FleetFile, options: FleetApplyOptions) -> 
         print_progress(f"  {line}")
     for line in describe_layout(fleet):
         print_progress(line)
+    if has_two_sites(fleet):
+        services = await api.services_that_need_a_quorum() if installation.plan.is_fleet_live else []
+        print_progress(describe_manual_failover(services))
     for warning in await plan_warnings(installation):
         print_progress(f"warning: {warning}")
     return installation

@@ -23,6 +23,7 @@ from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import cluster_clients, in_parallel
 from gtm.installer.connection import connect_fleet
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
+from gtm.installer.tie_breaker.machine import reject_root_rotation
 from gtm.model.errors import ConfigError, GuardRefused
 
 
@@ -52,6 +53,7 @@ async def rotate_ca(
         print_progress(line)
     if status:
         return
+    await reject_root_rotation(clusters)
     stage = next_stage(domains, stored)
     if stop_after is None or stop_after > stage:
         await _check_unattended(fleet, stage)

@@ -20,6 +20,10 @@ from gtm.installer.delegation import delegation_warnings
 from gtm.installer.fleet_file import FleetFile, load_fleet_file
 from gtm.installer.releases import AGENT
 from gtm.installer.saved_fleet import forget_fleet
+from gtm.installer.tie_breaker.files import STOP_COMMAND
+from gtm.installer.tie_breaker.record import (
+    recorded_machine,
+)
 from gtm.installer.uninstall import uninstall_cluster
 from gtm.installer.uninstall_checks import (
     injected_pod_warnings,
@@ -72,7 +76,7 @@ async def uninstall(
     print_progress(f"The keys will be {'deleted' if delete_keys else 'kept (see --delete-keys)'}.")
     if dry_run:
         return
-    confirm(f"Uninstall gtm from {', '.join(cluster.name for cluster in fleet.clusters)}?", yes)
+    confirm(f"Uninstall gtm from {', '.join(cluster.name for cluster in fleet.kubernetes_clusters)}?", yes)
 
     async def remove(cluster: ClusterClient) -> None:
         print_progress(f"{cluster.name}: uninstalling")
@@ -88,6 +92,9 @@ async def uninstall(
 async def _find_uninstall_warnings(fleet: FleetFile, resolver: DialAddress | None) -> list[str]:
     states = await read_installation(fleet)
     warnings = omitted_cluster_warnings(states)
+    if machine := recorded_machine(states):
+        warnings.append(f"the tie-breaker at {machine.address} keeps running. There, run: {STOP_COMMAND}")
+        warnings.append("to install again on the same volumes, first apply the file without `tie_breaker`.")
     if resolver or not fleet.zone_origin.endswith(".test"):  # RFC 6761, section 6.2: `test` is not delegated.
         resolvers = [resolver.pair] if resolver else [address.pair for address in system_resolvers()]
         addresses = {name: state.addresses for name, state in states.items()}

@@ -1,0 +1,29 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rule of `gtm analyze` for a fleet that loses its quorum with either of its two sites."""
+
+from collections.abc import Iterator
+
+from gtm.model.document import GlobalService
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.translate.document_set import DocumentSet
+
+FAILOVER_CHOICES = (
+    "add a tie-breaker at a third site, set `routing.withoutQuorum: localChecks` if both sites may serve at "
+    "once, or run `gtm takeover SITE` for the survivor after a loss"
+)
+
+
+def needs_quorum_to_fail_over(service: GlobalService) -> bool:
+    has_single_cluster = len({target.cluster for target in service.spec.targets or ()}) == 1
+    return service.spec.without_quorum == "hold" and not has_single_cluster
+
+
+def manual_failover(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports a service that a fleet with two sites does not fail over by itself."""
+    sites = {cluster.site for cluster in resources.clusters_with_agents if cluster.spec.state == "active"}
+    sites |= {witness.spec.site for witness in resources.witnesses.values()}
+    if len(sites) != 2:
+        return
+    message = f"will not fail over by itself if site {' or '.join(sorted(sites))} is lost"
+    for service in filter(needs_quorum_to_fail_over, resources.services):
+        yield finding_on(Severity.WARNING, service, "", message, FAILOVER_CHOICES)
