@@ -40,7 +40,7 @@ def identity_files(
     fleet: FleetFile, machine: RecordedMachine, ca: CaSecret, now: datetime, lifetime: timedelta
 ) -> dict[str, bytes]:
     peer_name = _site_values(fleet)["etcd"]["member"]["peerName"]
-    files = {}
+    files: dict[str, bytes] = {}
     for kind, directory in IDENTITY_DIRS.items():
         hosts = [machine.address]
         if kind == ETCD and peer_name not in ("", "*"):
@@ -91,7 +91,7 @@ def describe_setup(fleet: FleetFile, machine: RecordedMachine, directory: Path) 
     version = _etcd_version(fleet) or "in the clusters' version"
     return [
         f"warning: the tie-breaker {machine.name} has no vote yet. To finish:",
-        f"  1. On the VM, install etcd {version} in /usr/local/bin, and gtm {__version__} in the venv /opt/gtm.",
+        f"  1. On the VM, install etcd {version} in /usr/local/bin, and gtm {__version__} in /opt/gtm.",
         "  2. Let the clusters reach its TCP ports 2379, 2380 and 8080, and this computer its port 2379.",
         "     Let the VM reach the clusters' load balancers.",
         "  3. Copy and install its files, which include private keys:",
@@ -134,12 +134,13 @@ def _etcd_settings(
 def _witness_settings(fleet: FleetFile, machine: RecordedMachine, endpoints: list[str]) -> HelmValues:
     assert fleet.tie_breaker
     identity = IDENTITY_DIRS[DNS]
+    is_ipv6 = ":" in machine.address
     tls = {"ca": f"{identity}/{BUNDLE}", "certificate": f"{identity}/{CHAIN}", "key": f"{identity}/{KEY}"}
     settings = {
         "name": witness_name(machine.name),
         "witness_only": True,
         "etcd": {"endpoints": endpoints, "prefix": _site_values(fleet)["etcd"]["prefix"], "tls": tls},
-        "api": {"listen": host_port("::" if ":" in machine.address else "0.0.0.0", MANAGER_API_PORT)},
+        "api": {"listen": f"[::]:{MANAGER_API_PORT}" if is_ipv6 else f"0.0.0.0:{MANAGER_API_PORT}"},
         "state_dir": "/var/lib/gtm/witness",
         "identity": {"dir": identity},
         "log": {"level": "info", "json": True},

@@ -38,7 +38,7 @@ def describe_machine(fleet: FleetFile, machine: RecordedMachine | None) -> Itera
         yield f"{machine.name}: remove the tie-breaker at {machine.address} from etcd and from the witnesses"
     if desired := desired_machine(fleet):
         if machine_addresses(fleet, machine):
-            yield f"{desired.name}: check the tie-breaker at {desired.address}, and add it if it has left etcd"
+            yield f"{desired.name}: check the tie-breaker at {desired.address}, and add it if it left etcd"
         elif machine == desired:
             yield f"{desired.name}: give the tie-breaker at {desired.address} its vote, if it has started"
         else:

@@ -19,11 +19,11 @@ def needs_quorum_to_fail_over(service: GlobalService) -> bool:
 
 
 def manual_failover(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a service that a fleet with two sites does not fail over by itself."""
+    """Reports the services that a fleet with two sites does not fail over by itself."""
     sites = {cluster.site for cluster in resources.clusters_with_agents if cluster.spec.state == "active"}
     sites |= {witness.spec.site for witness in resources.witnesses.values()}
-    if len(sites) != 2:
-        return
-    message = f"will not fail over by itself if site {' or '.join(sorted(sites))} is lost"
-    for service in filter(needs_quorum_to_fail_over, resources.services):
-        yield finding_on(Severity.WARNING, service, "", message, FAILOVER_CHOICES)
+    names = sorted(str(service.service) for service in filter(needs_quorum_to_fail_over, resources.services))
+    if len(sites) == 2 and names:
+        lost_site = " or ".join(sorted(sites))
+        message = f"if site {lost_site} is lost, gtm will not fail over {', '.join(names)} by itself"
+        yield finding_on(Severity.WARNING, None, "", message, FAILOVER_CHOICES)

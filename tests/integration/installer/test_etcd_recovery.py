@@ -140,8 +140,8 @@ class _Fleet:
         self._test_fleet, self.nodes = test_fleet, nodes
         self.output, self.interrupt_at = [], None
 
-    async def inspect(self, *, names=None, values=None, without_member="", **flags):
-        path = self._test_fleet.write(names or self.nodes, values=values or {})
+    async def inspect(self, *, names=None, values=None, without_member="", tie_breaker=None, **flags):
+        path = self._test_fleet.write(names or self.nodes, values=values or {}, tie_breaker=tie_breaker)
         content = yaml.safe_load(path.read_text())
         for cluster in content["clusters"]:
             cluster["etcd_member"] = cluster["name"] != without_member
@@ -220,17 +220,17 @@ class _Fleet:
 
 
 @asynccontextmanager
-async def _installed(test_fleet, names, **arguments):
-    async with etcd_pods(test_fleet, names) as nodes, asyncio.TaskGroup() as tasks:
+async def _installed(test_fleet, names, spare=(), **arguments):
+    async with etcd_pods(test_fleet, [*names, *spare]) as nodes, asyncio.TaskGroup() as tasks:
 
         async def before_ready(name, _manifest):
             await nodes[name].sync()
 
         reporter = tasks.create_task(
-            test_fleet.report_readiness(names, before_ready, except_service="gtm-etcd")
+            test_fleet.report_readiness(nodes, before_ready, except_service="gtm-etcd")
         )
         fleet = _Fleet(test_fleet, nodes)
-        await fleet.apply(wait_for_ready=False, stop_after=None, **arguments)
+        await fleet.apply(names=names, wait_for_ready=False, stop_after=None, **arguments)
         await fleet.put("eu", "test/first", b"kept")
         for name in names:
             await fleet.register("eu", name)
