@@ -48,6 +48,9 @@ async def etcd_pods(test_fleet, names):
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         for node in nodes.values():
             stack.push_async_callback(node.close)
+        # All members stop first, because asyncio leaks a connection that arrives while its listener closes.
+        for node in nodes.values():
+            stack.push_async_callback(node.lose)
         tasks = [group.create_task(node.run()) for node in nodes.values()]
         yield nodes
         for task in tasks:
