@@ -24,6 +24,7 @@ from gtm.lab.demo._conditions import (
     watch_share,
     withdraws_public_listener,
 )
+from gtm.lab.demo._takeover import takeover
 from gtm.lab.demo.gray_failure import gray_errors, gray_latency
 from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner, ExpectedFaultEffects, StepFailed
@@ -454,6 +455,7 @@ CHAPTERS: tuple[DemoStep, ...] = (
     DemoStep(name="drain", run=drained, undo=undrained),
     DemoStep(name="gray-errors", run=gray_errors, is_repeatable=False),
     DemoStep(name="gray-latency", run=gray_latency, is_repeatable=False),
+    DemoStep(name="takeover", run=takeover, is_etcd_healthy=False, is_repeatable=False),
 )
 TOUR: tuple[DemoStep, ...] = (
     DemoStep(name="steady", run=steady_state, is_repeatable=False),
