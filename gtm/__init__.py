@@ -5,7 +5,7 @@ import sys
 
 from gtm import compat
 
-__version__ = "0.3.0.dev0"
+__version__ = "0.4.0.dev0"
 """The only source of the version. `make reference` copies it into the files that cannot read it."""
 
 if not compat.is_own_program(sys.orig_argv):

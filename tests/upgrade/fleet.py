@@ -153,6 +153,8 @@ class Fleet:
         """Use the old CLI to write resources, overrides, a drill report and their audit records."""
         old = self.old
         await self.gtm(old, "apply", "-f", HERE / "resources.yaml", "--reason", "add resources")
+        if old.is_at_least("0.3.0"):
+            await self.gtm(old, "apply", "-f", HERE / "resources-0.3.0.yaml", "--reason", "allow transfers")
         await self.settle(ramps=True)
         await self.gtm(old, "drill", "run", "drain-ap", "--reason", "rehearsal", "--yes")
         if old.is_at_least("0.2.0"):

@@ -17,7 +17,7 @@ import dns.message
 
 from tests.upgrade.fleet import SIGNED_ZONE, Fleet, old_fleet, wait_until_empty, zone_manifest
 from tests.upgrade.load import Load
-from tests.upgrade.release import SCRIPTS, Release, old_release
+from tests.upgrade.release import HERE, SCRIPTS, Release, old_release
 from tests.upgrade.standalone import gtm_up
 
 QUESTIONS = (
@@ -56,7 +56,8 @@ async def copy_keys(fleet: Fleet, target: Path) -> dict:
 async def dns_answers(fleet: Fleet) -> dict[str, list[str]]:
     host, port = fleet.nodes["dns-1"]["dns"].split(":")
     answers = {}
-    for question in QUESTIONS:
+    serial = ["transferred.example.com SOA"] if fleet.old.is_at_least("0.3.0") else []
+    for question in (*QUESTIONS, *serial):
         query = dns.message.make_query(*question.split())
         response = await dns.asyncquery.tcp(query, host, timeout=60, port=int(port))
         answers[question] = sorted(record.to_text() for records in response.answer for record in records)
@@ -101,6 +102,8 @@ async def copy_fleet(fleet: Fleet, target: Path) -> dict:
         expected = await copy_keys(fleet, target)
         if fleet.old.is_at_least("0.2.0"):
             await wait_for_records(fleet, "/signals/", "/load/", "notifications/cursors/")
+        if fleet.old.is_at_least("0.3.0"):
+            await wait_for_records(fleet, "timeline/head", "timeline/events/")
         expected["answers"] = await dns_answers(fleet)
         for command in ("get", "audit", "drill history", "override list"):
             expected[command] = (await fleet.gtm(fleet.old, *command.split(), "-o", "json")).json()
@@ -130,6 +133,14 @@ async def copy_standalone(old: Release, directory: Path, target: Path) -> None:
     write_json(target / "expected.json", expected)
 
 
+async def copy_installation(old: Release, target: Path) -> None:
+    """Write a fleet file, and the saved fleet, Secrets and provider leases that the release makes."""
+    await asyncio.to_thread(target.mkdir)
+    path = shutil.copy(HERE / "fleet-0.3.0.yaml", target / "fleet.yaml")
+    ran = await old.python(SCRIPTS / "fleet_files.py", path, XDG_STATE_HOME=str(target), KUBECONFIG="")
+    write_json(target / "stored.json", ran.json())
+
+
 async def main(target: Path, old: Release) -> None:
     with tempfile.TemporaryDirectory() as directory:
         async with old_fleet(Path(directory), old) as fleet:
@@ -137,6 +148,8 @@ async def main(target: Path, old: Release) -> None:
     if old.is_at_least("0.2.0"):
         with tempfile.TemporaryDirectory() as directory:
             await copy_standalone(old, Path(directory), target / "standalone")
+    if old.is_at_least("0.3.0"):
+        await copy_installation(old, target / "installation")
 
 
 if __name__ == "__main__":

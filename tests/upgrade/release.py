@@ -18,7 +18,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 SCRIPTS = HERE / "scripts"
 FIXTURES = HERE / "fixtures"
-COMMITS = {"0.1.0": "4edc36f", "0.2.0": "3fc537d8"}
+COMMITS = {"0.1.0": "4edc36f", "0.2.0": "3fc537d8", "0.3.0": "68dac489"}
 """The commit of each release, oldest first."""
 DEADLINE_S = 180.0
 
@@ -77,7 +77,8 @@ def old_release(name: str = "0.1.0") -> Release:
 
 
 def _extract(commit: str, target: Path) -> None:
-    command = ["git", "-C", str(ROOT), "archive", commit, "gtm", "cluster-agents/gtm_agent", "docs"]
+    directories = ["gtm", "cluster-agents/gtm_agent", "deploy", "docs"]
+    command = ["git", "-C", str(ROOT), "archive", commit, *directories]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"needs commit {commit}; run `git fetch --unshallow`: {archive.stderr.decode()}")

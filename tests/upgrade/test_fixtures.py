@@ -6,6 +6,7 @@ import re
 import shutil
 import sqlite3
 from contextlib import closing
+from datetime import datetime
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -16,10 +17,17 @@ import pytest
 
 from gtm.control.demand.history_file import TOTAL, HistoryFile
 from gtm.control.demand.seeds import copy_seeds
+from gtm.control.timeline import storage as timeline
 from gtm.control.writes.audit_log import check_chain
 from gtm.dns.answer import answer
 from gtm.dns.ipc.state_dir import load_cookie_secrets, load_table
+from gtm.dns.publish.lease import lease_name, observe_lease
 from gtm.forecast.steps import step_at
+from gtm.installer.addresses import ClusterAddresses
+from gtm.installer.certificates.desired import desired_secrets, stored_ca
+from gtm.installer.certificates.inventory import ClusterSecretRef, managed_trust_domains
+from gtm.installer.fleet_file import load_fleet_file
+from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.manager.planning.world_cache import WorldFile
 from gtm.notify.message import Notification
 from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, NotificationCheckpoint
@@ -40,6 +48,7 @@ from tests.upgrade.standalone import gtm_up
 
 EDITED_ZONE = "config/dnszone/_/edited"
 since_0_2_0 = pytest.mark.parametrize("release", list(COMMITS)[1:])
+since_0_3_0 = pytest.mark.parametrize("release", list(COMMITS)[2:])
 
 
 def assert_contains(found, wanted, path=""):
@@ -122,7 +131,7 @@ async def fill_etcd(stage: Stage, records: dict[str, str], redirect) -> None:
 
 
 def test_every_etcd_record_decodes_whole(records):
-    history = ("audit/", "demand/", "drills/", "notifications/")  # other tests open these
+    history = ("audit/", "demand/", "drills/", "notifications/", "timeline/")  # other tests open these
     for key, stored in records.items():
         if not key.startswith(history) and not key.endswith("/drills"):
             assert_whole(key, codec.decode(key, stored.encode()), stored)
@@ -322,3 +331,59 @@ async def test_gtm_up_keeps_its_resources_drain_audit_log_and_token(files):
         response = await dns.asyncquery.tcp(query, "127.0.0.1", timeout=60, port=instance.dns_port)
     assert [record.address for record in response.answer[0]] == ["127.0.0.12"]  # the primary is drained
     assert token.read_text() == old_token
+
+
+@since_0_3_0
+async def test_the_timeline_opens_whole(records):
+    store = MemoryStore()
+    stored = {key: value for key, value in records.items() if key.startswith("timeline/")}
+    await store.commit([], [Put(key, value.encode()) for key, value in stored.items()])
+
+    read = await timeline.TimelineReader(store).read()
+
+    loaded = {timeline.EVENTS + event_id: event for event_id, event in read.events_by_id.items()}
+    assert loaded
+    loaded[timeline.HEAD] = read.head
+    for key, value in stored.items():
+        assert_contains(json.loads(msgspec.json.encode(loaded[key])), json.loads(value), key)
+
+
+@pytest.fixture
+def installation(release) -> dict:
+    """The output of scripts/fleet_files.py."""
+    return json.loads((FIXTURES / release / "installation" / "stored.json").read_text())
+
+
+@since_0_3_0
+def test_provider_leases_keep_their_name_and_holder(installation):
+    assert lease_name("example.com", "prod").decode() == installation["lease_name"]
+    for holder, rdata in installation["leases"].items():
+        lease = observe_lease(None, [rdata.encode()], 0.0).lease
+        assert (lease.holder.name, lease.duration_s, lease.renewal_count) == (holder, 60, 1)
+
+
+@since_0_3_0
+def test_the_fleet_file_and_the_saved_fleet_open_whole(files, installation, monkeypatch):
+    fleet = load_fleet_file(files / "installation" / "fleet.yaml")
+    assert_contains(fleet.model_dump(mode="json"), installation["fleet"])
+
+    monkeypatch.setenv("XDG_STATE_HOME", str(files / "installation"))
+    saved = load_saved_fleet()
+    assert (saved.namespace, [cluster.context for cluster in saved.clusters]) == ("traffic", ["eu", "us"])
+
+
+@since_0_3_0
+def test_the_installer_keeps_its_secrets(files, installation):
+    fleet = load_fleet_file(files / "installation" / "fleet.yaml")
+    stored = {
+        ClusterSecretRef(*name.split("/")): {key: value.encode() for key, value in data.items()}
+        for name, data in installation["secrets"].items()
+    }
+    addresses = {cluster.name: ClusterAddresses(etcd="127.0.0.1") for cluster in fleet.clusters}
+    written_at = datetime.fromisoformat(installation["written_at"])
+
+    desired = {}
+    for domain in managed_trust_domains(fleet, addresses):
+        desired |= desired_secrets(domain, stored_ca(domain, stored), stored, written_at)
+
+    assert {secret: desired[secret] for secret in stored} == stored

@@ -12,6 +12,7 @@ the input ends the lab.
 
 import asyncio
 import json
+import re
 import sys
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -46,11 +47,18 @@ def write_patient_lab(folder, topology, **options):
 
 
 class Lab(lab_module.Lab):
+    ready_timeout_s = 300.0
+
     async def start_load(self):
         """The test sends its own load."""
 
     def pids(self):
         return {name: process.marked_pids(self._token, name) for name in self.processes.specs}
+
+
+def with_first_names(fields):
+    """Also name the topology's fields as 0.1.0 did, without the suffixes that 0.3.0 added."""
+    return {re.sub("_(address|port|members)$", "", name): value for name, value in fields} | dict(fields)
 
 
 def respond(value):
@@ -60,7 +68,13 @@ def respond(value):
 
 async def main():
     async with Lab(Path(sys.argv[1]), lambda _: None) as lab:
-        respond({"topology": asdict(lab.topology), "data": lab.folder.data, "pids": lab.pids()})
+        respond(
+            {
+                "topology": asdict(lab.topology, dict_factory=with_first_names),
+                "data": lab.folder.data,
+                "pids": lab.pids(),
+            }
+        )
         while line := await asyncio.to_thread(sys.stdin.readline):
             name, environment = json.loads(line)
             if name and environment:
