@@ -36,7 +36,8 @@ class Operator:
             self._log(f"$ {command}  # killed after {interrupt_after_s} s")
             process = await self._start(command)
             await process.stdout.readline()
-            await asyncio.sleep(interrupt_after_s)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(process.wait(), interrupt_after_s)
             with suppress(ProcessLookupError):
                 process.kill()
             if (await finish(process)).code == 0:

@@ -16,12 +16,10 @@ from tests.disaster.fleet import GTM_ROLES, DisasterLab
 from tests.disaster.on_call import Operator
 from tests.integration.dns_publish.servers import Primary
 from tests.support.waiting import until_answered
-from tests.upgrade.fleet import zone_manifest
+from tests.upgrade.fleet import wait_until_empty, zone_manifest
 
 _DEADLINE_S = 120.0
 _MARKER_ADDRESS = "192.0.2.1"
-_PARTITIONED_BOOT_S = 12.0
-"""Long enough for two old members to elect a leader, and for their manager to try to publish."""
 
 
 async def play(scenario, directory, log):
@@ -117,8 +115,16 @@ class _Disaster:
             await self.lab.partition(scenario.lost, scenario.survivors)
         await self.lab.resume(self.lab.processes_at(scenario.lost))
         if scenario.boots_in_partition:
-            await asyncio.sleep(_PARTITIONED_BOOT_S)
+            await wait_until_empty(self.managers_still_booting)
         await self.lab.reconnect()
+
+    async def managers_still_booting(self):
+        """Two lost members revive the old etcd, so their manager has booted once it plans from that."""
+        (manager,) = (node for node in self.lab.topology.managers if node.site in self.scenario.lost)
+        async with ApiClient([manager.api_address], self.lab.paths.operator) as api:
+            status = await api.get("status")
+        revives_etcd = len(self.scenario.lost) == 2 and not self.scenario.loses_disks
+        return [manager.name] if revives_etcd and not (status["etcd_connected"] and status["settled"]) else []
 
     async def take_over(self):
         scenario, survivors = self.scenario, self.scenario.survivors
@@ -152,10 +158,13 @@ class _Disaster:
 
     async def advice(self, prefix):
         """Wait until `gtm status` suggests a command with this prefix, and return it."""
-        deadline = time.monotonic() + _DEADLINE_S
-        while not (commands := await self.operator.suggestions(prefix)):
-            assert time.monotonic() < deadline, f"`gtm status` does not suggest `{prefix}`"
-            await asyncio.sleep(1)
+        commands = []
+
+        async def find_missing():
+            commands[:] = await self.operator.suggestions(prefix)
+            return [] if commands else [f"`gtm status` does not suggest `{prefix}`"]
+
+        await wait_until_empty(find_missing)
         return commands[0]
 
     async def make_change(self, name):
@@ -181,15 +190,13 @@ class _Disaster:
 
     async def expect(self, client_sites, destinations, *services, **options):
         """Wait until the DNS nodes and gateways at `client_sites` send clients only to `destinations`."""
-        deadline = time.monotonic() + _DEADLINE_S
-        while True:
+
+        async def find_misrouted():
             observed = await self.clients.destinations(client_sites, *services, **options)
-            wrong = {client: sites for client, sites in observed.items() if not sites <= set(destinations)}
-            if not wrong:
-                self.log(f"clients of {', '.join(client_sites)} get {', '.join(destinations)}")
-                return
-            assert time.monotonic() < deadline, f"expected {destinations}, but got {wrong}"
-            await asyncio.sleep(0.2)
+            return [f"{client}: {sites}" for client, sites in observed.items() if sites - set(destinations)]
+
+        await wait_until_empty(find_misrouted)
+        self.log(f"clients of {', '.join(client_sites)} get {', '.join(destinations)}")
 
     async def expect_usual_routing(self):
         await self.expect(self.scenario.sites, ["eu"], ["checkout"])
@@ -212,17 +219,16 @@ class _Disaster:
         """Fail if the zone or a survivor sends even one client to a lost site during the block."""
         violations = set()
 
-        async def watch():
-            while True:
-                for client, sites in (await self.clients.destinations(self.scenario.survivors)).items():
-                    if sites & set(self.scenario.lost):
-                        violations.add(client)
-                await asyncio.sleep(0.2)
+        async def is_violated():
+            observed = await self.clients.destinations(self.scenario.survivors)
+            violations.update(client for client, sites in observed.items() if sites & set(self.scenario.lost))
+            return bool(violations)
 
-        watcher = asyncio.create_task(watch())
+        watcher = asyncio.create_task(until_answered(is_violated, deadline_s=None, pause_s=0.2))
         try:
             yield
-            assert not watcher.done(), watcher.exception()
+            if watcher.done():
+                watcher.result()
         finally:
             await cancel_and_wait(watcher)
         assert not violations, f"a forced-down site got traffic: {violations}"

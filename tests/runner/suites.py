@@ -133,12 +133,12 @@ _KUBERNETES = _split(
     {"kubernetes": ["tests/integration"], "installer": ["tests/integration/installer"]}, "kubernetes"
 )
 # Each recovery test installs a fleet, so CI runs only the takeover and rejoin of two sites.
-_ETCD_RECOVERY = "tests/integration/installer/test_etcd_recovery.py"
+_LONG_RECOVERIES = "(test_etcd_recovery or test_tie_breaker) and not the_standby_takes_over"
 _CI_INSTALLER = replace(
     _KUBERNETES["installer"],
-    arguments=[*_KUBERNETES["installer"].arguments, "-k", "not test_etcd_recovery or the_standby_takes_over"],
+    arguments=[*_KUBERNETES["installer"].arguments, "-k", f"not ({_LONG_RECOVERIES})"],
 )
-_RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", "not the_standby_takes_over", _ETCD_RECOVERY])
+_RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integration/installer"])
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
 SUITES = {
