@@ -67,12 +67,16 @@ class FleetClient(ApiClient):
         token_file: Path | None = None,
         *,
         fallback_identity_dir: Path | None = None,
+        connect_timeout_s: float = _CONNECT_TIMEOUT_S,
+        alternative_s: float = _ALTERNATIVE_S,
     ) -> None:
         super().__init__([spec.name for spec in fleet.control_plane_clusters], None)
         self._fleet = fleet
         self._identity = identity_dir
         self._fallback_identity_dir = fallback_identity_dir
         self._token_file = token_file
+        self._connect_timeout_s = connect_timeout_s
+        self._alternative_s = alternative_s
         self._connection: _ManagerTunnel | None = None
         self._connect_lock = asyncio.Lock()
 
@@ -126,7 +130,9 @@ class FleetClient(ApiClient):
         failures: dict[str, str] = {}
         unavailable: StoreUnavailable | None = None
         reused = self._connection
-        while connection := await self._connect_within(_ALTERNATIVE_S if unavailable else None, failures):
+        while connection := await self._connect_within(
+            self._alternative_s if unavailable else None, failures
+        ):
             name = connection.cluster_name
             try:
                 return await send(connection.client)
@@ -186,7 +192,7 @@ class FleetClient(ApiClient):
         """Set the connection unless another cluster was faster, or add the reason to `error_by_cluster`."""
         async with AsyncExitStack() as exit_stack:
             try:
-                async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                async with asyncio.timeout(self._connect_timeout_s):
                     identity = self._identity or await self._fetch_identity(cluster, exit_stack)
                     tunnel = port_forward(cluster, "service/gtm-manager", _API_PORT)
                     address = await exit_stack.enter_async_context(tunnel)

@@ -11,12 +11,14 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
 
 from tests.support.kubernetes import tool
 from tests.support.ports import free_port
+from tests.support.waiting import until_answered
 
 _KUBECTL = """#!/bin/bash
 site=ROOT/$(basename "$(dirname "${2#--kubeconfig=}")")
@@ -33,6 +35,7 @@ exec)
 esac
 """
 _MEMBER = "gtm-etcd-0"
+_RESTART_BACKOFF_S = 2
 _RUNNING = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
 
 
@@ -51,10 +54,11 @@ async def etcd_pods(test_fleet, names):
         # All members stop first, because asyncio leaks a connection that arrives while its listener closes.
         for node in nodes.values():
             stack.push_async_callback(node.lose)
-        tasks = [group.create_task(node.run()) for node in nodes.values()]
+        finished = asyncio.Event()
+        for node in nodes.values():
+            group.create_task(node.run_until(finished))
         yield nodes
-        for task in tasks:
-            task.cancel()
+        finished.set()
 
 
 class Node:
@@ -69,6 +73,7 @@ class Node:
         self.address = ""
         self._ports = {port: free_port() for port in (2379, 2380, 2381)}
         self._processes, self._pod_ids = {}, {}
+        self._restart_at = {}
         self._listeners, self._connections = [], set()
         self._annotations = self._template = None
         self._lock = asyncio.Lock()
@@ -77,10 +82,13 @@ class Node:
     def endpoint(self):
         return f"{self.address}:2379"
 
-    async def run(self):
-        while True:
-            await self.sync()
-            await asyncio.sleep(0.5)
+    async def run_until(self, finished):
+        async def sync_unless_finished():
+            if not finished.is_set():
+                await self.sync()
+            return finished.is_set()
+
+        await until_answered(sync_unless_finished, deadline_s=3600, pause_s=0.5)
 
     async def sync(self):
         async with self._lock:
@@ -175,6 +183,8 @@ class Node:
         for name, pod in pods.items():
             if pod["metadata"]["uid"] not in current:
                 await self._request("PATCH", f"pods/{name}", {"metadata": {"finalizers": None}})
+            elif time.monotonic() < self._restart_at.get(pod["metadata"]["uid"], 0):
+                continue
             elif name not in self._pod_ids:
                 # As with a kubelet, a pod disappears only after its process has ended.
                 await self._request("PATCH", f"pods/{name}", {"metadata": {"finalizers": ["gtm.test/node"]}})
@@ -185,7 +195,7 @@ class Node:
                 (self._directory / f"{name}.forward").unlink(missing_ok=True)
                 if pod["spec"]["restartPolicy"] == "Always":
                     await self._stop_pods([name])
-                    await asyncio.sleep(2)
+                    self._restart_at[pod["metadata"]["uid"]] = time.monotonic() + _RESTART_BACKOFF_S
 
     async def _start_pod(self, name, spec):
         for container in spec.get("initContainers", ()):

@@ -8,7 +8,6 @@ import sys
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 import yaml
@@ -39,6 +38,7 @@ from gtm.renewal.ca_secret import CaSecret
 from gtm.store.etcd.rbac import bootstrap_etcd
 from tests.integration.installer.test_etcd_recovery import _installed
 from tests.support.etcd_pods import _is_older_etcd
+from tests.support.fleet_api import fleet_api
 from tests.support.kubernetes import needs
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
@@ -69,10 +69,7 @@ async def test_a_tie_breaker_in_a_cluster_joins_a_live_fleet_and_leaves(test_fle
         assert await _voters(fleet) == {"eu", "us"}
 
 
-async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(
-    test_fleet, tmp_path, monkeypatch
-):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(test_fleet, tmp_path):
     async with (
         _machine(tmp_path / "vm") as machine,
         _installed(test_fleet, _SITES, tie_breaker=machine.entry) as fleet,
@@ -80,6 +77,7 @@ async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(
         installation = await _add(fleet, machine)
         with pytest.raises(GuardRefused, match="cannot give the new roots to the tie-breaker"):
             await reject_root_rotation(installation.clusters)
+        resources = yaml.safe_dump_all(fleet_resources(fleet.file, installation.addresses))
         await _start_witness(fleet, installation, machine)
         await _renew(test_fleet, installation, machine)
 
@@ -102,9 +100,10 @@ async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(
             await check_members(installation)
 
         installation = await fleet.inspect()
-        installation.api = AsyncMock()
-        await update_machine(installation)
-        installation.api.delete_witnesses.assert_awaited_once_with("ap")
+        async with fleet_api(fleet.file, resources) as (installation.api, store):
+            witnesses = set(world_of(await store.list()).witnesses())
+            await update_machine(installation)
+            assert witnesses - set(world_of(await store.list()).witnesses()) == {"ap-gtm-witness"}
         assert await _voters(fleet) == {"eu", "us"}
         await reject_root_rotation(installation.clusters)
 

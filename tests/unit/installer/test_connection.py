@@ -12,6 +12,7 @@ from gtm.api.client import ApiClient
 from gtm.installer import connection
 from gtm.installer.fleet_file import FleetFile
 from gtm.model.errors import StoreUnavailable
+from tests.support.environment import variables
 
 _TERMINATED_COMMAND = """
 import asyncio, signal, sys, tempfile
@@ -35,13 +36,10 @@ def test_a_command_with_a_fleet_client_cleans_up_on_sigterm(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_path, monkeypatch):
+async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_path):
     kubectl = tmp_path / "kubectl"
     kubectl.write_text("#!/bin/sh\nexec /bin/sleep 120\n")
     kubectl.chmod(0o700)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(connection, "_CONNECT_TIMEOUT_S", None)
-    monkeypatch.setattr(connection, "_ALTERNATIVE_S", 1.0)
 
     async def no_quorum(_request):
         return web.json_response(
@@ -49,8 +47,10 @@ async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_pa
         )
 
     clusters = [{"name": name, "region": name, "context": name} for name in ("eu", "us")]
-    client = connection.FleetClient(FleetFile(domain="gtm.test", clusters=clusters))
+    client = connection.FleetClient(
+        FleetFile(domain="gtm.test", clusters=clusters), connect_timeout_s=600, alternative_s=1
+    )
     async with RawTestServer(no_quorum) as us, ApiClient([f"127.0.0.1:{us.port}"], None) as survivor:
         client._connection = connection._ManagerTunnel("us", survivor, AsyncExitStack())
-        with pytest.raises(StoreUnavailable, match="take over"):
+        with variables(PATH=str(tmp_path)), pytest.raises(StoreUnavailable, match="take over"):
             await asyncio.wait_for(client.post("overrides", {}), 90)

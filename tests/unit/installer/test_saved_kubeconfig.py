@@ -2,28 +2,18 @@
 """The saved fleet must work in a shell without KUBECONFIG."""
 
 import os
-from contextlib import chdir, contextmanager
+from contextlib import chdir
 
 import pytest
 import yaml
 
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.saved_fleet import load_saved_fleet, save_fleet
+from tests.support.environment import variables
 
 FLEET = FleetFile(
     domain="gtm.test", clusters=[{"name": name, "region": name, "context": name} for name in ("eu", "us")]
 )
-
-
-@contextmanager
-def variables(**values):
-    original = dict(os.environ)
-    os.environ.update(values)
-    try:
-        yield
-    finally:
-        os.environ.clear()
-        os.environ.update(original)
 
 
 def kubeconfig(name, user=None):

@@ -3,14 +3,11 @@
 
 import json
 import subprocess
-from contextlib import nullcontext
-from unittest.mock import AsyncMock
 
 import pytest
 import yaml
 from msgspec.structs import replace
 
-from gtm.installer.fleet_api import FleetApi
 from gtm.installer.layout import describe_layout, describe_manual_failover, has_two_sites
 from gtm.installer.plan import plan_changes
 from gtm.installer.releases import MANAGER
@@ -22,6 +19,8 @@ from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
+from gtm.recovery.member_state import world_of
+from tests.support.fleet_api import fleet_api
 from tests.support.kubernetes import needs, tool
 from tests.unit.installer.test_plan import ADDRESSES, fleet_of, states_of
 from tests.unit.policy.analysis.test_rules import service
@@ -85,6 +84,15 @@ def test_clients_and_witnesses_learn_of_a_vm_only_after_it_has_joined(has_joined
     assert witnesses == (["vm-gtm-witness"] if has_joined else [])
 
 
+async def test_the_removal_of_a_vm_deletes_only_its_witness():
+    fleet = fleet_of("eu us", tie_breaker=_VM)
+    resources = fleet_resources(fleet, ADDRESSES | machine_addresses(fleet, _JOINED))
+    async with fleet_api(fleet_of("eu us"), yaml.safe_dump_all(resources)) as (api, store):
+        witnesses = set(world_of(await store.list()).witnesses())
+        await api.delete_witnesses("vm")
+        assert witnesses - set(world_of(await store.list()).witnesses()) == {"vm-gtm-witness"}
+
+
 @needs("helm")
 @pytest.mark.parametrize("provider", ["secret", "cert-manager"])
 def test_the_chart_runs_one_witness_without_the_managers_settings(provider):
@@ -105,13 +113,11 @@ def test_the_chart_runs_one_witness_without_the_managers_settings(provider):
 
 async def test_both_apply_commands_name_the_waiting_services_and_the_choices():
     fleet = fleet_of("eu us")
-    client = AsyncMock(**{"get.return_value": list(yaml.safe_load_all(_SERVICES))})
-    api = FleetApi(
-        fleet=fleet, connect=lambda: nullcontext(client), track_drain=None, progress=print, timeout_s=1
-    )
+    async with fleet_api(fleet, _SERVICES) as (api, _):
+        waiting = await api.services_that_need_a_quorum()
     assert has_two_sites(fleet)
     (finding,) = _failover_findings(fleet)
-    for text in (finding, describe_manual_failover(await api.services_that_need_a_quorum())):
+    for text in (finding, describe_manual_failover(waiting)):
         for part in ("fail over shop/db by itself", "tie-breaker", "localChecks", "gtm takeover"):
             assert part in text
 
