@@ -12,6 +12,7 @@ import os
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -122,9 +123,9 @@ class BreakGlassBackend:
         self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 
-    async def wait_for_first_plan(self) -> None:
+    async def wait_for_first_plan(self, timeout_s: float = _INITIAL_READ_TIMEOUT_S) -> None:
         """Wait for the first plan. Raises StoreUnavailable if etcd does not respond in time."""
-        if not await wait_for_event(self._planned, _INITIAL_READ_TIMEOUT_S):
+        if not await wait_for_event(self._planned, timeout_s):
             if self._follower.is_superseded:
                 raise StoreUnavailable(
                     "etcd is unreachable, or a takeover or restore has superseded it; "
@@ -171,12 +172,21 @@ def _fleet_state_dir(identity: IdentityFiles) -> Path:
 class BreakGlassClient(ApiClient):
     """An API client that runs its own in-process API server. `etcd_endpoints` are etcd's, as host:port.
 
-    Set `plaintext` for a local etcd without TLS.
+    Set `plaintext` for a local etcd without TLS. The timeouts limit the initial read from etcd, and the wait
+    for managers and DNS nodes to report a takeover.
     """
 
     scheme = "http"
 
-    def __init__(self, etcd_endpoints: Sequence[str], identity_dir: Path, *, plaintext: bool = False) -> None:
+    def __init__(
+        self,
+        etcd_endpoints: Sequence[str],
+        identity_dir: Path,
+        *,
+        plaintext: bool = False,
+        read_timeout_s: float = _INITIAL_READ_TIMEOUT_S,
+        peer_timeout_s: float | None = None,
+    ) -> None:
         super().__init__(["etcd"], identity_dir)
         files = self._files = IdentityFiles(identity_dir)
         kind, name = files.load().spiffe_id.role() or ("", "")
@@ -192,18 +202,20 @@ class BreakGlassClient(ApiClient):
         tls = TlsFiles(ca=files.bundle_path, certificate=files.svid_path, key=files.key_path)
         self._options = EtcdClientConfig(tuple(etcd_endpoints), tls=None if plaintext else tls)
         self._caller = Caller(name=name, role=Role.ADMIN, auth_method=AuthMethod.BREAK_GLASS)
+        self._read_timeout_s = read_timeout_s
+        self._peer_timeout_s = peer_timeout_s
         self._stack = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
             lineages = KnownLineages(_fleet_state_dir(self._files))
-            peers = PeerLineages(lineages, self._files)
-            store = FencedEtcdStore(self._options, CollectorRegistry(), lineages, peers.ask)
+            ask_peers = partial(PeerLineages(lineages, self._files).ask, timeout_s=self._peer_timeout_s)
+            store = FencedEtcdStore(self._options, CollectorRegistry(), lineages, ask_peers)
             stack.push_async_callback(store.close)
             backend = BreakGlassBackend(store)
             backend_task = asyncio.create_task(backend.run())
             stack.push_async_callback(cancel_and_wait, backend_task)
-            await backend.wait_for_first_plan()
+            await backend.wait_for_first_plan(self._read_timeout_s)
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
             application = api_application(
                 backend, CollectorRegistry(), authenticator=FixedCallerAuthenticator(self._caller)

@@ -43,10 +43,10 @@ class PeerLineages:
     async def handle(self, _request: web.Request) -> web.Response:
         return web.Response(body=msgspec.json.encode(self._lineages.latest), content_type="application/json")
 
-    async def ask(self, addresses: Iterable[str]) -> None:
+    async def ask(self, addresses: Iterable[str], timeout_s: float | None = None) -> None:
         """Ask these peers and the declared peers once."""
         self._addresses_at_start = set(addresses)
-        async with self._session(_START_TIMEOUT_S) as session:
+        async with self._session(timeout_s or _START_TIMEOUT_S) as session:
             await self._ask_some(session, self._addresses_at_start | self._declared(), _PEERS_AT_START)
 
     async def run(self, survey_members: Callable[[], Awaitable[None]], *, peers_per_round: int) -> None:

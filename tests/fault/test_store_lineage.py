@@ -5,6 +5,7 @@ import asyncio
 import os
 import secrets
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -27,11 +28,6 @@ from gtm.witness.registry import WitnessView
 from tests.integration.manager.stage import agent, running, stage_in
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.waiting import until
-
-
-@pytest.fixture(autouse=True)
-def frequent_inquiries(monkeypatch):
-    monkeypatch.setattr(peer_lineages, "_INTERVAL_S", 0.5)
 
 
 @asynccontextmanager
@@ -121,9 +117,8 @@ async def test_a_manager_leaves_a_superseded_store_and_never_returns(tmp_path):
             assert not (await store.list("written")).entries
 
 
-async def test_managers_agents_and_break_glass_hear_of_a_takeover_from_a_manager(tmp_path, monkeypatch):
-    monkeypatch.setattr(peer_lineages, "_START_TIMEOUT_S", 60)
-    monkeypatch.setattr(break_glass, "_INITIAL_READ_TIMEOUT_S", 2)
+async def test_managers_agents_and_break_glass_hear_of_a_takeover_from_a_manager(tmp_path):
+    connect = partial(break_glass.BreakGlassClient, plaintext=True, peer_timeout_s=60)
     async with fleet(tmp_path, 2) as stage:
         old, new = stage.etcd.members
         await split(stage.etcd)
@@ -135,7 +130,7 @@ async def test_managers_agents_and_break_glass_hear_of_a_takeover_from_a_manager
             assert (await eu.first()).position.epoch == 7
             async with running(live) as live_app:
                 await until(lambda: live_app.connected)
-                await peer_lineages.PeerLineages(lineages, stage.pki.agent("eu")).ask([live.api])
+                await peer_lineages.PeerLineages(lineages, stage.pki.agent("eu")).ask([live.api], 60)
                 await until(lambda: eu.taken[-1].position.epoch == 2)
                 assert stale_app.connected
 
@@ -145,9 +140,8 @@ async def test_managers_agents_and_break_glass_hear_of_a_takeover_from_a_manager
 
                 operator = stage.pki.operator().directory
                 with pytest.raises(StoreUnavailable):
-                    await break_glass.BreakGlassClient([old.endpoint], operator, plaintext=True).__aenter__()
-        monkeypatch.setattr(break_glass, "_INITIAL_READ_TIMEOUT_S", 90)
-        async with break_glass.BreakGlassClient(stage.etcd.endpoints, operator, plaintext=True) as client:
+                    await connect([old.endpoint], operator, read_timeout_s=2).__aenter__()
+        async with connect(stage.etcd.endpoints, operator, read_timeout_s=90) as client:
             assert Position.parse((await client.get("status"))["position"]).epoch == 2
 
 

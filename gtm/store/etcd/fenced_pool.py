@@ -9,9 +9,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Protocol
 
 from etcd3 import etcdrpc
+from google.protobuf.message import Message
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
@@ -26,6 +27,10 @@ from gtm.waiting import cancel_and_wait
 
 _Connection = tuple[str, int]
 """A channel's purpose and its endpoint's index."""
+
+
+class _Response(Protocol):
+    header: etcdrpc.ResponseHeader
 
 
 @dataclass(slots=True, kw_only=True)
@@ -53,7 +58,7 @@ class FencedChannelPool(EtcdChannelPool):
         self._epoch_key = f"{options.prefix.removesuffix('/')}/{keys.EPOCH}".encode()
         self._states: dict[_Connection, _MemberState] = {}
         self._probes: dict[_Connection, asyncio.Task[_MemberState | _AttemptFailed]] = {}
-        self._first_inquiries: list[asyncio.Task[Any]] = []
+        self._first_inquiries: list[asyncio.Task[object]] = []
         self._member_tokens: dict[int, str] = {}
         self.lineage = Lineage()
         """The lineage of the member that responded last."""
@@ -76,7 +81,7 @@ class FencedChannelPool(EtcdChannelPool):
         except _AttemptFailed as error:
             raise StoreUnavailable(f"{error}{etcd_error_advice(str(error))}") from error
 
-    async def read_from_member(self, index: int, request: etcdrpc.RangeRequest) -> Any:
+    async def read_from_member(self, index: int, request: etcdrpc.RangeRequest) -> etcdrpc.RangeResponse:
         """Read a member's own copy, which needs no quorum. Raises StoreUnavailable."""
         request.serializable = True
         try:
@@ -92,7 +97,7 @@ class FencedChannelPool(EtcdChannelPool):
         await super().close()
         await cancel_and_wait(*self._first_inquiries, *self._probes.values())
 
-    async def _attempt(self, rpc_name: str, request_message: object, timeout_s: float) -> Any:
+    async def _attempt(self, rpc_name: str, request_message: object, timeout_s: float) -> _Response:
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout_s
         index = -1
@@ -102,7 +107,7 @@ class FencedChannelPool(EtcdChannelPool):
         if clock() >= deadline:
             raise self._failure(index, "no response in time")
         try:
-            response = await super()._attempt(rpc_name, request_message, deadline - clock())
+            response: _Response = await super()._attempt(rpc_name, request_message, deadline - clock())
         except _AttemptFailed:
             self._states.pop(("requests", index), None)
             raise
@@ -217,7 +222,9 @@ class FencedChannelPool(EtcdChannelPool):
         ]
         return min(urls, default=self.options.endpoints[connection[1]])
 
-    async def _call_without_leader(self, connection: _Connection, rpc_name: str, request: object) -> Any:
+    async def _call_without_leader(
+        self, connection: _Connection, rpc_name: str, request: Message
+    ) -> etcdrpc.RangeResponse | etcdrpc.MemberListResponse:
         """Call one member, with its own auth token because it may belong to another store."""
         _, index = connection
         try:

@@ -2,7 +2,7 @@
 """The lease in a zone at BIND and Knot."""
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 
 import dns.query
@@ -43,8 +43,8 @@ def serving(kind, directory, config_edits=()):
     secret.touch(0o600)
     secret.write_text(SECRET)
 
-    def manager(name, **state):
-        target = publication(primary.address, secret)
+    def manager(name, address=primary.address, **state):
+        target = publication(address, secret)
         writer = FleetWriter(
             name=name,
             process_nonce=name,
@@ -122,18 +122,36 @@ async def test_a_policy_that_forbids_the_lease_still_publishes_with_a_quorum(kin
         assert await primary.texts("web") == US
 
 
-async def test_a_cancellation_that_arrives_with_a_response_stops_the_publication(kind, tmp_path, monkeypatch):
-    read = asyncio.StreamReader.read
+async def cancel_after_response(primary, manager, loop_iterations):
+    """Publish through a relay that cancels the publication just after the first response."""
 
-    async def read_and_cancel(reader, size):
-        data = await read(reader, size)
-        monkeypatch.setattr(asyncio.StreamReader, "read", read)
-        task.cancel()
-        return data
+    def cancel_after(iterations):
+        if iterations:
+            asyncio.get_running_loop().call_soon(cancel_after, iterations - 1)
+        else:
+            task.cancel()
 
-    with serving(kind, tmp_path) as (primary, manager):
-        monkeypatch.setattr(asyncio.StreamReader, "read", read_and_cancel)
-        task = asyncio.create_task(put(manager("eu"), TO_EU))
+    async def read_message(reader):
+        length = await reader.readexactly(2)
+        return length + await reader.readexactly(int.from_bytes(length))
+
+    async def relay(reader, writer):
+        server.close()  # A publication that misses its cancellation fails at its next request.
+        primary_reader, primary_writer = await asyncio.open_connection("127.0.0.1", primary.port)
+        with closing(writer), closing(primary_writer):
+            primary_writer.write(await read_message(reader))
+            writer.write(await read_message(primary_reader))
+            cancel_after(loop_iterations)
+
+    async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        task = asyncio.create_task(put(manager("eu", address), TO_EU))
         await asyncio.wait([task])
-        assert task.cancelled()
+    return task
+
+
+async def test_a_cancellation_that_arrives_with_a_response_stops_the_publication(kind, tmp_path):
+    with serving(kind, tmp_path) as (primary, manager):
+        for loop_iterations in range(6):  # The read completes in one of these iterations.
+            assert (await cancel_after_response(primary, manager, loop_iterations)).cancelled()
         assert await primary.texts("web") == ["NXDOMAIN"]

@@ -1,16 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm takeover` and `gtm rejoin` where gtm manages no etcd member."""
 
-import tempfile
-
 import pytest
-from typer.testing import CliRunner
 
-from gtm.cli.app import app
-from gtm.cli.commands.recovery import rejoin, takeover
 from gtm.recovery import systemd
+from tests.support.command import Command
 
 
+@pytest.mark.skipif(systemd.SETTINGS.parent.exists(), reason="gtm is installed on this machine")
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "text"),
     [
@@ -22,11 +19,7 @@ from gtm.recovery import systemd
         (["takeover", "us", "--endpoint", "127.0.0.1:1", "--identity", "missing"], 2, "etcd's root identity"),
     ],
 )
-def test_the_command_prints_the_steps_or_names_the_mistake(tmp_path, monkeypatch, arguments, exit_code, text):
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    monkeypatch.setattr(systemd, "SETTINGS", tmp_path / "etcd.env")
-    for module in (takeover, rejoin):  # Logging would keep the runner's stream after it has closed.
-        monkeypatch.setattr(module, "configure_logging", lambda _level: None)
-    result = CliRunner().invoke(app, arguments, env={"XDG_STATE_HOME": str(tmp_path), "GTM_IDENTITY": None})
-    assert result.exit_code == exit_code, result.output
-    assert text in result.output
+async def test_the_command_prints_the_steps_or_names_the_mistake(tmp_path, arguments, exit_code, text):
+    result = await Command(tmp_path)(*arguments)
+    assert result.code == exit_code, result
+    assert text in result.out + result.err
