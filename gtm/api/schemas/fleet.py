@@ -168,6 +168,8 @@ class ServiceRow(Struct):
     """The reason for this split."""
     ttl_s: int
     """The DNS TTL, in seconds."""
+    unresolved: tuple[ClusterName, ...] = ()
+    """Clusters with unresolved host names, whose last known addresses DNS may still return."""
 
 
 class Part(Struct):

@@ -170,6 +170,7 @@ def service_views(
     for name, service in sorted(plan.services.items()):
         if search_text not in " ".join((name, *service.hosts)).lower():
             continue
+        unresolved = sorted(cluster for cluster, planned in service.clusters.items() if planned.resolution)
         rows += [
             {
                 "service": name,
@@ -179,6 +180,7 @@ def service_views(
                 "fallbacks": [fallback.cluster for fallback in route.fallbacks],
                 "because": _route_reason(route),
                 "ttl_s": service.ttl_s,
+                "unresolved": unresolved if unresolved and service.resolution_of(route) else [],
             }
             for route in service.routes
             if source_kind in (None, route.source.kind)

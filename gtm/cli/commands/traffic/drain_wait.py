@@ -106,6 +106,7 @@ class ClusterDrainTracker:
         self._last_message = ""
         self._unknown_gateways: list[_Row] = []
         self._was_busy: dict[str, bool] = {}
+        self._unresolved_services: list[str] = []
 
     async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
@@ -113,13 +114,22 @@ class ClusterDrainTracker:
         rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
         rows_with_share = [row for row in rows if row["targets"].get(self._cluster)]
         ttls = [row["ttl_s"] for row in rows_with_share if row["source"].startswith(_CLIENT_SOURCE_PREFIX)]
+        unresolved = [row for row in rows if self._cluster in row.get("unresolved", ())]
+        self._unresolved_services = [row["service"] for row in unresolved]
+        ttls += [row["ttl_s"] for row in unresolved]
         self._note_answers(polled_at, max(ttls, default=0.0))
         return max((row["targets"][self._cluster] for row in rows_with_share), default=0)
 
     async def wait_until_drained(self) -> None:
         """Wait until the cluster has no share, DNS answers have expired, and the gateways are idle."""
-        while share := await self.poll():
-            self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
+        while (share := await self.poll()) or self._unresolved_services:
+            if share:
+                self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
+            else:
+                self._print_progress(
+                    f"DNS may still return the last known addresses of {self._cluster}, because the targets "
+                    f"of {self._unresolved_services[0]} are unresolved"
+                )
             await asyncio.sleep(_POLL_S)
         sampled_at = self._clock() + _FIRST_SAMPLE_S
         await self._wait_until_answers_expire()

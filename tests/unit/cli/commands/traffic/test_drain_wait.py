@@ -7,7 +7,11 @@ import pytest
 
 from gtm.cli.commands.traffic import drain_wait
 from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
+from gtm.control.views.fleet import service_views
 from gtm.model.errors import GtmError
+from gtm.model.vote import AddressVote, TargetVotes
+from gtm.routing.compute import compute_plan
+from tests.support.targets import fleet, service, voted
 from tests.support.virtual_time import run_in_virtual_time
 
 
@@ -108,3 +112,30 @@ def test_an_older_gateway_gets_a_warning_instead_of_gone(waited_s, capfd):
     out, err = capfd.readouterr()
     assert "gone" not in out
     assert "remaining traffic is not reported" in err
+
+
+class UnresolvedTargetsApi:
+    """No host name resolves for 100 s. Then us resolves, and takes over."""
+
+    def __init__(self):
+        targets = [{"cluster": site, "address": f"{site}.test"} for site in ("eu", "us")]
+        world = fleet(service({"strategy": "failover", "order": ["eu", "us"]}, targets=targets), sites="a")
+        before = TargetVotes(targets={}, errors=("eu.test", "us.test"))
+        after = TargetVotes(targets={"us.test": {"192.0.2.2": AddressVote(True)}}, errors=("eu.test",))
+        self.rows = [service_views(compute_plan(voted(world, votes, "a"))[0]) for votes in (before, after)]
+
+    async def get(self, path):
+        return self.rows[now() > 100] if path == "services" else []
+
+
+def test_the_wait_lasts_while_dns_keeps_the_last_known_addresses():
+    api = UnresolvedTargetsApi()
+
+    async def wait(cluster, service_filter=""):
+        tracker = drain_wait.ClusterDrainTracker(api, cluster, service_filter, quiet=True, clock=now)
+        await asyncio.wait_for(tracker.wait_until_drained(), 1000)
+        return now()
+
+    assert run_in_virtual_time(wait("eu")) > 99 + api.rows[0][0]["ttl_s"]
+    assert run_in_virtual_time(wait("ap")) < 100
+    assert run_in_virtual_time(wait("eu", "shop/other")) < 100
