@@ -6,7 +6,6 @@ Its source also runs in the images of older releases, so it imports nothing newe
 """
 
 import fcntl
-import os
 import struct
 import sys
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from gtm.files.atomic import sync_to_disk
 from gtm.model.errors import GtmError
 
 # Record types and field numbers of etcd's walpb and raftpb, which are the same from 3.4 to 3.6.
@@ -78,7 +78,7 @@ def commit_log(data_dir: Path) -> None:
         last_file.seek(end.offset)
         last_file.write(_state_frame(state, end.crc).ljust(torn_bytes, b"\0"))
         last_file.flush()
-        os.fsync(last_file.fileno())
+        sync_to_disk(files[-1])
 
 
 @dataclass(slots=True)

@@ -31,8 +31,8 @@ def render_update(origin: bytes, changes: Iterable[NameChange], message_id: int)
     """Build one atomic UPDATE message for these changes."""
     message = dns.update.UpdateMessage(_name(origin), id=message_id)
     for change in changes:
-        _add_prerequisites(message, change)
         _add_records(message, change)
+        _add_prerequisites(message, change)
     return message
 
 
