@@ -5,6 +5,7 @@ import asyncio
 
 import aiohttp
 import dns.asyncquery
+import dns.edns
 import dns.exception
 import dns.message
 
@@ -15,12 +16,14 @@ FAILED = "no response"
 _TIMEOUT_S = 3.0
 
 
-async def resolve(node, name, source=None):
+async def resolve(node, name, client_address=None):
     """Return a DNS node's addresses for a name, or nothing if it does not respond."""
     host, port = node.dns_address.split(":")
-    query = dns.message.make_query(name, "A")
+    # A partition would drop a response to a site's own subnet, so the client is named in the query.
+    options = [dns.edns.ECSOption(client_address, 24)] if client_address else []
+    query = dns.message.make_query(name, "A", use_edns=0, options=options)
     try:
-        response = await dns.asyncquery.udp(query, host, _TIMEOUT_S, int(port), source=source)
+        response = await dns.asyncquery.udp(query, host, _TIMEOUT_S, int(port))
     except (dns.exception.Timeout, OSError):
         return []
     return [record.to_text() for records in response.answer for record in records]
