@@ -175,7 +175,12 @@ class Lab:
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
         await self._wait_until_ready("etcd", lambda: enable_etcd_auth(self.paths, self.topology))
-        self._on_progress("starting the managers, DNS nodes, agents and Envoys")
+        clusters = self.topology.clusters
+        self._on_progress(
+            f"starting 2 managers, 2 DNS nodes, {len(clusters)} agents, "
+            f"{sum(len(cluster.gateways) for cluster in clusters)} Envoys, "
+            f"{sum(len(cluster.backends) for cluster in clusters)} backends"
+        )
         for node in self.topology.nodes:
             await self.start_manager(node.name)
         await self._apply_documents()
