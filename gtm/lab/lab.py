@@ -175,12 +175,7 @@ class Lab:
             for backend in cluster.backends:
                 await self.start_backend(cluster, backend)
         await self._wait_until_ready("etcd", lambda: enable_etcd_auth(self.paths, self.topology))
-        clusters = self.topology.clusters
-        self._on_progress(
-            f"starting 2 managers, 2 DNS nodes, {len(clusters)} agents, "
-            f"{sum(len(cluster.gateways) for cluster in clusters)} Envoys, "
-            f"{sum(len(cluster.backends) for cluster in clusters)} backends"
-        )
+        self._on_progress(f"starting {self.topology.describe_processes()}")
         for node in self.topology.nodes:
             await self.start_manager(node.name)
         await self._apply_documents()

@@ -145,6 +145,14 @@ class Topology:
     def subnet_by_site(self) -> dict[str, str]:
         return {member.site: f"{member.address.rpartition('.')[0]}.0/24" for member in self.etcd_members}
 
+    def describe_processes(self) -> str:
+        gateway_count = sum(len(cluster.gateways) for cluster in self.clusters)
+        backend_count = sum(len(cluster.backends) for cluster in self.clusters)
+        return (
+            f"{len(self.managers)} managers, {len(self.dns_nodes)} DNS nodes, {len(self.clusters)} agents, "
+            f"{gateway_count} Envoys, {backend_count} backends"
+        )
+
     def cluster(self, name: str) -> ClusterLayout:
         """By name; raises KeyError."""
         return {cluster.name: cluster for cluster in self.clusters}[name]
