@@ -27,6 +27,7 @@ from gtm.model.ids import (
 from gtm.model.impairment import Impairment
 from gtm.model.reason import Because, Reason
 from gtm.model.report import Gateway
+from gtm.model.single_active import ActiveCluster
 
 AddressOrCname = str
 """An IP address or a CNAME target that DNS may return."""
@@ -182,6 +183,8 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     impaired: dict[ClusterName, Impairment] | msgspec.UnsetType = msgspec.UNSET
     """The clusters that are impaired by a gray failure or are recovering from one. Absent if there are none.
     """
+    active: ActiveCluster | msgspec.UnsetType = msgspec.UNSET
+    """Set for every service with `routing.singleActive`."""
 
     def digest(self) -> str:
         """Return a hash of the service's plan. It is equal on all replicas with the same state.

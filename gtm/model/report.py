@@ -17,6 +17,7 @@ from gtm.model.ids import (
 )
 from gtm.model.locality import Coordinates, Locality
 from gtm.model.multicluster_service import Export
+from gtm.model.single_active import GateReport
 
 MAX_REQUEST_RATE = 1e9
 """Reported rates are capped at this many requests per second."""
@@ -140,6 +141,8 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     """The service's hosts in this cluster, if a Kubernetes Ingress or route exposes it."""
     doubt: Sentence | msgspec.UnsetType = msgspec.UNSET
     """Why the health check is currently inconclusive. Its last result stays in effect."""
+    gate: GateReport | msgspec.UnsetType = msgspec.UNSET
+    """Whether the cluster is open, if the service has `routing.singleActive`."""
 
     @property
     def hosts(self) -> tuple[str, ...]:

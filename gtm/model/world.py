@@ -48,6 +48,7 @@ from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import Signal, SignalReport
+from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import TargetVotes, Vantage, WitnessHeartbeat
 
 DocumentType = TypeVar(
@@ -131,6 +132,8 @@ class World:
     cluster_ledgers: Map[WitnessName, ClusterLedger] = field(default_factory=Map)
     service_ledgers: Map[ServiceKey, ServiceLedger] = field(default_factory=Map)
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
+    active: Map[ServiceKey, ActiveRecord] = field(default_factory=Map)
+    """The active cluster of each single-active service."""
     trust: Map[TrustDomainName, StoredBundleJson] = field(default_factory=Map)
     """Trust bundles by trust domain."""
     revisions: Map[StoreKey, StoreRevision] = field(default_factory=Map)

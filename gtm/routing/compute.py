@@ -31,7 +31,7 @@ from gtm.routing.optimizer.shared_limits import solve_under_ceilings
 from gtm.routing.service_planner import build_service_problem, plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 
-_PER_SERVICE_FIELDS = ("services", "service_ledgers", "rollouts", "target_votes", "signals")
+_PER_SERVICE_FIELDS = ("services", "service_ledgers", "rollouts", "active", "target_votes", "signals")
 """The fields of `World` that are keyed by service and affect its plan."""
 _cached_digest = attrgetter("_digest")
 
@@ -365,6 +365,7 @@ def _outdated_services(
             or world.services.get(key) is not old_world.services.get(key)
             or world.service_ledgers.get(key) is not old_world.service_ledgers.get(key)
             or world.rollouts.get(key) is not old_world.rollouts.get(key)
+            or world.active.get(key) is not old_world.active.get(key)
             or (has_new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
             or (has_new_voters and key in world.target_votes)
             or _is_due(planned, old_world, world)

@@ -26,6 +26,7 @@ from gtm.model.override import ClearedOverrides, Override
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import LATENCY_BOUNDS_MS, Signal, SignalReport, signal_shard
+from gtm.model.single_active import ActiveRecord
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.vote import UNRESOLVED, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.store.protocol import Entry
@@ -78,6 +79,7 @@ StoreRecord = (
     | ClusterLedger
     | ServiceLedger
     | RolloutRecord
+    | ActiveRecord
     | Epoch
     | DeletionApproval
     | LeaderRecord
@@ -104,6 +106,7 @@ class StoreKeyKind(StrEnum):
     CLUSTER_LEDGER = "cluster-ledger"
     SERVICE_LEDGER = "service-ledger"
     ROLLOUT = "rollout"
+    ACTIVE = "active"
     TRUST = "trust"
     CLOCK = "clock"
     EPOCH = "epoch"
@@ -138,6 +141,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("ledger/*", StoreKeyKind.CLUSTER_LEDGER, ClusterLedger),
     ("ledger/*/*", StoreKeyKind.SERVICE_LEDGER, ServiceLedger),
     ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
+    ("active/*/*", StoreKeyKind.ACTIVE, ActiveRecord),
     ("trust/*", StoreKeyKind.TRUST, None),
     ("clock", StoreKeyKind.CLOCK, float),
     ("epoch", StoreKeyKind.EPOCH, Epoch),

@@ -112,6 +112,10 @@ def rollout(service: ServiceKey) -> str:
     return f"rollouts/{service.namespace}/{service.name}"
 
 
+def active(service: ServiceKey) -> str:
+    return f"active/{service.namespace}/{service.name}"
+
+
 def trust(trust_domain: str) -> str:
     return f"trust/{trust_domain}"
 

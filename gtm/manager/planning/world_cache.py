@@ -209,6 +209,7 @@ _CONTENT_FIELDS = (
     "cluster_ledgers",
     "service_ledgers",
     "rollouts",
+    "active",
     "trust",
     "rejected",
     "held",

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The records of services with `routing.singleActive` (ADR 0046)."""
+
+from enum import StrEnum
+
+import msgspec
+
+from gtm.model.ids import ClusterName, GatewayName
+
+
+class SwitchoverStage(StrEnum):
+    """How far a switchover has come. Every cluster is closed in every stage."""
+
+    CLOSING = "closing"
+    CLOSED = "closed"
+    COMMAND_STARTED = "command-started"
+    COMMAND_FAILED = "command-failed"
+    AWAITING_HEALTH = "awaiting-health"
+
+
+class Switchover(msgspec.Struct, frozen=True, kw_only=True):
+    """An unfinished move of the active cluster."""
+
+    target: ClusterName
+    stage: SwitchoverStage
+    owner: str = ""
+    reason: str = ""
+    grace_s: float = 0.0
+    """How long requests in flight may continue before gateways close their connections."""
+    fenced: tuple[ClusterName, ...] = ()
+    """The clusters whose databases take no writes, as the operator stated."""
+
+
+class ActiveRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """`active/<ns>/<svc>`. One transaction writes the same record for all services of a group."""
+
+    cluster: ClusterName
+    """The active cluster, or the previous one during a switchover. Empty if there was none."""
+    change_id: str
+    """A unique ID, which changes whenever a cluster must open or close."""
+    lineage_id: str = ""
+    """The store's lineage at that change. A record from before a takeover or restore opens no cluster."""
+    switchover: Switchover | None = None
+
+
+class ActiveCluster(msgspec.Struct, frozen=True, kw_only=True):
+    """The plan's decision for a single-active service."""
+
+    cluster: ClusterName = ""
+    """The only cluster that may deliver to its endpoints. Empty if all clusters are closed."""
+    change_id: str = ""
+    is_confirmed: bool = True
+    """False if the record may be old. The cluster then stays open if it is open, but does not open."""
+    grace_s: float = 0.0
+
+
+class GateReport(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether a cluster's gateways deliver a single-active service's traffic to its endpoints."""
+
+    change_id: str = ""
+    """The change that the agent enforces."""
+    is_open: bool = False
+    unconfirmed: tuple[GatewayName, ...] = ()
+    """The gateways that have not yet opened, or have not yet shown that no request or connection is left."""
+    reason: str = ""
+    """Why the cluster is closed although the record names it."""
