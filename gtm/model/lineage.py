@@ -46,6 +46,15 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def takeover_id(self) -> str:
         return self.takeover.id if self.takeover else ""
 
+    def has_all_writes_of(self, lineage_id: str) -> bool:
+        """Return whether no takeover or restore has happened since the store had this lineage ID."""
+        return lineage_id == self.id or bool(self.continues and lineage_id == self.continues)
+
+    @property
+    def origin_id(self) -> str:
+        """The ID to record for `has_all_writes_of`. It stays the same when only the epoch is raised."""
+        return self.continues or self.id
+
     def supersedes(self, other: "Lineage") -> bool:
         """Return whether this history replaces `other`.
 

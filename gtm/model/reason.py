@@ -55,6 +55,11 @@ class Reason(StrEnum):
     UNRESOLVED = "unresolved"
     IMPAIRED = "impaired"
     COMPARING = "comparing"
+    ACTIVE = "active"
+    ACTIVE_UNCONFIRMED = "active-unconfirmed"
+    PASSIVE = "passive"
+    NO_ACTIVE_CLUSTER = "no-active-cluster"
+    SWITCHOVER = "switchover"
 
 
 SENTENCES: dict[Reason, str] = {
@@ -103,6 +108,11 @@ SENTENCES: dict[Reason, str] = {
     Reason.IMPAIRED: "{cluster} is impaired by {symptom} and keeps {percent} % of its share",
     Reason.COMPARING: "{cluster} may be impaired; it keeps {percent} % so that idle clusters can be compared",
     Reason.GROUPED: "{cluster} is out of rotation for {service}, which is in the same group",
+    Reason.ACTIVE: "{cluster} is the active cluster",
+    Reason.ACTIVE_UNCONFIRMED: "{cluster} was active before a takeover or restore, and needs confirmation",
+    Reason.PASSIVE: "{cluster} is passive, because {active} is the active cluster",
+    Reason.NO_ACTIVE_CLUSTER: "no cluster is active, so the service is closed",
+    Reason.SWITCHOVER: "the service is closed during a switchover to {target} (stage: {stage})",
 }
 
 

@@ -49,6 +49,8 @@ class ActiveCluster(msgspec.Struct, frozen=True, kw_only=True):
     cluster: ClusterName = ""
     """The only cluster that may deliver to its endpoints. Empty if all clusters are closed."""
     change_id: str = ""
+    previous: ClusterName = ""
+    """During a switchover, the cluster that was active. DNS keeps answering with its addresses."""
     is_confirmed: bool = True
     """False if the record may be old. The cluster then stays open if it is open, but does not open."""
     grace_s: float = 0.0

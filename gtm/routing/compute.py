@@ -330,6 +330,7 @@ def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:
         not after.world.clock >= before.world.clock
         or before.cluster_views.keys() != after.cluster_views.keys()
         or (before.costs is not after.costs and before.costs.row_by_source != after.costs.row_by_source)
+        or before.world.lineage != after.world.lineage
         or before.ceilings.keys() != after.ceilings.keys()
     )
 

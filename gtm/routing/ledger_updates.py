@@ -79,6 +79,8 @@ def service_write(
     `shares_to_record` holds the settled shares to record. UNSET clears them, and None leaves them unchanged.
     `impairment_by_cluster` holds the gray failures to record, and None leaves those unchanged.
     """
+    if service.spec.routing.single_active:
+        return _single_active_write(world, service)
     old_ledger = service.ledger
     ledger_builder = _LedgerBuilder(
         service,
@@ -131,9 +133,19 @@ def service_write(
     return LedgerWrite(
         key=keys.service_ledger(service.key),
         record=record,
-        compares=_expected_revisions(world, ledger_builder),
+        compares=_expected_revisions(world, service.key, ledger_builder.changed_clusters),
         reason="; ".join(ledger_builder.change_reasons),
     )
+
+
+def _single_active_write(world: World, service: ServiceInputs) -> LedgerWrite | None:
+    """Record only the failed addresses, because such a service has no ramp, failback or shift."""
+    record = ServiceLedger(failed=_failed_addresses(service) or msgspec.UNSET)
+    if record == service.ledger:
+        return None
+    reason = f"addresses that fail their health check: {len(record.failed or ())}"
+    compares = _expected_revisions(world, service.key, set())
+    return LedgerWrite(key=keys.service_ledger(service.key), record=record, compares=compares, reason=reason)
 
 
 def orphan_writes(world: World, existing_services: Iterable[ServiceKey]) -> tuple[LedgerWrite, ...]:
@@ -474,12 +486,11 @@ def _others_in_rotation(
     )
 
 
-def _expected_revisions(world: World, ledger_builder: _LedgerBuilder) -> tuple[tuple[str, int], ...]:
+def _expected_revisions(world: World, key: ServiceKey, clusters: set[str]) -> tuple[tuple[str, int], ...]:
     """Return the revisions to compare: this ledger, the votes, and each changed cluster's records."""
-    key = ledger_builder.service.key
     compared_keys = [keys.service_ledger(key)]
     voters = sorted(world.target_votes.get(key, ()))[:MAX_VOTES_PER_WRITE]
     compared_keys += [keys.target_votes(witness, key) for witness in voters]
-    for name in sorted(ledger_builder.changed_clusters):
+    for name in sorted(clusters):
         compared_keys += [keys.service_report(name, key), keys.cluster_ledger(name)]
     return tuple((store_key, world.revisions.get(store_key, 0)) for store_key in compared_keys)

@@ -44,6 +44,7 @@ from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, deman
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
 from gtm.routing.shares.strategies import SOURCE_DEPENDENT, STRATEGIES, can_use_nearest_route, route_source
 from gtm.routing.shares.waterfall import RouteInputs, all_fully_eligible, is_fully_in_or_out, nearest_route
+from gtm.routing.single_active.planner import plan_single_active
 from gtm.routing.ttl import next_change_at, ttl_s
 
 
@@ -72,6 +73,19 @@ def plan_service(
     With `plan_to_prune`, a plan over the same clusters, only remove the clusters that have left. This is much
     faster, but the plan is partial. `constrained_flows` holds the service's flows when shared ceilings bind.
     """
+    if service.spec.routing.single_active:
+        plan = plan_single_active(service, fleet.traffic_sources)
+        return ServicePlanResult(plan=plan, shares_to_record=None, is_complete=True, usage_by_ceiling={})
+    return _plan_load_balanced(service, candidates, fleet, plan_to_prune, constrained_flows)
+
+
+def _plan_load_balanced(
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    fleet: FleetInputs,
+    plan_to_prune: ServicePlan | None,
+    constrained_flows: FlowsUnderCeilings | None,
+) -> ServicePlanResult:
     spec = service.spec
     all_down = spec.routing.all_down
     fallback_cname = all_down.cname if isinstance(all_down, AllDownFallback) else None

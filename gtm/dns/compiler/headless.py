@@ -42,6 +42,8 @@ def with_ready_endpoints(services: Mapping[str, ServiceDns], plan: RoutingPlan) 
 
 def _is_in_rotation(cluster: str, plan: RoutingPlan, service_plan: ServicePlan) -> bool:
     """Return whether a cluster is in rotation. Clients reach endpoints directly, so gateways are ignored."""
+    if service_plan.active and cluster != (service_plan.active.cluster or service_plan.active.previous):
+        return False
     verdict = plan.clusters.get(cluster)
     if verdict is None or not verdict.active or verdict.liveness is Liveness.LOST:
         return False

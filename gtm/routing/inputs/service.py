@@ -23,6 +23,7 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.model.rollout import RolloutRecord
+from gtm.model.single_active import ActiveRecord
 from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.world import World
 
@@ -70,6 +71,9 @@ class ServiceInputs:
     destinations_by_cluster: Mapping[str, ClusterDestinations] = field(default_factory=dict)
     """The clusters that have targets, or external gateways to which the service's health check applies."""
     latest_rollout: RolloutRecord | None = None
+    active_record: ActiveRecord | None = None
+    is_active_record_current: bool = True
+    """False if the record is from before a takeover or restore."""
 
     def targets_of(
         self, cluster_name: str, access: AccessPath = AccessPath.PUBLIC
@@ -177,6 +181,7 @@ def service_inputs_of(
         }
         if addresses := list(filter(is_address_or_host_name, overrides)):
             clusters_and_addresses += sorted(drainable_addresses(destinations).intersection(addresses))
+    active = world.active.get(key)
     return ServiceInputs(
         key=key,
         spec=resource.spec,
@@ -188,6 +193,8 @@ def service_inputs_of(
         counts_by_cluster=counts,
         destinations_by_cluster=destinations,
         latest_rollout=world.rollouts.get(key),
+        active_record=active,
+        is_active_record_current=active is None or world.lineage.has_all_writes_of(active.lineage_id),
         active_overrides={
             name: resolve_overrides(overrides[name], service_name, world.clock)
             if name in overrides

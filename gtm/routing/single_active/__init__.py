@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Plans services with `routing.singleActive`, and decides which cluster their records name (ADR 0046)."""

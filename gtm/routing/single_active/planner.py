@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Plans a single-active service. Every route has at most one target, the same one, and no fallback.
+
+Only the stored record selects that target. Health and overrides can remove it, but never replace it.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from gtm.health.rotation_status import AccessPath
+from gtm.model.ids import Side
+from gtm.model.plan import Exclusion, Route, ServicePlan, Source, SourceKind, Target
+from gtm.model.reason import Because, Reason
+from gtm.model.single_active import ActiveCluster
+from gtm.routing.eligibility import build_candidate
+from gtm.routing.inputs.distance import TrafficSource
+from gtm.routing.inputs.service import ServiceInputs, reported_hosts
+from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts
+from gtm.routing.ttl import next_change_at
+
+_OPERATOR_EXCLUSIONS = (Reason.FORCED_DOWN, Reason.FORBIDDEN, Reason.NOT_ACTIVE)
+
+
+def plan_single_active(service: ServiceInputs, traffic_sources: Sequence[TrafficSource]) -> ServicePlan:
+    spec = service.spec
+    active = _active_cluster(service)
+    route_by_access = {access: _route(service, access) for access in AccessPath}
+    routes = tuple(
+        replace(route_by_access[_access(entry.source, active.cluster)], source=entry.source)
+        for entry in traffic_sources
+    )
+    clusters = {
+        name: service_cluster(service, name)
+        for name in service.cluster_names
+        if service.counts_by_cluster[name].is_service_exported
+    }
+    is_steady = active.is_confirmed and route_by_access[AccessPath.PUBLIC].outcome is None
+    return ServicePlan(
+        hosts=spec.hosts or reported_hosts(service.report_by_cluster),
+        routes=client_routes(routes)
+        if spec.targets and not (spec.ports and service.report_by_cluster)
+        else routes,
+        clusters=clusters | unreachable_last_resorts(service, clusters, routes),
+        ttl_s=round(spec.dns.ttl.max if is_steady else spec.dns.ttl.min),
+        max_answers=spec.dns.max_answers,
+        next_change_at=next_change_at(service, {}),
+        active=active,
+    )
+
+
+def _active_cluster(service: ServiceInputs) -> ActiveCluster:
+    record = service.active_record
+    if record is None:
+        return ActiveCluster()
+    return ActiveCluster(
+        cluster="" if record.switchover else record.cluster,
+        change_id=record.change_id,
+        previous=record.cluster if record.switchover else "",
+        is_confirmed=service.is_active_record_current,
+        grace_s=record.switchover.grace_s if record.switchover else 0.0,
+    )
+
+
+def _access(source: Source, active_cluster: str) -> AccessPath:
+    if source.kind is SourceKind.CLIENTS:
+        return AccessPath.PUBLIC
+    return AccessPath.LOCAL if source.name == active_cluster else AccessPath.INGRESS
+
+
+def _route(service: ServiceInputs, access: AccessPath) -> Route:
+    """Return the route of all sources that use this access path."""
+    record = service.active_record
+    if record is not None and record.switchover is not None:
+        target = record.switchover.target
+        because = Because(Reason.SWITCHOVER, {"target": target, "stage": record.switchover.stage.value})
+        answer = _switchover_answer(service, record.cluster, target) if access is AccessPath.PUBLIC else ""
+        return _build_route(service, answer, because, outcome=because)
+    if record is None or not record.cluster:
+        because = Because(Reason.NO_ACTIVE_CLUSTER)
+        return _build_route(service, "", because, outcome=because)
+    return _active_route(service, record.cluster, access)
+
+
+def _active_route(service: ServiceInputs, cluster: str, access: AccessPath) -> Route:
+    values = {"cluster": cluster}
+    no_data = Because(Reason.ALL_DOWN_NO_DATA)
+    if cluster not in service.cluster_names:
+        return _build_route(service, "", no_data, outcome=no_data)
+    status = build_candidate(service, cluster, access, None).rotation_status
+    if status.is_in_rotation:
+        reason = Reason.ACTIVE if service.is_active_record_current else Reason.ACTIVE_UNCONFIRMED
+        if service.overrides_for(cluster, access).drains:
+            reason = Reason.LAST_RESORT
+        return _build_route(service, cluster, Because(reason, values), outcome=None)
+    is_addressable = (
+        _has_dns_answer(service, cluster) if access is AccessPath.PUBLIC else status.is_usable_when_all_down
+    )
+    if is_addressable and service.spec.routing.all_down == "failOpen":
+        because = Because(Reason.FAIL_OPEN, values)
+        return _build_route(service, cluster, because, outcome=because)
+    return _build_route(service, "", status.because or no_data, outcome=no_data)
+
+
+def _switchover_answer(service: ServiceInputs, previous: str, target: str) -> str:
+    """Return the cluster that DNS answers during a switchover, because resolvers cache an empty answer."""
+    if _has_dns_answer(service, previous):
+        return previous
+    if not _has_dns_answer(service, target) or service.targets_of(target) is not None:
+        return ""
+    # Only gtm's own gateways keep clients away from the target's endpoints until it opens.
+    gateways = service.cluster_views[target].verdict.gateways
+    return "" if any(gateway.is_foreign for gateway in gateways) else target
+
+
+def _has_dns_answer(service: ServiceInputs, cluster: str) -> bool:
+    """Return whether a cluster has addresses that DNS may answer, healthy or not."""
+    if cluster not in service.cluster_names or service.active_overrides[cluster].down(Side.PUBLIC):
+        return False
+    status = build_candidate(service, cluster, AccessPath.PUBLIC, None).rotation_status
+    if status.because is not None and status.because.reason in _OPERATOR_EXCLUSIONS:
+        return False
+    report = service.report_by_cluster.get(cluster)
+    if report is None or service.targets_of(cluster) is not None:
+        return status.is_usable_when_all_down
+    is_public = bool(service.spec.hosts or report.served.public)
+    return is_public and service.cluster_views[cluster].offers(Side.PUBLIC)
+
+
+def _build_route(service: ServiceInputs, target: str, because: Because, *, outcome: Because | None) -> Route:
+    """`because` applies to the active cluster, or to every cluster if none is active."""
+    active = _active_cluster(service).cluster
+    return Route(
+        source=Source(SourceKind.CLIENTS, ""),
+        targets=(Target(cluster=target, weight=100, because=because),) if target else (),
+        excluded=tuple(
+            Exclusion(
+                cluster=name,
+                because=because
+                if active in ("", name)
+                else Because(Reason.PASSIVE, {"cluster": name, "active": active}),
+            )
+            for name in service.cluster_names
+            if name != target
+        ),
+        outcome=outcome,
+    )
