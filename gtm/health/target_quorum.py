@@ -77,6 +77,8 @@ class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_health_provisional: bool = False
     weight: int | None = None
     drain: Override | None = None
+    has_passing_majority: bool = False
+    """Whether most voters have seen it pass. An address is `healthy` unless a quorum has seen it fail."""
 
     @property
     def id(self) -> str:
@@ -306,12 +308,14 @@ class ServiceVotes:
             provisional = destination.id not in self.failed_destination_ids and self._is_healthy(
                 destination, lenient
             )
+        passes = sum(result.healthy and not result.provisional for _, result in results)
         voting_site_count = len({site for site, _ in results})
         return msgspec.structs.replace(
             destination,
             healthy=healthy,
             voting_site_count=voting_site_count,
             is_health_provisional=provisional,
+            has_passing_majority=2 * passes > len(results),
         )
 
     def _is_healthy(self, destination: DnsDestination, site_passed_pairs: Iterable[tuple[str, bool]]) -> bool:

@@ -37,6 +37,7 @@ from gtm.manager.tasks.audit_check import AuditWatch
 from gtm.manager.tasks.drills import ROLE as DRILLS_ROLE
 from gtm.manager.tasks.drills import DrillSchedule, clean_up_drills
 from gtm.manager.tasks.rollouts import drive_rollouts
+from gtm.manager.tasks.single_active import follow_leaders
 from gtm.manager.tasks.timeline import record_timeline
 from gtm.manager.tracing.changes import make_traces
 from gtm.model.plan import RoutingPlan
@@ -244,6 +245,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             yield Task("audit log", self._audit.run)
             yield Task("drills", partial(clean_up_drills, self))
             yield Task("rollouts", partial(drive_rollouts, self, self.supervisor))
+            yield Task("single-active services", partial(follow_leaders, self))
             yield Task("timeline", partial(record_timeline, self))
             election = Election(self.store, DRILLS_ROLE, self.name, self._elections)
             yield Task("scheduled drills", DrillSchedule(self, election).run)

@@ -7,6 +7,9 @@ import msgspec
 
 from gtm.model.ids import ClusterName, GatewayName
 
+FEATURE = "single-active"
+"""Listed in the heartbeat of every process that enforces these records."""
+
 
 class SwitchoverStage(StrEnum):
     """How far a switchover has come. Every cluster is closed in every stage."""

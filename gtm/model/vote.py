@@ -80,6 +80,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Up to 50 deleted keys that stay in effect in this process, each with the revision of its deletion."""
     pending_deletion_count: int | msgspec.UnsetType = msgspec.UNSET
     """The total number of those keys."""
+    features: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The features that this process supports, of those that need support from the whole fleet."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ from gtm.routing.inputs.demand import demand_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs, ledger_key
 from gtm.routing.simulation.cluster_load import service_loads
 from gtm.routing.simulation.plan_diff import compare_plans
+from gtm.routing.single_active.description import describe_active
 from gtm.routing.target_status import target_statuses
 
 CONSTRAINT_REASONS = (
@@ -98,7 +99,7 @@ def explain_service(
     )
     if service_plan is None or inputs is None:
         return ()
-    lines: list[ExplanationLine] = []
+    lines = [ExplanationLine(step="fact", subject=name, text=text) for name, text in describe_active(inputs)]
     for name in inputs.cluster_names:
         lines += _evidence_lines(inputs, plan, name)
     lines += [
@@ -287,6 +288,7 @@ def _route_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine]:
             source=source,
         )
         for name in service.cluster_names
+        if not service.spec.routing.single_active
     ]
     lines += [
         ExplanationLine(
@@ -329,6 +331,8 @@ def _constraints(route: Route) -> list[tuple[str, str]]:
         for cluster, because in reasons
         if because.reason in CONSTRAINT_REASONS
     )
+    if not binding and any(because.reason is Reason.PASSIVE for _, because in reasons):
+        return [(route.source.name, "singleActive: only the active cluster gets traffic")]
     if not binding:
         return [(route.source.name, "none: the strategy alone decides")]
     return [(cluster, text) for _, cluster, text in binding]

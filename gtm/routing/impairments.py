@@ -45,6 +45,8 @@ def detector_of(spec: GlobalServiceSpec) -> GrayFailureDetector:
 
 def needs_review(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool:
     """Return False if `review_impairments` is certain to find nothing. This is much cheaper."""
+    if spec.routing.single_active:
+        return False
     ledger = world.service_ledgers.get(key)
     detector = detector_of(spec)
     if ledger is not None and ledger.impaired:

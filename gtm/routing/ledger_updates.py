@@ -111,13 +111,7 @@ def service_write(
             _update_shared_outage_state(
                 ledger_builder, [candidate for candidate in candidates.values() if candidate.access is access]
             )
-    for name in service.cluster_names:
-        if name in ledger_builder.below_half_healthy_since or is_below_half_healthy(
-            service.counts_by_cluster[name]
-        ):
-            _record_below_half(
-                ledger_builder, name, any(is_damped(candidates[name, access]) for access in AccessPath)
-            )
+    _record_declines(ledger_builder, candidates)
     record = _ledger(ledger_builder)
     if impairment_by_cluster is not None:
         record = msgspec.structs.replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
@@ -389,6 +383,17 @@ def _record_drain(
 
 def _drain_progress(service: ServiceInputs, drain: Override) -> int:
     return StepRamp(drain.created_at, drain.step, drain.every_s).percent(service.now)
+
+
+def _record_declines(ledger_builder: _LedgerBuilder, candidates: CandidateClusters) -> None:
+    service = ledger_builder.service
+    for name in service.cluster_names:
+        if name in ledger_builder.below_half_healthy_since or is_below_half_healthy(
+            service.counts_by_cluster[name]
+        ):
+            _record_below_half(
+                ledger_builder, name, any(is_damped(candidates[name, access]) for access in AccessPath)
+            )
 
 
 def _record_below_half(ledger_builder: _LedgerBuilder, cluster_name: str, is_flap_damped: bool) -> None:

@@ -16,6 +16,8 @@ Pending deletions (`World.held` maps each key to the revision at which it was fo
   record becomes pending. Heartbeats and signals are the exception, because their absence moves no
   traffic. The hold has the epoch record's revision, so all processes agree on it.
 - Takeover: records that only the superseded store had are deleted at once.
+- A takeover or restore does not replace a service's active cluster with an earlier one, so DNS answers stay.
+  The record that stays in effect has an old lineage too, and opens no cluster.
 - A hold ends when its key is written again. The record is deleted when a `confirm` record arrives that was
   written after the hold's revision and whose `at` is not below it. A restored `confirm` has no effect.
 
@@ -26,10 +28,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import DocumentKey
+from gtm.model.single_active import ActiveRecord
 from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch, StoreKeyKind, StoreRecord
-from gtm.store.protocol import Listing, StoreKeyChange
+from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
 
 BULK_FRACTION = 0.3
@@ -74,6 +77,7 @@ def fold_listing(world: World, listing: Listing) -> World:
     if epoch and lost_history:
         epoch_revision = entries[keys.EPOCH].mod_revision
         is_discarded = _discarded_by_takeover(world, listing, epoch)
+        _keep_later_active_records(builder, world, entries, epoch)
         for key in (*absent, *(key for key in world.held if key not in entries)):
             if is_discarded(key):
                 builder.remove(key)
@@ -125,6 +129,23 @@ def _has_lost_history(world: World, listing: Listing, epoch: Epoch) -> bool:
     origin = world.lineage.continues or world.lineage.id
     is_continued = bool(origin) and epoch.lineage.continues == origin and not _is_outdated(world, listing)
     return 0 < world.position.epoch < epoch.number and not is_continued
+
+
+def _keep_later_active_records(
+    builder: WorldBuilder, world: World, entries: Mapping[str, Entry], epoch: Epoch
+) -> None:
+    for service, known in world.active.items():
+        key = keys.active(service)
+        listed = codec.decode_if_valid(entries.get(key), ActiveRecord)
+        if listed is None or epoch.lineage.has_all_writes_of(listed.lineage_id):
+            continue
+        revision = entries[key].mod_revision
+        is_later = listed.lineage_id != known.lineage_id and listed.lineage_id in (
+            *world.lineage.ancestors,
+            "",
+        )
+        if is_later or not listed.cluster or world.revisions.get(key, revision) >= revision:
+            builder.put(key, codec.encode(known), revision)
 
 
 def _discarded_by_takeover(world: World, listing: Listing, epoch: Epoch) -> Callable[[str], bool]:

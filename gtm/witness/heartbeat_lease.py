@@ -16,6 +16,7 @@ from msgspec import UNSET
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm import __version__
+from gtm.model import single_active
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.vote import DroppedDnsAddresses, WitnessHeartbeat
 from gtm.store import keys
@@ -172,6 +173,7 @@ class HeartbeatLease:
             connected_round=self.connected_round,
             wall_time_s=round(time.time(), 3),
             version=__version__,
+            features=(single_active.FEATURE,),
             roles=self.roles or UNSET,
             identity_from_s=since_s,
             identity_until_s=until_s,

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from immutables import Map
 
+from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.findings import findings_of
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
 from gtm.dns.zones.size_limits import check_zone_sizes
@@ -79,6 +80,8 @@ def prepare(
         document for document in documents if current_documents.get(document.key) != document
     ]
     new_findings = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
+    active = plan_active_records(world, documents, keys_to_delete)
+    new_findings += [*active.errors, *active.findings]
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [
         (

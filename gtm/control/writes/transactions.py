@@ -11,7 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
+from gtm.control.writes.active_records import ActiveRecordChanges, plan_active_records
 from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write_bulk
+from gtm.control.writes.encoding import encode_change
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
@@ -24,16 +26,13 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
 from gtm.store import codec, keys
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange, finish, no_progress
-from gtm.store.bulk.stored_format import MAX_INLINE_BYTES, PENDING, StoreKeyWrite, UndoEntry, size_of
+from gtm.store.bulk.stored_format import PENDING
 from gtm.store.codec import DeletionApproval
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import Committed, Compare, Delete, Put, Store, StoreKeyChange
 
 MAX_WEIGHT = 1_000_000
 _ATTEMPTS = 10
-_MAX_SINGLE_OPERATIONS = 1024
-_MAX_SINGLE_BYTES = 5 * 1024 * 1024
-"""A change up to this size is tried as one transaction first, because etcd's limits may be raised."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,20 +197,25 @@ async def write_documents(
     written besides. A change that etcd rejects for its size is written as a bulk change. `confirm_deletion`
     lets whoever finishes that bulk change confirm its mass deletion.
     """
-    writes, previous, before = await asyncio.to_thread(_encode, world, documents_to_write, keys_to_delete)
+    writes, previous, before = await asyncio.to_thread(
+        encode_change, world, documents_to_write, keys_to_delete
+    )
     names = [str(key) for key in (*(document.key for document in documents_to_write), *keys_to_delete)]
     deleted_keys = [keys.document(key) for key in keys_to_delete]
+    active = await asyncio.to_thread(_active_records, world, documents_to_write, keys_to_delete, audit_action)
     guard_compares, guard_puts = extra_compares_and_puts
-    other_compares = [*(Compare(put.key, 0) for put in create_only_puts), *guard_compares]
-    other_puts = [*create_only_puts, *guard_puts]
+    other_compares = [
+        *(Compare(put.key, 0) for put in create_only_puts),
+        *guard_compares,
+        *active.compares(world),
+    ]
+    other_puts = [*create_only_puts, *guard_puts, *active.operations()]
     if before is not None:
-        compares = [
-            *(Compare(previous_value.key, previous_value.mod_revision) for previous_value in previous),
-            *other_compares,
-        ]
+        compares = [*(Compare(entry.key, entry.mod_revision) for entry in previous), *other_compares]
         operations = [
             *(Delete(key) if value is None else Put(key, value) for key, value in writes),
             *other_puts,
+            *(Delete(keys.active(service)) for service in active.unused),
         ]
         body = {"documents": names, "deleted": deleted_keys, "before": before, **(audit_details or {})}
         try:
@@ -246,33 +250,16 @@ async def write_documents(
     )
 
 
-def _encode(
-    world: World, documents_to_write: Sequence[Document], keys_to_delete: Sequence[DocumentKey]
-) -> tuple[list[StoreKeyWrite], list[UndoEntry], str | None]:
-    """The new and previous values, and the audit record's `before`, which is None for a bulk change."""
-    values = [
-        *((document.key, codec.encode(document)) for document in documents_to_write),
-        *((key, None) for key in keys_to_delete),
-    ]
-    writes: list[StoreKeyWrite] = [(keys.document(key), value) for key, value in values]
-    previous = [
-        UndoEntry(
-            stored,
-            _stored_value(world, key),
-            world.revisions.get(stored, 0),
-            world.created.get(key, 0),
-            value is None,
-        )
-        for (key, value), (stored, _) in zip(values, writes, strict=True)
-    ]
-    if len(writes) > _MAX_SINGLE_OPERATIONS or size_of(writes) > _MAX_SINGLE_BYTES:
-        return writes, previous, None
-    old_values = {previous_value.key: previous_value.value for previous_value in previous}
-    before = audit_log.pack_previous_values(old_values)
-    # Replacing what only a bulk change could store must be possible to roll back too.
-    if not before and size_of(old_values.items()) > MAX_INLINE_BYTES:
-        return writes, previous, None
-    return writes, previous, before
+def _active_records(
+    world: World, documents: Sequence[Document], keys_to_delete: Sequence[DocumentKey], audit_action: str
+) -> ActiveRecordChanges:
+    """Return the records of single-active services that the change needs. Raises ConfigError."""
+    changes = plan_active_records(
+        world, documents, keys_to_delete, uuid.uuid4().hex, is_restore=audit_action == "restore"
+    )
+    if changes.errors:
+        raise ConfigError(list(map(str, changes.errors)))
+    return changes
 
 
 async def _commit_after_bulk(
@@ -291,12 +278,6 @@ async def _commit_after_bulk(
     except StaleWrite:
         await finish(store)
     return (await commit(store, world, compares, operations, actor, audit_action, audit_details)).revision
-
-
-def _stored_value(world: World, key: DocumentKey) -> bytes | None:
-    """Return a resource's value in etcd, or None if it has none, even while it is still in effect."""
-    document = None if keys.document(key) in world.held else world.documents.get(key)
-    return codec.encode(document) if document is not None and not is_implied(document) else None
 
 
 async def write_override(store: Store, world: World, override: Override, actor: Actor) -> str:

@@ -13,6 +13,7 @@ from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document.rate_limits import RateLimitsPart
 from gtm.model.document.resilience import AdaptiveConcurrency, IdempotentMethod, ServiceRetryBudget
+from gtm.model.document.single_active_rules import single_active_errors
 from gtm.model.document.target import MAX_TARGETS, CnameHostName, ServiceTargetPart, target_errors
 from gtm.model.document_base import (
     HOST_OR_WILDCARD,
@@ -410,7 +411,7 @@ class GlobalServiceSpec(Part):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        errors = list(target_errors(self.targets or (), self.hosts))
+        errors = [*target_errors(self.targets or (), self.hosts), *single_active_errors(self)]
         if not self.ports and not self.targets:
             raise ValueError("ports: is missing; a service needs at least one port, or targets")
         needs_port = not self.ports and any(target.check and not target.port for target in self.targets or ())

@@ -44,6 +44,9 @@ def check_rollout(
     if service is None:
         hint = "a Rollout must be in its service's namespace"
         yield _finding(rollout, "service", f"there is no GlobalService {rollout.service}", hint)
+    elif service.spec.routing.single_active:
+        message = f"{rollout.service} has routing.singleActive, so a Rollout cannot split its traffic"
+        yield _finding(rollout, "service", message, "delete the Rollout; `gtm switchover` moves the service")
     elif spec.subsets is not None and not service.has_requests:
         message = f"{rollout.service} has no HTTP or gRPC port, so gateways cannot split its requests"
         yield _finding(rollout, "subsets", message, "move traffic between clusters instead")

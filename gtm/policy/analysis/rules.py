@@ -40,6 +40,7 @@ from gtm.policy.analysis.placement import (
 from gtm.policy.analysis.retries import load_amplification
 from gtm.policy.analysis.rollouts import invalid_rollouts
 from gtm.policy.analysis.scoping import scoping
+from gtm.policy.analysis.single_active import single_active_services
 from gtm.policy.analysis.targets import targets_unwatched
 from gtm.policy.analysis.telemetry import check_telemetry
 from gtm.policy.analysis.two_sites import manual_failover
@@ -435,6 +436,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     wasm_plugin_targets,
     invalid_rollouts,
     groups_of_one,
+    single_active_services,
     trust_domains_shared,
     witness_names,
     client_maps_many,

@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computes how a change of resources changes the records of single-active services. Pure.
+
+A change of resources never moves the active cluster. It records the cluster that already serves, or fails.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from immutables import Map
+
+from gtm.model.document import Document, GlobalService, Witness
+from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.single_active import FEATURE, ActiveRecord
+from gtm.model.world import World
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.routing.compute import compute_plan
+from gtm.routing.shares.failover_groups import with_group_members
+from gtm.routing.single_active.following import single_active_groups
+from gtm.store import codec, keys
+from gtm.store.protocol import Compare, Delete, Put
+
+_PATH = "spec.routing.singleActive"
+_FROM_BACKUP = "backup"
+"""A lineage ID that no store has, so the record needs an operator's confirmation."""
+
+
+@dataclass(slots=True)
+class ActiveRecordChanges:
+    """The writes that go into the transaction of the resources."""
+
+    records: dict[ServiceKey, ActiveRecord] = field(default_factory=dict)
+    outdated: list[ServiceKey] = field(default_factory=list)
+    """The services that turn the setting on while a record is left from an earlier time."""
+    unused: list[ServiceKey] = field(default_factory=list)
+    """The services whose records are no longer needed."""
+    errors: list[Finding] = field(default_factory=list)
+    """Why the change is rejected, even if it is forced."""
+    findings: list[Finding] = field(default_factory=list)
+
+    def compares(self, world: World) -> list[Compare]:
+        """A failover since the adoption would have changed the service's ledger."""
+        compared = [
+            keys.active(service) if service in world.active else keys.service_ledger(service)
+            for service in self.records
+        ]
+        return [Compare(key, world.revisions.get(key, 0)) for key in compared]
+
+    def operations(self) -> list[Put | Delete]:
+        """Return the writes that are safe to make before the resources change."""
+        puts = [Put(keys.active(service), codec.encode(record)) for service, record in self.records.items()]
+        return [*puts, *(Delete(keys.active(service)) for service in self.outdated)]
+
+
+def plan_active_records(
+    world: World,
+    documents: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    change_id: str = "",
+    *,
+    is_restore: bool = False,
+) -> ActiveRecordChanges:
+    """Plan the records for writing `documents` and deleting `keys_to_delete`."""
+    written = {document.service: document for document in documents if isinstance(document, GlobalService)}
+    if not world.active and not any(map(_is_single_active, written.values())):
+        return ActiveRecordChanges()
+    deleted = {ServiceKey(key.namespace, key.name) for key in keys_to_delete if key.kind == "GlobalService"}
+    before = world.global_services()
+    after = {key: service for key, service in (before | written).items() if key not in deleted}
+    planner = _RecordPlanner(world, before, after, change_id, is_restore)
+    for group in single_active_groups(after):
+        if not written.keys().isdisjoint(group):
+            planner.plan_group(group)
+    for service in written.values():
+        planner.check_service(service)
+    planner.changes.unused = [
+        key
+        for key in sorted({*written, *deleted})
+        if key in world.active and not _is_single_active(after.get(key))
+    ]
+    return planner.changes
+
+
+@dataclass(slots=True)
+class _RecordPlanner:
+    world: World
+    before: Mapping[ServiceKey, GlobalService]
+    after: Mapping[ServiceKey, GlobalService]
+    change_id: str
+    is_restore: bool
+    changes: ActiveRecordChanges = field(default_factory=ActiveRecordChanges)
+
+    def plan_group(self, group: Sequence[ServiceKey]) -> None:
+        stored = {key: record for key in group if (record := self._stored_record(key))}
+        joining = [key for key in group if self._changes_membership(key)]
+        if not joining:
+            # A wiped store gets its records back with the resources. They keep their old lineage.
+            self.changes.records |= {
+                key: stored[key] for key in stored if keys.active(key) in self.world.held
+            }
+            return
+        service = self.after[joining[0]]
+        clusters = {record.cluster for record in stored.values() if record.cluster}
+        clusters |= self._serving_clusters([key for key in joining if self._is_load_balanced(key)])
+        if any(record.switchover for record in stored.values()):
+            self._reject_during_switchover(service)
+        elif len(clusters) > 1:
+            subject = f"group {service.spec.group}" if len(group) > 1 else str(service.service)
+            message = f"{subject} is served by {', '.join(sorted(clusters))}, but only one may be active"
+            hint = "first move all traffic to one cluster, with `gtm drain` or `gtm switchover`"
+            self.changes.errors.append(finding_on(Severity.ERROR, service, _PATH, message, hint))
+        elif record := self._shared_record(min(clusters, default=""), stored.values()):
+            # Rewriting every member's record fails a concurrent move that does not know the new member.
+            self.changes.records |= dict.fromkeys(group, record)
+        else:
+            self.changes.outdated += [key for key in group if key in self.world.active]
+
+    def check_service(self, service: GlobalService) -> None:
+        key = service.service
+        stored = self._stored_record(key)
+        if not _is_single_active(service):
+            if stored and stored.switchover:
+                self._reject_during_switchover(service)
+            elif stored:
+                message = "is removed, so passive clusters open and may get traffic"
+                self.changes.findings.append(finding_on(Severity.WARNING, service, _PATH, message))
+            return
+        if not _is_single_active(self.before.get(key)) and (old := _old_processes(self.world)):
+            message = f"these processes are too old to enforce it: {', '.join(old)}"
+            self.changes.errors.append(
+                finding_on(Severity.ERROR, service, _PATH, message, "upgrade them first")
+            )
+        if not self.changes.errors:
+            self.changes.findings += self._findings(service, self.changes.records.get(key, stored))
+
+    def _findings(self, service: GlobalService, record: ActiveRecord | None) -> Iterator[Finding]:
+        key, world = service.service, self.world
+        command = f"`gtm switchover {key} --to CLUSTER`"
+        if record is None or not (record.cluster or record.switchover):
+            if record is not None or service.spec.routing.single_active == "manual":
+                message = "no cluster is active, so the service stays closed"
+                yield finding_on(Severity.WARNING, service, _PATH, message, f"open it with {command}")
+            return
+        if self._is_load_balanced(key):
+            yield finding_on(Severity.INFO, service, _PATH, f"{record.cluster} becomes the active cluster")
+            agents = world.witnesses().keys() & set(world.services.get(key, ()))
+            if silent := sorted(agents.difference(world.heartbeats)):
+                message = f"the agents of {', '.join(silent)} are silent, so they may not enforce it"
+                yield finding_on(Severity.ERROR, service, _PATH, message, "start them first")
+        previous = self.before.get(key)
+        if previous and _may_serve(world, previous, record.cluster) > _may_serve(
+            world, service, record.cluster
+        ):
+            message = f"this change excludes the active cluster {record.cluster}, and no other takes over"
+            yield finding_on(Severity.ERROR, service, _PATH, message, f"first run {command}")
+
+    def _shared_record(self, cluster: str, stored: Collection[ActiveRecord]) -> ActiveRecord | None:
+        lineage = self.world.lineage
+        if matching := [record for record in stored if record.cluster == cluster]:
+            # Joining a group does not confirm an old record.
+            return min(matching, key=lambda record: lineage.has_all_writes_of(record.lineage_id))
+        if not cluster and not self.is_restore:
+            return None
+        lineage_id = lineage.origin_id if cluster and not stored else _FROM_BACKUP
+        return ActiveRecord(cluster=cluster, change_id=self.change_id, lineage_id=lineage_id)
+
+    def _serving_clusters(self, services: Sequence[ServiceKey]) -> set[str]:
+        if not services:
+            return set()
+        planned = with_group_members(services, self.before, self.before)
+        documents = {
+            key: document
+            for key, document in self.world.documents.items()
+            if not isinstance(document, GlobalService) or document.service in planned
+        }
+        plan, _ = compute_plan(self.world.evolve(documents=Map(documents)))
+        return {
+            name for key in services for route in plan.services[str(key)].routes for name in route.weights
+        }
+
+    def _stored_record(self, key: ServiceKey) -> ActiveRecord | None:
+        return self.world.active.get(key) if _is_single_active(self.before.get(key)) else None
+
+    def _is_load_balanced(self, key: ServiceKey) -> bool:
+        service = self.before.get(key)
+        return service is not None and service.spec.mode != "observe" and not _is_single_active(service)
+
+    def _changes_membership(self, key: ServiceKey) -> bool:
+        was_single_active = _is_single_active(self.before.get(key))
+        return not was_single_active or self.before[key].spec.group != self.after[key].spec.group
+
+    def _reject_during_switchover(self, service: GlobalService) -> None:
+        message = "this setting and spec.group cannot change during a switchover"
+        hint = "resume or abort it first; see `gtm status`"
+        self.changes.errors.append(finding_on(Severity.ERROR, service, _PATH, message, hint))
+
+
+def _is_single_active(service: GlobalService | None) -> bool:
+    return service is not None and service.spec.routing.single_active is not None
+
+
+def _may_serve(world: World, service: GlobalService, cluster: str) -> bool:
+    resource, policy = world.clusters().get(cluster), service.spec.routing.policy
+    if policy is not None and policy.forbids(cluster, resource.spec.locality.region if resource else ""):
+        return False
+    has_targets = any(target.cluster == cluster for target in service.spec.targets or ())
+    return has_targets or cluster in world.services.get(service.service, ())
+
+
+def _old_processes(world: World) -> list[str]:
+    if len(world.witnesses()) == 1 and any(map(is_implied, world.documents_of(Witness).values())):
+        return []  # `gtm up` is the only process, and its saved heartbeat may be from before an upgrade
+    return sorted(name for name, beat in world.heartbeats.items() if FEATURE not in (beat.features or ()))

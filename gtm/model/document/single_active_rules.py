@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the settings of a GlobalService that contradict `routing.singleActive`."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from gtm.model.document.global_service import GlobalServiceSpec
+
+
+def single_active_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
+    routing = spec.routing
+    if routing.single_active is None:
+        return
+    follows_checks = routing.single_active == "healthCheck"
+    limits = spec.capacity.limits if spec.capacity else {}
+    conflicts_by_effect = {
+        "splits traffic between clusters": {
+            "routing.strategy": routing.strategy not in ("nearest", "failover"),
+            "routing.weights": routing.weights,
+            "routing.minimumClusters": routing.minimum_clusters,
+            "routing.policy.residency": routing.policy and routing.policy.residency,
+            "dns.affinity": spec.dns.affinity,
+            "capacity.limits": limits,
+        },
+        "moves traffic in steps": {
+            "routing.ramp": routing.ramp != type(routing.ramp)() and routing.ramp.step < 1,
+            "routing.changeBudget": routing.change_budget,
+        },
+        "sends traffic elsewhere when the active cluster is unhealthy": {
+            "routing.maxFallbacks": routing.max_fallbacks,
+            "routing.healthyThreshold": routing.healthy_threshold,
+            "routing.allDown": not isinstance(routing.all_down, str),
+            "routing.grayFailure.action": routing.gray_failure and routing.gray_failure.action == "shift",
+        },
+        "decides when traffic returns to a cluster": {
+            "routing.failback": routing.failback not in ("auto", routing.single_active),
+            "routing.dwell": routing.dwell,
+        },
+    }
+    for effect, conflicts in conflicts_by_effect.items():
+        for path, is_set in conflicts.items():
+            if is_set:
+                yield f"{path}: {effect}, which contradicts singleActive: {routing.single_active}; remove it"
+    if follows_checks and spec.targets and spec.health_check is None:
+        yield "healthCheck: is missing; singleActive: healthCheck needs a check that only the leader passes"
+    for index, target in enumerate(spec.targets or ()):
+        if follows_checks and not target.check:
+            yield f"targets[{index}].check: singleActive: healthCheck must check every target"

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Describes a single-active service's record and its clusters' gates, for `gtm explain`."""
+
+from collections.abc import Iterator
+
+from gtm.model.plan import Liveness
+from gtm.routing.inputs.service import ServiceInputs
+from gtm.routing.single_active.following import passing_clusters
+
+
+def describe_active(service: ServiceInputs) -> Iterator[tuple[str, str]]:
+    """Yield the subject and the text of each line. Other services have none."""
+    mode, key = service.spec.routing.single_active, str(service.key)
+    if mode is None:
+        return
+    yield key, f"singleActive is {mode}: {_describe_record(service)}"
+    if mode == "healthCheck":
+        yield key, f"the health check passes in {', '.join(passing_clusters(service)) or 'no cluster'}"
+    if service.spec.targets or service.spec.headless:
+        yield key, "DNS cannot fence: open connections and cached answers can still reach a passive cluster"
+    for name, report in service.report_by_cluster.items():
+        if not (gate := report.gate):
+            yield name, "its agent has not reported whether its gateways are open"
+            continue
+        facts = ["its gateways are open" if gate.is_open else "its gateways are closed", gate.reason]
+        if gate.unconfirmed:
+            facts.append(f"not yet confirmed by {', '.join(gate.unconfirmed)}")
+        if service.cluster_views[name].verdict.liveness is not Liveness.FRESH:
+            facts.append("this is the last report of a silent agent")
+        yield name, "; ".join(filter(None, facts))
+
+
+def _describe_record(service: ServiceInputs) -> str:
+    record = service.active_record
+    command = f"`gtm switchover {service.key} --to CLUSTER`"
+    if record is not None and record.switchover is not None:
+        return f"a switchover to {record.switchover.target} is at stage {record.switchover.stage}"
+    if not service.is_active_record_current:
+        return f"after a takeover or restore, confirm the active cluster with {command}"
+    if record is not None and record.cluster:
+        return f"{record.cluster} is the active cluster"
+    if service.spec.routing.single_active == "manual":
+        return f"no cluster is active; open one with {command}"
+    return "no cluster is active until exactly one passes its health check"
