@@ -6,11 +6,18 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from gtm.incidents.dns import name_server_incident
 from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.quorum import member_incidents, outage_incident
 from gtm.incidents.takeover import clusters_forced_down
-from gtm.incidents.wording import FILE_REJECTED, RUNBOOK, as_sentence, message_fingerprint
+from gtm.incidents.wording import (
+    FILE_REJECTED,
+    NAME_SERVERS_DIFFER,
+    RUNBOOK,
+    as_sentence,
+    message_fingerprint,
+)
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
@@ -90,6 +97,9 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
             )
     for error in process_facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
+        if not is_file and NAME_SERVERS_DIFFER in error:
+            yield name_server_incident(error)
+            continue
         fix = (
             f"Correct {path}. gtm loads it when you save it."
             if is_file

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 
 from gtm.incidents.facts import LocalProcessHealth
-from gtm.incidents.wording import abbreviate_names
+from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
@@ -54,6 +54,22 @@ def dns_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[I
     for node, (answers, _) in local_answers_by_node(world, process_facts).items():
         for cluster in sorted({answer.cluster for answer in answers}):
             yield local_answer_incident(node, [answer for answer in answers if answer.cluster == cluster])
+
+
+def name_server_incident(alert: str) -> Incident:
+    """Describe two `gtm up` nodes that answer with different sites."""
+    service = alert.partition(NAME_SERVERS_DIFFER)[0]
+    return Incident(
+        id=f"name-servers-differ/{service}/{message_fingerprint(alert)}",
+        kind="name-servers-differ",
+        severity=IncidentSeverity.CRITICAL,
+        summary=alert,
+        services=(service,),
+        effect="A client's site depends on the name server that it asks, so two sites may take writes.",
+        reaction="The nodes share no state, so each keeps its answer.",
+        next_step="Find the site with the current data, and move the other node's traffic there. "
+        "With singleActive: manual, run one node and make the other name servers its secondaries.",
+    )
 
 
 def removed_name_incidents(world: World) -> Iterator[Incident]:

@@ -14,6 +14,8 @@ if TYPE_CHECKING:  # `gtm status` imports this module, and must start without th
 
 RUNBOOK = "docs/operations/status.md#incident-kinds"
 MAX_NAMED = 3
+NAME_SERVERS_DIFFER = ": the name servers disagree: "
+"""Follows the service's name in an alert of `gtm up`."""
 FILE_REJECTED = " is rejected, and its last good version stays in effect: "
 """Separates the path from the errors in the message about an invalid resource file."""
 

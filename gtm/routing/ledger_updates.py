@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
+from msgspec.structs import replace
 
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import ClusterName, PlanTime, ServiceKey
@@ -114,7 +115,7 @@ def service_write(
     _record_declines(ledger_builder, candidates)
     record = _ledger(ledger_builder)
     if impairment_by_cluster is not None:
-        record = msgspec.structs.replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
+        record = replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
         ledger_builder.change_reasons += describe_impairment_changes(
             old_ledger.impaired or {}, impairment_by_cluster
         )
@@ -258,7 +259,7 @@ def _update_shared_outage_state(
     ledger_builder: _LedgerBuilder, access_path_candidates: Sequence[RoutingCandidate]
 ) -> None:
     """Mark the recent failures on one access path as shared if no cluster is left, and record its end."""
-    service = ledger_builder.service
+    service, absences = ledger_builder.service, ledger_builder.absence_by_cluster_access
     has_healthy = any(
         candidate.phase in (ClusterRotationPhase.IN, ClusterRotationPhase.HELD)
         for candidate in access_path_candidates
@@ -269,25 +270,19 @@ def _update_shared_outage_state(
             continue
         if has_healthy:
             if absence.shared and absence.replaced_at is msgspec.UNSET:
-                ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
-                    absence, replaced_at=service.now
-                )
+                absences[candidate.cluster_access] = replace(absence, replaced_at=service.now)
                 ledger_builder.change_reasons.append(
                     f"{candidate.cluster_access} is still out after all clusters failed together"
                 )
         elif absence.replaced_at is not msgspec.UNSET and is_in_shared_outage(
             absence, service.spec, service.now
         ):
-            ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
-                absence, replaced_at=msgspec.UNSET
-            )
+            absences[candidate.cluster_access] = replace(absence, replaced_at=msgspec.UNSET)
             ledger_builder.change_reasons.append(
                 f"{candidate.cluster_access} shares the outage of all clusters again"
             )
         elif not absence.shared and service.now - absence.at <= failure_window_s(service.spec):
-            ledger_builder.absence_by_cluster_access[candidate.cluster_access] = msgspec.structs.replace(
-                absence, shared=True
-            )
+            absences[candidate.cluster_access] = replace(absence, shared=True)
             ledger_builder.change_reasons.append(
                 f"{candidate.cluster_access} failed together with all other clusters"
             )

@@ -30,6 +30,8 @@ from gtm.retry import Backoff
 from gtm.standalone import ports
 from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from gtm.standalone.file_sync import FileSync
+from gtm.standalone.peer_answers import PeerAnswers
+from gtm.standalone.publication_takeover import PublicationTakeover
 from gtm.standalone.removed_names import RemovedNamesSaver
 from gtm.standalone.saved_state import (
     catch_up_plan_time,
@@ -91,6 +93,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         assert self._dns is not None
         self._removed_names = RemovedNamesSaver(store, self._dns.pool.removed_names)
         self._registry.register(FleetMetrics(self))
+        assert self._publications is not None
+        self._publications.on_takeover(PublicationTakeover(self).adopt)
+        self._peer_answers = PeerAnswers([(address.host, address.port) for address in settings.dns.listen])
         self._saved_plan_digest = ""
         self.subscribe(self._save_plan_time)
 
@@ -114,7 +119,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             errors.append(
                 f"{self._database.save_error}. Failover works, but a restart would lose recent changes"
             )
-        return [*errors, *super().faults()]
+        return [*errors, *self._peer_answers.alerts, *super().faults()]
 
     async def serve(self) -> None:
         """Serve until cancelled. Raises ConfigError or OSError if the process cannot start."""
@@ -143,6 +148,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
     def _tasks(self) -> Iterator[Task]:
         yield from super()._tasks()
         yield Task("file", self._sync.run, is_essential=True)
+        yield Task("comparing name servers", partial(self._peer_answers.run, self))
         yield Task("saving removed names", self._removed_names.run)
 
     async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:

@@ -22,6 +22,7 @@ from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put
 
 _PATH = "spec.routing.singleActive"
+_MAX_RECORDS = 60
 _FROM_BACKUP = "backup"
 """A lineage ID that no store has, so the record needs an operator's confirmation."""
 
@@ -41,11 +42,16 @@ class ActiveRecordChanges:
 
     def compares(self, world: World) -> list[Compare]:
         """A failover since the adoption would have changed the service's ledger."""
-        compared = [
-            keys.active(service) if service in world.active else keys.service_ledger(service)
-            for service in self.records
-        ]
+        compared = [keys.active(service) for service in self.records]
+        compared += [keys.service_ledger(service) for service in self.records if service not in world.active]
         return [Compare(key, world.revisions.get(key, 0)) for key in compared]
+
+    def take_excess(self, world: World) -> list[tuple[str, bytes | None]]:
+        """Remove and return the new records if one transaction cannot hold them. A bulk change stages them."""
+        if len(self.records) <= _MAX_RECORDS:
+            return []
+        new = [service for service in self.records if keys.active(service) not in world.revisions]
+        return [(keys.active(service), codec.encode(self.records.pop(service))) for service in new]
 
     def operations(self) -> list[Put | Delete]:
         """Return the writes that are safe to make before the resources change."""
@@ -131,6 +137,10 @@ class _RecordPlanner:
             self.changes.errors.append(
                 finding_on(Severity.ERROR, service, _PATH, message, "upgrade them first")
             )
+        if not _is_single_active(self.before.get(key)) and (old := _old_gateways(self.world, key)):
+            message = f"the bootstrap of these gateways is too old to enforce it: {', '.join(old)}"
+            hint = "restart them with a new bootstrap"
+            self.changes.errors.append(finding_on(Severity.ERROR, service, _PATH, message, hint))
         if not self.changes.errors:
             self.changes.findings += self._findings(service, self.changes.records.get(key, stored))
 
@@ -206,6 +216,15 @@ def _may_serve(world: World, service: GlobalService, cluster: str) -> bool:
         return False
     has_targets = any(target.cluster == cluster for target in service.spec.targets or ())
     return has_targets or cluster in world.services.get(service.service, ())
+
+
+def _old_gateways(world: World, key: ServiceKey) -> list[str]:
+    return sorted(
+        f"{cluster}/{name}"
+        for cluster in world.services.get(key, ())
+        for name, status in world.gateways.get(cluster, Map()).items()
+        if status.old_bootstrap
+    )
 
 
 def _old_processes(world: World) -> list[str]:

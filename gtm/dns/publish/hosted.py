@@ -114,6 +114,7 @@ class HostedPublication:
 
         if contents is None or diff is None or diff.changes or not lease.is_held:
             contents = await self._provider.read_zone()
+            await lease.adopt_if_taken_over(contents)
             lease.check_zone(contents)
             self._recheck_at = _now() + self._spec.recheck
             diff = self._compare(desired, contents, allow_mass_deletion=allow_mass_deletion)

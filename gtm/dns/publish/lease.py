@@ -6,11 +6,11 @@ lease's duration on its own clock, so the clocks of two machines are never compa
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 
 from gtm.dns.protocol.name import name_from_text
-from gtm.dns.publish.txt_registry import character_strings
+from gtm.dns.publish.txt_registry import ZoneContents, character_strings
 from gtm.model.ids import MonotonicTime
 
 _FORMAT = re.compile(r"heritage=gtm,node=([\w.-]+),process=(\w+),seconds=(\d{1,6}),renewal=(\d{1,18})", re.A)
@@ -56,6 +56,8 @@ class PublisherLeaseObservations:
 
     local_node: PublisherIdentity = FLEET
     observation_by_lease: dict[ProviderZoneAndOwner, ObservedPublisherLease] = field(default_factory=dict)
+    on_takeover: Callable[[ZoneContents, MonotonicTime], Awaitable[None]] | None = None
+    """Gets another node's records, and the time of its last renewal, before this node replaces them."""
 
 
 def lease_name(zone: str, owner_id: str) -> bytes:
@@ -95,11 +97,17 @@ def active_peer(observation: ObservedPublisherLease, local_node: PublisherIdenti
     nodes with the same name do not keep taking the lease from each other.
     """
     lease = observation.lease
-    if lease is None or lease.holder == local_node:
-        return None
-    if observation.is_initial and lease.holder.name == local_node.name:
+    if lease is None or not is_foreign(observation, local_node):
         return None
     return None if now - observation.unchanged_since >= lease.duration_s else lease.holder.name
+
+
+def is_foreign(observation: ObservedPublisherLease, local_node: PublisherIdentity) -> bool:
+    """Return whether another node wrote the lease."""
+    lease = observation.lease
+    if lease is None or lease.holder == local_node:
+        return False
+    return not (observation.is_initial and lease.holder.name == local_node.name)
 
 
 def next_lease(

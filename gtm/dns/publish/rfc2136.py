@@ -79,6 +79,7 @@ class ServerPublication:
             if dry_run:
                 return proposal_of(diff, desired.findings, was_written=False)
             self._cached_contents = None  # until the outcome is known
+            await self._lease.adopt_if_taken_over(contents)
             self._lease.check_zone(contents)
             if not await self._renew_lease(may_write):
                 continue

@@ -22,8 +22,10 @@ from gtm.dns.publish.fencing import (
 )
 from gtm.dns.publish.lease import (
     ObservedPublisherLease,
+    PublisherLease,
     PublisherLeaseObservations,
     active_peer,
+    is_foreign,
     lease_name,
     next_lease,
     observe_lease,
@@ -43,6 +45,10 @@ class ConflictingTakeover(PublishFault):
         self.rivals = rivals
 
 
+class RecordsAdopted(PublishFault):
+    """This node has adopted another node's records, so the desired records must be computed again."""
+
+
 class ZoneLease:
     """One target's view of the lease. `destination` names the provider or the server."""
 
@@ -57,6 +63,8 @@ class ZoneLease:
         self._key = (destination, spec.zone, spec.owner)
         self._writer: FleetWriter | None = None
         self._last_written: frozenset[bytes] | None = None
+        self._on_takeover = leases.on_takeover
+        self._adopted_lease: PublisherLease | None = None
         self._version_sum = 0
         self._due_at = self._read_at = -math.inf
         self._read_has_failed = False
@@ -114,6 +122,15 @@ class ZoneLease:
                 raise PublishFault(f"TXT record {self._spec.owner}._gtm-lease.{self._spec.zone}: {reason}")
         if self.active_peer:
             self.postpone()
+
+    async def adopt_if_taken_over(self, contents: ZoneContents) -> None:
+        """Pass on the records of another node's expired lease, once, and then raise RecordsAdopted."""
+        observation = self._observations[self._key]
+        is_takeover = is_foreign(observation, self._node) and observation.lease != self._adopted_lease
+        if self._on_takeover is not None and is_takeover:
+            await self._on_takeover(contents, observation.unchanged_since)
+            self._adopted_lease = observation.lease
+            raise RecordsAdopted("this node is taking over from another node")
 
     def check_zone(self, contents: ZoneContents) -> None:
         """Take the records that the next writes are based on. Raises PublishFault if they may be newer."""

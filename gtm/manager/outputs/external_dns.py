@@ -7,7 +7,7 @@ drift. gtm.dns.publish computes the records. Publishing never delays planning.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Protocol, runtime_checkable
@@ -22,7 +22,8 @@ from gtm.dns.publish.external_dns_dir import DirectoryPublication
 from gtm.dns.publish.fencing import FleetWriter
 from gtm.dns.publish.lease import FLEET, PublisherIdentity, PublisherLeaseObservations
 from gtm.dns.publish.report import Proposal, PublishFault
-from gtm.dns.publish.zone_lease import ConflictingTakeover
+from gtm.dns.publish.txt_registry import ZoneContents
+from gtm.dns.publish.zone_lease import ConflictingTakeover, RecordsAdopted
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.health.target_quorum import awaits_first_check
 from gtm.manager.outputs.local_answers import NO_FAILURES, narrow_plan
@@ -152,6 +153,10 @@ class PublicationOutput:
         self._documents: object = None
         self._has_new_cycle = asyncio.Event()
         self._wake = asyncio.Event()
+
+    def on_takeover(self, adopt: Callable[[ZoneContents, float], Awaitable[None]]) -> None:
+        """Call `adopt` before replacing another node's records. Set this before `run`."""
+        self._zone_leases = PublisherLeaseObservations(self._zone_leases.local_node, on_takeover=adopt)
 
     def publish(self, cycle: Cycle) -> None:
         """Schedule a write if the plan, the resources, the overrides or the store have changed."""
@@ -305,6 +310,11 @@ class _Destination:
         self, role: PublisherRole, *, recheck: bool, dry_run: bool = False, force: bool = False
     ) -> Proposal:
         """Write only while the process keeps `role` or is elected. Raises PublishFault."""
+        with suppress(RecordsAdopted):
+            return await self._publish(role, recheck=recheck, dry_run=dry_run, force=force)
+        return await self._publish(role, recheck=recheck, dry_run=dry_run, force=force)
+
+    async def _publish(self, role: PublisherRole, *, recheck: bool, dry_run: bool, force: bool) -> Proposal:
         source, target = self._source, self._target
         cycle = source.cycle
         assert cycle is not None

@@ -56,7 +56,7 @@ def _active_cluster(service: ServiceInputs) -> ActiveCluster:
     return ActiveCluster(
         cluster="" if record.switchover else record.cluster,
         change_id=record.change_id,
-        previous=record.cluster if record.switchover else "",
+        previous=record.cluster if record.switchover and not service.targets_of(record.cluster) else "",
         is_confirmed=service.is_active_record_current,
         grace_s=record.switchover.grace_s if record.switchover else 0.0,
     )
@@ -104,13 +104,16 @@ def _active_route(service: ServiceInputs, cluster: str, access: AccessPath) -> R
 
 def _switchover_answer(service: ServiceInputs, previous: str, target: str) -> str:
     """Return the cluster that DNS answers during a switchover, because resolvers cache an empty answer."""
-    if _has_dns_answer(service, previous):
-        return previous
-    if not _has_dns_answer(service, target) or service.targets_of(target) is not None:
-        return ""
-    # Only gtm's own gateways keep clients away from the target's endpoints until it opens.
-    gateways = service.cluster_views[target].verdict.gateways
-    return "" if any(gateway.is_foreign for gateway in gateways) else target
+    has_target = _has_dns_answer(service, target)
+    if not _has_dns_answer(service, previous):
+        return target if has_target and _has_own_gateways(service, target) else ""
+    # Without a gateway that closes, only a new answer stops new connections to the previous cluster.
+    return target if has_target and not _has_own_gateways(service, previous) else previous
+
+
+def _has_own_gateways(service: ServiceInputs, cluster: str) -> bool:
+    gateways = service.cluster_views[cluster].verdict.gateways
+    return service.targets_of(cluster) is None and not any(gateway.is_foreign for gateway in gateways)
 
 
 def _has_dns_answer(service: ServiceInputs, cluster: str) -> bool:
