@@ -17,6 +17,8 @@ from gtm.model.override import Action, Override
 from gtm.model.vote import AddressVote
 from gtm.rollout import commands
 from gtm.rollout.machine import advance
+from gtm.routing.inputs.fleet import fleet_inputs_of
+from gtm.routing.single_active.following import leader_changes
 from gtm.store import codec, keys
 from gtm.witness.local_gateways import clusters_without_quorum
 from tests.simulation import resources
@@ -147,7 +149,15 @@ class Fleet(ControlPlane):
         super().step(conditions, reports)
         if has_manager and self.rollout:
             self._advance_rollout()
+        if has_manager and self.scenario.single_active:
+            self._follow_leader()
         self._compile(conditions)
+
+    def _follow_leader(self):
+        world = self.store.world
+        for change in leader_changes(fleet_inputs_of(world)):
+            self.store.put(keys.active(SERVICE), change.record(world, str(self.now_s)))
+            self._plan()
 
     def _operate(self, conditions, now_s):
         """Do what operators want. They try again until the API is available."""

@@ -114,6 +114,8 @@ def _routing(scenario, forbidden):
     }
     if scenario.strategy == "weighted":
         routing["weights"] = {site.name: site.weight for site in scenario.sites}
+    if scenario.single_active:
+        routing["singleActive"] = scenario.single_active
     if scenario.change_budget:
         routing["changeBudget"] = {"most": scenario.change_budget, "every": "60s"}
     if forbidden or scenario.residency:

@@ -121,6 +121,7 @@ class Scenario:
     gateways: int = 1
     planners: tuple[tuple[str, str, str], ...] = ()
     etcd_site: str = ""
+    single_active: str = ""
 
     @property
     def names(self):

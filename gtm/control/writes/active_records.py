@@ -47,7 +47,7 @@ class ActiveRecordChanges:
         return [Compare(key, world.revisions.get(key, 0)) for key in compared]
 
     def take_excess(self, world: World) -> list[tuple[str, bytes | None]]:
-        """Remove and return the new records if one transaction cannot hold them. A bulk change stages them."""
+        """Remove and return the new records if there are so many that a bulk change must stage them."""
         if len(self.records) <= _MAX_RECORDS:
             return []
         new = [service for service in self.records if keys.active(service) not in world.revisions]

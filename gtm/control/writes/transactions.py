@@ -203,7 +203,7 @@ async def write_documents(
     names = [str(key) for key in (*(document.key for document in documents_to_write), *keys_to_delete)]
     deleted_keys = [keys.document(key) for key in keys_to_delete]
     active = await asyncio.to_thread(_active_records, world, documents_to_write, keys_to_delete, audit_action)
-    writes = [*active.take_excess(world), *writes]
+    writes += active.take_excess(world)
     guard_compares, guard_puts = extra_compares_and_puts
     other_compares = [
         *(Compare(put.key, 0) for put in create_only_puts),

@@ -155,7 +155,7 @@ def _healthy_counts(report: ServiceReport) -> Counter[tuple[Locality, str]]:
 
 
 def _routing_changed(before: ServicePlan, after: ServicePlan) -> bool:
-    return before != after and _routing_of(before) != _routing_of(after)
+    return before != after and (bool(after.active) or _routing_of(before) != _routing_of(after))
 
 
 def _routing_of(plan: ServicePlan) -> tuple[object, ...]:

@@ -50,6 +50,7 @@ _MINOR_KINDS = frozenset({StoreKeyKind.HEARTBEAT, StoreKeyKind.GATEWAY, StoreKey
 """Records that move no traffic by themselves. They are planned with the next other change or tick."""
 
 _SINGLE_SERVICE_KINDS = _MINOR_KINDS | {
+    StoreKeyKind.ACTIVE,
     StoreKeyKind.SERVICE,
     StoreKeyKind.SERVICE_LEDGER,
     StoreKeyKind.TARGET_VOTES,

@@ -44,7 +44,7 @@ def check_override(world: World, override: Override) -> list[str]:
     or leave fewer than half of its endpoints, taking other active overrides into account. The drain of an
     address must not remove the last address of an IP version either.
     """
-    errors = _validation_errors(world, override)
+    errors = _validation_errors(world, override) or _check_single_active(world, override)
     if errors or override.action is Action.FORCE_UP:
         return errors
     world = _with_drains_complete(world)
@@ -91,6 +91,20 @@ def _validation_errors(world: World, override: Override) -> list[str]:
     return errors
 
 
+def _check_single_active(world: World, override: Override) -> list[str]:
+    """Reject an override that is meant to send a single-active service's traffic to a passive cluster."""
+    if not override.service or override.action not in (Action.WEIGHT, Action.FORCE_UP):
+        return []
+    key = ServiceKey.parse(override.service)
+    is_active = key in world.active and world.active[key].cluster == override.cluster
+    if not world.global_services()[key].spec.routing.single_active or (
+        is_active and override.action is Action.FORCE_UP
+    ):
+        return []
+    summary = f"{key}: {override.action} of {override.cluster} has no effect on a single-active service"
+    return [f"{summary}; use `gtm switchover {key} --to CLUSTER`"]
+
+
 def _check_last_cluster(
     override: Override, service: str, before: RoutingPlan, after: RoutingPlan
 ) -> list[str]:
@@ -105,6 +119,9 @@ def _check_last_cluster(
     sources = ", ".join(str(route.source) for route in broken_routes)
     noun = "address" if is_address_or_host_name(override.cluster) else "cluster"
     summary = f"{service}: {override.action} of {override.cluster} removes the last {noun} in rotation"
+    if after.services[service].active:
+        command = f"`gtm switchover {service} --to CLUSTER`"
+        return [f"{summary}, and no passive cluster takes over; first run {command}"]
     return [f"{summary} for {sources}; forecast: {_describe_forecast(broken_routes[0])}"]
 
 
