@@ -32,7 +32,7 @@ from gtm.xds.resource import (
 )
 from gtm.xds.resources import federation, names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
-from gtm.xds.resources.listener import listeners, tcp_proxy, workload_identity
+from gtm.xds.resources.listener import listeners, tcp_proxy, upgrades, workload_identity
 from gtm.xds.resources.listener.drain import drained_listener
 from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
@@ -311,7 +311,10 @@ def _resources_without_endpoints(
     sidecar_resources = _sidecar_resources(catalog, cluster, memo)
     patches, plugins = catalog.shared_patches, catalog.plugins
     patched_listeners = [
-        plugins.add_to_listener(patches.patched_listener(listener, memo), memo) for listener in all_listeners
+        upgrades.defer_to_patches(
+            listener, plugins.add_to_listener(patches.patched_listener(listener, memo), memo)
+        )
+        for listener in all_listeners
     ]
     return {
         **sidecar_resources,

@@ -7,6 +7,7 @@ Also enables the scoped HTTP filters that select the service. These filters are 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
@@ -20,6 +21,7 @@ from gtm.xds.patches.protected_fields import (
     virtual_host_change_error,
 )
 from gtm.xds.patches.scoped_filters import enable_scoped_filter
+from gtm.xds.resources.http_filters.policy_bypass import METHOD_ROUTE, TUNNEL_ROUTE
 from gtm.xds.resources.listener.filter_inspection import is_protected_filter
 from gtm.xds.resources.multi_port import LOOP_GUARD_ROUTE
 from gtm.xds.resources.names import ListenerName
@@ -172,14 +174,15 @@ def _apply_to_host(host: route_components_pb2.VirtualHost, patch: Patch) -> str 
     for name in before.typed_per_filter_config:
         if is_protected_filter(name):
             host.typed_per_filter_config[name].CopyFrom(before.typed_per_filter_config[name])
-    if _first_insertion_index(before):
-        host.routes.insert(0, before.routes[0])
+    for index in range(_first_insertion_index(before)):
+        host.routes.insert(index, before.routes[index])
     return ""
 
 
 def _first_insertion_index(host: route_components_pb2.VirtualHost) -> int:
-    """Return the first index for added routes, which is after the loop guard."""
-    return int(bool(host.routes) and host.routes[0].name == LOOP_GUARD_ROUTE)
+    """Return the first index for added routes, which is after the routes that reject loops and bypasses."""
+    protected = {LOOP_GUARD_ROUTE, TUNNEL_ROUTE, METHOD_ROUTE}
+    return len(list(takewhile(lambda route: route.name in protected, host.routes)))
 
 
 def _apply_to_routes(host: route_components_pb2.VirtualHost, patch: Patch) -> str | None:

@@ -10,8 +10,11 @@ LOCAL_ZONE = "@local"
 """The zone of the placeholder locality that the agent replaces with local endpoints."""
 
 SOURCE_HEADER = "x-gtm-source"
-"""The source cluster, set by the egress listener. A request that already has it is in a routing loop.
+"""The source cluster, which the first gateway always overwrites.
 For a verified workload, a semicolon and the path of its SPIFFE ID follow."""
+
+HOPS_HEADER = "x-gtm-hops"
+"""One character for each egress or public listener that the request has entered."""
 
 WORKLOAD_HEADER = "x-gtm-caller"
 """Tells an endpoint the verified caller's SPIFFE ID. Gateways never read it from a request."""

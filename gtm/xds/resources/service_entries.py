@@ -16,7 +16,13 @@ from gtm.xds.resources import names, wildcard_hosts
 from gtm.xds.resources.proto import pack, proto_duration, set_endpoints
 from gtm.xds.resources.tls import transport_socket
 
-_INTERNAL_HEADERS = (names.SOURCE_HEADER, names.SERVICE_HEADER, names.SUBSET_HEADER, names.CLIENTS_HEADER)
+_INTERNAL_HEADERS = (
+    names.SOURCE_HEADER,
+    names.HOPS_HEADER,
+    names.SERVICE_HEADER,
+    names.SUBSET_HEADER,
+    names.CLIENTS_HEADER,
+)
 _CONNECT_S = 5.0
 
 

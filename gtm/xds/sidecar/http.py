@@ -18,7 +18,7 @@ from envoy.extensions.retry.host.previous_hosts.v3 import previous_hosts_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.xds.resource import ROUTE, Resource, make_resource
-from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.listener import http_limits, local_replies, upgrades
 from gtm.xds.resources.proto import ads_config_source, boolean, pack, pack_into, proto_duration
 from gtm.xds.sidecar.tls import MAX_CONNECTION_S
 
@@ -37,7 +37,7 @@ def connection_manager(
         rds=hcm_pb2.Rds(config_source=ads_config_source(), route_config_name=route_config_name),
         http_filters=[*filters, hcm_pb2.HttpFilter(name="envoy.filters.http.router", typed_config=router)],
         server_header_transformation=hcm_pb2.HttpConnectionManager.PASS_THROUGH,
-        upgrade_configs=[hcm_pb2.HttpConnectionManager.UpgradeConfig(upgrade_type="websocket")],
+        upgrade_configs=upgrades.upgrade_configs(),
         http2_protocol_options=protocol_pb2.Http2ProtocolOptions(allow_connect=True),
         http_protocol_options=http_limits.downstream_http1_options(),
         generate_request_id=boolean(False),
@@ -46,6 +46,7 @@ def connection_manager(
         internal_address_config=http_limits.no_internal_addresses(),
     )
     http_limits.accept_forwarded_requests(manager, http_limits.LOCAL_WINDOW)
+    local_replies.explain_rejections(manager.local_reply_config)
     return manager
 
 
@@ -92,7 +93,7 @@ def set_upstream_protocol(
     options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
     options.common_http_protocol_options.max_connection_duration.CopyFrom(proto_duration(MAX_CONNECTION_S))
     if http2_options is None:
-        options.explicit_http_config.http_protocol_options.SetInParent()
+        http_limits.configure_endpoint_http1(options, options.explicit_http_config.http_protocol_options)
     else:
         options.explicit_http_config.http2_protocol_options.CopyFrom(http2_options)
         options.explicit_http_config.http2_protocol_options.allow_connect = True

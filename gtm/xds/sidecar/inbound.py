@@ -20,7 +20,7 @@ from gtm.model.sidecar import InboundPort
 from gtm.xds.resource import CLUSTER, LISTENER, SIDECAR, Resource, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
-from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
 from gtm.xds.resources.names import CALLER_METADATA, WORKLOAD_HEADER, WORKLOAD_KEY
@@ -166,4 +166,5 @@ def build_routes(
         jwt_authn_rbac.apply_security(route, security)
         route.request_headers_to_remove.append(PEER_HEADER)
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
-    return http.route_configuration(route_config_name, [proxied, direct])
+    rejections = policy_bypass.rejection_routes() if port.security.has_any_policy else []
+    return http.route_configuration(route_config_name, [*rejections, proxied, direct])

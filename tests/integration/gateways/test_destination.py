@@ -156,7 +156,7 @@ async def test_requests_retries_idle_connections_and_ejections_are_bounded_as_wr
     async def is_idle() -> bool:
         return not await counted("upstream_cx_active")
 
-    await eventually(is_idle, "idle connections end, long before the five minutes of all others")
+    await eventually(is_idle, "idle connections end")
     for backend in eu.backends["shop/web"]:
         backend.delay_s = 0.3
     await hold("{connectionPool: {http: {http2MaxRequests: 2}}}")

@@ -164,7 +164,7 @@ async def test_no_label_holds_text_from_the_caller(mesh):
         backend.headers = {"grpc-status": "14"}
     async with aiohttp.ClientSession() as session:
         await ask(session, eu, host="chosen.example.com")
-        await ask(session, eu, headers={"x-gtm-source": "chosen"})
+        await ask(session, eu, headers={"x-gtm-source": "chosen", "x-gtm-hops": "x" * 16})
         await ask(session, eu, side="public", host="web.example.com", headers={"x-gtm-source": "chosen"})
         await ask(session, eu, host="web-primary.shop.global", path="/chosen", headers=grpc)
 

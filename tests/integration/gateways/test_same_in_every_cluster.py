@@ -79,7 +79,7 @@ REQUESTS = [
         )
     ),
     request("GET /" + "a" * 30_000),
-    *(request("GET /", *many(count)) for count in range(90, 102)),
+    *(request("GET /", *many(count)) for count in (*range(90, 102), 499, 500)),
     *(request("GET /", "x-large: " + "v" * size) for size in (30_000, 61_000, 61_300, 70_000)),
     *(
         request("GET /", *headers)
@@ -143,9 +143,11 @@ class RawBackend:
         body = await reader.readexactly(int(dict(headers).get(b"content-length", 0)))
         while (b"transfer-encoding", b"chunked") in headers:
             size = int(await reader.readline(), 16)
-            body += (await reader.readexactly(size + 2))[:-2]
             if not size:
+                while trailer := (await reader.readline()).strip():
+                    body += trailer
                 break
+            body += (await reader.readexactly(size + 2))[:-2]
         self.seen.append((line, comparable(headers), hashlib.sha256(body).hexdigest()))
         method, path, _ = line.decode().split()
         if path == "/reset":

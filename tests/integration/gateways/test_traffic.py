@@ -102,7 +102,8 @@ async def test_public_side_serves_the_hosts_and_forwards_when_its_own_cluster_is
 
 async def test_loops_unknown_hosts_and_readiness(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     eu = mesh.sites["eu"]
-    assert (await ask(session, eu, headers={"x-gtm-source": "us"}))[0] == 508
+    assert (await ask(session, eu, headers={"x-gtm-source": "us", "x-gtm-hops": "x" * 15}))[0] == 200
+    assert (await ask(session, eu, headers={"x-gtm-hops": "x" * 16}))[0] == 508
     assert (await ask(session, eu, host="nobody.shop.global"))[0] == 404
     for side in ("egress", "public"):
         assert (await ask(session, eu, side=side, host="x", path="/.gtm/ready"))[0] == 200

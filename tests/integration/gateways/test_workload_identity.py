@@ -283,12 +283,11 @@ async def test_forged_headers_never_reach_an_endpoint(lab: Lab) -> None:
     await lab.apply(lab.settings(), rule)
     vouched = {"x-gtm-source": f"us;{ORDERS}"}
     for cluster, domain in (("eu", EU), ("us", US)):
-        for side, headers in (("egress", FORGED), ("public", FORGED | vouched)):
-            status, seen = await lab.call(cluster, headers=headers, side=side)
+        for side in ("egress", "public"):
+            status, seen = await lab.call(cluster, headers=FORGED | vouched, side=side)
             assert (status, seen["headers"].get("x-gtm-caller")) == (200, None)
-        _, seen = await lab.call(cluster, lab.certificate(domain, OTHER), FORGED)
+        _, seen = await lab.call(cluster, lab.certificate(domain, OTHER), FORGED | vouched)
         assert seen["headers"]["x-gtm-caller"] == f"spiffe://{domain}{OTHER}"
-        assert (await lab.call(cluster, headers=vouched))[0] == 508
     for name in ("x-gtm-caller", "X-Gtm-Source"):
         _, findings = load_documents(rule.replace("x-forwarded-client-cert", name))
         assert [finding.severity for finding in findings] == ["error"]

@@ -260,8 +260,7 @@ def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) 
     if http2 and not cluster.HasField("upstream_connection_options"):
         _enable_tcp_keepalive(cluster)
     if port.protocol == "http":
-        options = explicit_http_options(http2=http2)
-        options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
+        options = _default_http_options(http2=http2, is_external=is_external)
         destination_rule.apply_http_options(options, traffic_policy)
         if http2:
             _isolate_streams(options, traffic_policy, is_external_service=is_external)
@@ -289,6 +288,15 @@ def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) 
             for key, value in subset_policy.labels:
                 labels.fields[key].string_value = value
     return cluster
+
+
+def _default_http_options(*, http2: bool, is_external: bool) -> http_protocol_options_pb2.HttpProtocolOptions:
+    options = explicit_http_options(http2=http2)
+    options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
+    if not http2:
+        http1_options = options.explicit_http_config.http_protocol_options
+        http_limits.configure_endpoint_http1(options, http1_options, is_external=is_external)
+    return options
 
 
 def _isolate_streams(

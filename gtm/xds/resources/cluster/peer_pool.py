@@ -92,6 +92,6 @@ def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Reso
         http_limits.cap_connection_requests(options)
         cluster.preconnect_policy.per_upstream_preconnect_ratio.value = _PRECONNECT_RATIO
     else:
-        options.explicit_http_config.http_protocol_options.SetInParent()
+        options.explicit_http_config.http_protocol_options.enable_trailers = True
     pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     return make_resource(CLUSTER, envoy_cluster_name, cluster)

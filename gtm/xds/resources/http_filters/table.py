@@ -18,6 +18,7 @@ from gtm.xds.resources.http_filters import (
     ip_tagging,
     local_ratelimit,
     peer_rbac,
+    policy_bypass,
     router,
     security,
     telemetry,
@@ -32,6 +33,7 @@ HTTP_FEATURES = (
     peer_rbac.FEATURE,
     ip_tagging.FEATURE,
     cors.FEATURE,  # before authorization, because preflight requests carry no token
+    policy_bypass.FEATURE,  # adds routes, which the following features configure too
     security.FEATURE,
     fault.FEATURE,  # after the JWT filters, because faults are set per route and routes can match claims
     local_ratelimit.FEATURE,

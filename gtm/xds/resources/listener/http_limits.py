@@ -10,11 +10,18 @@ from envoy.config.core.v3 import protocol_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
-from gtm.xds.resources.proto import uint32
+from gtm.xds.resources.proto import proto_duration, uint32
 
 MAX_HEADERS = 1000
 MAX_HEADERS_KB = 256
-"""Far above the first hop's limits (100 headers and 60 KiB), because gateways and routes add headers."""
+"""Far above the first hop's limits (up to 500 headers and 60 KiB), because gateways add headers."""
+MAX_CALLER_HEADERS = 500
+"""For callers inside a cluster. The public listener keeps Envoy's limit of 100."""
+
+_ENDPOINT_IDLE_S = 1.5
+"""Gunicorn closes an idle connection after 2 s, and Node.js, Apache and Uvicorn after 5 s."""
+_EXTERNAL_IDLE_S = 4.0
+"""A new connection to an external server costs several long round trips."""
 
 CONNECTION_BUFFER_BYTES = 64 << 10
 """The limit of a connection's read buffer, and of its write buffer. The kernel's buffers keep a link busy."""
@@ -51,15 +58,32 @@ def no_internal_addresses() -> hcm_pb2.HttpConnectionManager.InternalAddressConf
     return config
 
 
-def downstream_http1_options() -> protocol_pb2.Http1ProtocolOptions:
+def downstream_http1_options(*, is_public: bool = False) -> protocol_pb2.Http1ProtocolOptions:
     """Return the HTTP/1 options of a listener that applications connect to."""
     # Some proxies send HTTP/1.0 upstream; nginx does by default.
-    options = protocol_pb2.Http1ProtocolOptions(accept_http_10=True)
+    options = protocol_pb2.Http1ProtocolOptions(
+        accept_http_10=True, allow_custom_methods=not is_public, enable_trailers=not is_public
+    )
     # Apache HttpClient offers an upgrade to TLS (RFC 2817), which Envoy would reject with 403.
     # Envoy matches each protocol of the header separately, and the RFC's form is `TLS/1.0, HTTP/1.1`.
     for protocol in ("TLS/", "HTTP/"):
         options.ignore_http_11_upgrade.add(prefix=protocol, ignore_case=True)
     return options
+
+
+def configure_endpoint_http1(
+    options: http_protocol_options_pb2.HttpProtocolOptions,
+    http1_options: protocol_pb2.Http1ProtocolOptions,
+    *,
+    is_external: bool = False,
+) -> None:
+    """Forward trailers, and close an idle connection before the server does.
+
+    HTTP/1.1 has no graceful close, so a POST that crosses the server's FIN fails and cannot be retried.
+    """
+    http1_options.enable_trailers = True
+    idle_s = _EXTERNAL_IDLE_S if is_external else _ENDPOINT_IDLE_S
+    options.common_http_protocol_options.idle_timeout.CopyFrom(proto_duration(idle_s))
 
 
 def set_flow_control_windows(options: protocol_pb2.Http2ProtocolOptions, stream_window_bytes: int) -> None:

@@ -20,7 +20,7 @@ from envoy.extensions.transport_sockets.internal_upstream.v3 import internal_ups
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
-from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.listener import http_limits, upgrades
 from gtm.xds.resources.listener.local_replies import build_local_reply_config
 from gtm.xds.resources.names import ADDRESS_METADATA
 from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
@@ -44,7 +44,7 @@ def route_to(envoy_cluster_name: str) -> route_components_pb2.Route:
 def listener(
     name: str, routes: Sequence[route_components_pb2.Route], filters: Sequence[hcm_pb2.HttpFilter] = ()
 ) -> Resource:
-    """Build an internal listener. WebSockets bypass the `filters`."""
+    """Build an internal listener. Upgrades bypass the `filters`."""
     router = hcm_pb2.HttpFilter(
         name="envoy.filters.http.router", typed_config=pack(router_pb2.Router(suppress_envoy_headers=True))
     )
@@ -55,8 +55,12 @@ def listener(
         server_header_transformation=hcm_pb2.HttpConnectionManager.PASS_THROUGH,
         forward_client_cert_details=hcm_pb2.HttpConnectionManager.ALWAYS_FORWARD_ONLY,
         upgrade_configs=[
-            hcm_pb2.HttpConnectionManager.UpgradeConfig(upgrade_type="websocket", filters=[router])
+            hcm_pb2.HttpConnectionManager.UpgradeConfig(upgrade_type=protocol, filters=[router])
+            for protocol in (upgrades.WEBSOCKET, *upgrades.TUNNELS)
         ],
+        http_protocol_options=protocol_pb2.Http1ProtocolOptions(
+            allow_custom_methods=True, enable_trailers=True
+        ),
         http2_protocol_options=protocol_pb2.Http2ProtocolOptions(allow_connect=True),
         proxy_100_continue=True,
         stream_idle_timeout=proto_duration(0),

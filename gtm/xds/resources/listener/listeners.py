@@ -24,8 +24,8 @@ from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.federation import Partner
 from gtm.xds.resources.http_filters import table
 from gtm.xds.resources.http_filters.feature import IngressCallerKind, SharedChainContext
-from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.listener.local_replies import build_local_reply_config
+from gtm.xds.resources.listener import http_limits, upgrades
+from gtm.xds.resources.listener.local_replies import build_local_reply_config, explain_rejections
 from gtm.xds.resources.names import (
     CALLER_HEADER,
     PLAINTEXT_MARK,
@@ -127,7 +127,7 @@ def _peer_manager(
         proto_duration(max_connection_duration_s)
     )
     manager.http1_safe_max_connection_duration = True
-    manager.local_reply_config.CopyFrom(build_local_reply_config())
+    manager.local_reply_config.MergeFrom(build_local_reply_config())
     http_limits.accept_forwarded_requests(manager)
     manager.early_header_mutation_extensions.append(_service_and_caller_headers())
     return manager
@@ -198,23 +198,27 @@ def _listener(
 
 def _connection_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionManager:
     name = context.listener
+    is_public = name == ListenerName.PUBLIC
     manager = hcm_pb2.HttpConnectionManager(
         stat_prefix=name,
         codec_type=hcm_pb2.HttpConnectionManager.AUTO,
         rds=hcm_pb2.Rds(config_source=ads_config_source(), route_config_name=name),
         forward_client_cert_details=hcm_pb2.HttpConnectionManager.SANITIZE,
         server_header_transformation=hcm_pb2.HttpConnectionManager.PASS_THROUGH,
-        # Allow WebSockets, including over HTTP/2 (RFC 8441).
-        upgrade_configs=[hcm_pb2.HttpConnectionManager.UpgradeConfig(upgrade_type="websocket")],
+        upgrade_configs=upgrades.upgrade_configs(allow_tunnels=not is_public),
+        # Allow upgrades over HTTP/2 too (RFC 8441).
         http2_protocol_options=protocol_pb2.Http2ProtocolOptions(allow_connect=True),
-        http_protocol_options=http_limits.downstream_http1_options(),
+        http_protocol_options=http_limits.downstream_http1_options(is_public=is_public),
         # Callers add a trailing dot to skip the DNS search domains.
         strip_trailing_host_dot=True,
         # The endpoint, not the gateway, decides whether to send 100 Continue (RFC 9110, 10.1.1).
         proxy_100_continue=True,
         internal_address_config=http_limits.no_internal_addresses(),
     )
-    window = http_limits.PUBLIC_WINDOW if name == ListenerName.PUBLIC else http_limits.LOCAL_WINDOW
+    explain_rejections(manager.local_reply_config)
+    if not is_public:
+        manager.common_http_protocol_options.max_headers_count.value = http_limits.MAX_CALLER_HEADERS
+    window = http_limits.PUBLIC_WINDOW if is_public else http_limits.LOCAL_WINDOW
     http_limits.set_flow_control_windows(manager.http2_protocol_options, window)
     table.configure_manager(manager, context)
     return manager

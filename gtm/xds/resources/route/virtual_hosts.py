@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds route configurations, with one virtual host for each service, and the loop guard.
+"""Builds route configurations, with one virtual host for each service.
 
 A request crosses clusters at most once, because ingress virtual hosts route only to local endpoints. Cluster
 weights and priorities are in the load assignment, not in routes. gtm.xds.resources.http_filters.table adds
@@ -8,7 +8,6 @@ the settings of HTTP filters.
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from functools import cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
@@ -44,11 +43,10 @@ from gtm.xds.resources.names import (
     ListenerName,
 )
 from gtm.xds.resources.proto import as_field, boolean
-from gtm.xds.resources.route import retry_policy, route_actions
+from gtm.xds.resources.route import loops, retry_policy, route_actions
 from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
 
 _HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
-_LOOP = 508
 _NOT_FOUND = 404
 _MISDIRECTED = 421
 _DEFAULT_RULE = HttpRoutingRule(name="")
@@ -130,9 +128,8 @@ def _attached_domains(service: Service) -> list[str]:
 def _attached_virtual_host(service: Service, attached_public_host: str) -> route_components_pb2.VirtualHost:
     context = HostContext(ListenerName.PUBLIC, service, service.ports[0], is_attached_host=True)
     rule_groups = _applicable_rules(context, (attached_public_host,))
-    host = _virtual_host(
-        attached_public_host, (attached_public_host,), _outbound_routes(context, rule_groups)
-    )
+    routes = loops.serialised_loop_guard(ListenerName.PUBLIC) + _outbound_routes(context, rule_groups)
+    host = _virtual_host(attached_public_host, (attached_public_host,), routes)
     if attached_public_host in service.hosts.without_backend:
         context = _without_own_policies(context, host)
     table.configure_virtual_host(host, context)
@@ -180,9 +177,11 @@ def _hosts_for_port(service: Service, port: ServicePortConfig) -> _Hosts:
     name = str(service.key)
     hosts = {
         ListenerName.EGRESS: _virtual_host(
-            name, service.hosts.domains, _serialised_loop_guard() + egress_routes
+            name, service.hosts.domains, loops.serialised_loop_guard(ListenerName.EGRESS) + egress_routes
         ),
-        ListenerName.PUBLIC: _virtual_host(name, service.hosts.public, public_routes),
+        ListenerName.PUBLIC: _virtual_host(
+            name, service.hosts.public, loops.serialised_loop_guard(ListenerName.PUBLIC) + public_routes
+        ),
         ListenerName.INGRESS: _ingress_host(service, port),
     }
     for context in (egress, public, ingress):
@@ -274,6 +273,7 @@ def build_ingress_routes(
 def _egress_or_public_config(route_config_name: str, cluster: ClusterName) -> route_pb2.RouteConfiguration:
     message = _bare_configuration(route_config_name)
     message.request_headers_to_add.append(route_actions.header_value_option(SOURCE_HEADER, cluster))
+    message.request_headers_to_add.append(loops.count_hop())
     # Keep the value if a remote ingress listener has already set it.
     message.response_headers_to_add.append(
         route_actions.header_value_option(CLUSTER_HEADER, cluster, _Append.ADD_IF_ABSENT)
@@ -464,18 +464,5 @@ def _direct_response(route_name: str, status: int, body: str | bytes) -> route_c
 
 
 def loop_guard() -> route_components_pb2.Route:
-    """Build the route that rejects requests that have already passed through a gateway."""
-    route = _direct_response(
-        multi_port.LOOP_GUARD_ROUTE,
-        _LOOP,
-        f"routing loop detected: the request already has the {SOURCE_HEADER} header\n",
-    )
-    present = route_actions.header_matcher(HeaderOrQueryMatch(SOURCE_HEADER, TextMatch("present")))
-    route.match.CopyFrom(route_components_pb2.RouteMatch(prefix="/", headers=[present]))
-    return route
-
-
-@cache
-def _serialised_loop_guard() -> bytes:
-    """Serialise a partial virtual host that holds only the loop guard."""
-    return bytes(route_components_pb2.VirtualHost(routes=[loop_guard()]).SerializeToString())
+    """Build the first route of every virtual host on the egress listener."""
+    return loops.loop_guard(ListenerName.EGRESS)

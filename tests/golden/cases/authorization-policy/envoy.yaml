@@ -3,7 +3,45 @@ RouteConfiguration:
     virtual_hosts:
       shop/web:
         routes:
+          (order):
+          - loop
+          - tunnel
+          - lowercase-method
+          - idempotent
+          - other
           loop:
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -53,6 +91,37 @@ RouteConfiguration:
   ingress:
     virtual_hosts:
       shop/web:
+        routes:
+          (order):
+          - tunnel
+          - lowercase-method
+          - local
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
         typed_per_filter_config:
           gtm.access:
             '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute

@@ -133,9 +133,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -182,9 +184,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -258,6 +262,8 @@ Listener:
       - name: envoy.filters.network.http_connection_manager
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          common_http_protocol_options:
+            max_headers_count: 500
           http2_protocol_options:
             allow_connect: true
             initial_connection_window_size: 1073741824
@@ -315,6 +321,8 @@ Listener:
               suppress_envoy_headers: true
           http_protocol_options:
             accept_http_10: true
+            allow_custom_methods: true
+            enable_trailers: true
             ignore_http_11_upgrade:
             - ignore_case: true
               prefix: TLS/
@@ -324,6 +332,44 @@ Listener:
             cidr_ranges:
             - address_prefix: 255.255.255.255
               prefix_len: 32
+          local_reply_config:
+            mappers:
+            - body:
+                inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                  it; use WebSocket or a TCP port
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 403
+                          runtime_key: gtm.status_403
+                  - header_filter:
+                      header:
+                        invert_match: true
+                        name: upgrade
+                        string_match:
+                          exact: websocket
+                          ignore_case: true
+            - body:
+                inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                  its URL
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 400
+                          runtime_key: gtm.status_400
+                  - response_flag_filter:
+                      flags:
+                      - DPE
           normalize_path: true
           preserve_external_request_id: true
           proxy_100_continue: true
@@ -337,6 +383,10 @@ Listener:
           strip_trailing_host_dot: true
           upgrade_configs:
           - upgrade_type: websocket
+          - upgrade_type: spdy/3.1
+          - upgrade_type: tcp
+          - upgrade_type: derp
+          - upgrade_type: tailscale-control-protocol
           use_remote_address: true
       transport_socket_connect_timeout: 5s
     listener_filters:
@@ -456,6 +506,8 @@ Listener:
               suppress_envoy_headers: true
           http_protocol_options:
             accept_http_10: true
+            allow_custom_methods: true
+            enable_trailers: true
             ignore_http_11_upgrade:
             - ignore_case: true
               prefix: TLS/
@@ -467,6 +519,42 @@ Listener:
               prefix_len: 32
           local_reply_config:
             mappers:
+            - body:
+                inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                  it; use WebSocket or a TCP port
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 403
+                          runtime_key: gtm.status_403
+                  - header_filter:
+                      header:
+                        invert_match: true
+                        name: upgrade
+                        string_match:
+                          exact: websocket
+                          ignore_case: true
+            - body:
+                inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                  its URL
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 400
+                          runtime_key: gtm.status_400
+                  - response_flag_filter:
+                      flags:
+                      - DPE
             - filter:
                 response_flag_filter:
                   flags:
@@ -506,6 +594,10 @@ Listener:
           strip_trailing_host_dot: true
           upgrade_configs:
           - upgrade_type: websocket
+          - upgrade_type: spdy/3.1
+          - upgrade_type: tcp
+          - upgrade_type: derp
+          - upgrade_type: tailscale-control-protocol
       transport_socket:
         name: envoy.transport_sockets.tls
         typed_config:
@@ -698,6 +790,44 @@ Listener:
             cidr_ranges:
             - address_prefix: 255.255.255.255
               prefix_len: 32
+          local_reply_config:
+            mappers:
+            - body:
+                inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                  it; use WebSocket or a TCP port
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 403
+                          runtime_key: gtm.status_403
+                  - header_filter:
+                      header:
+                        invert_match: true
+                        name: upgrade
+                        string_match:
+                          exact: websocket
+                          ignore_case: true
+            - body:
+                inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                  its URL
+
+                  '
+              filter:
+                and_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        value:
+                          default_value: 400
+                          runtime_key: gtm.status_400
+                  - response_flag_filter:
+                      flags:
+                      - DPE
           normalize_path: true
           proxy_100_continue: true
           rds:
@@ -753,6 +883,10 @@ RouteConfiguration:
       header:
         key: x-gtm-source
         value: eu
+    - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+      header:
+        key: x-gtm-hops
+        value: '%REQ(x-gtm-hops)%x'
     response_headers_to_add:
     - append_action: ADD_IF_ABSENT
       header:
@@ -772,14 +906,15 @@ RouteConfiguration:
       routes:
       - direct_response:
           body:
-            inline_string: 'routing loop detected: the request already has the x-gtm-source header
+            inline_string: 'routing loop detected after 16 hops
 
               '
           status: 508
         match:
           headers:
-          - name: x-gtm-source
-            present_match: true
+          - name: x-gtm-hops
+            string_match:
+              contains: xxxxxxxxxxxxxxxx
           prefix: /
         name: loop
       - match:
@@ -936,6 +1071,10 @@ RouteConfiguration:
       header:
         key: x-gtm-source
         value: eu
+    - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+      header:
+        key: x-gtm-hops
+        value: '%REQ(x-gtm-hops)%x'
     request_headers_to_remove:
     - x-gtm-clients
     response_headers_to_add:
@@ -953,6 +1092,19 @@ RouteConfiguration:
       - x-gtm-unserved
       - x-gtm-reset
       routes:
+      - direct_response:
+          body:
+            inline_string: 'routing loop detected after 4 hops
+
+              '
+          status: 508
+        match:
+          headers:
+          - name: x-gtm-hops
+            string_match:
+              contains: xxxx
+          prefix: /
+        name: loop
       - match:
           headers:
           - name: :method

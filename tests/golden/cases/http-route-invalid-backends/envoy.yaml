@@ -15,6 +15,19 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
+              inline_string: 'routing loop detected after 4 hops
+
+                '
+            status: 508
+          match:
+            headers:
+            - name: x-gtm-hops
+              string_match:
+                contains: xxxx
+            prefix: /
+          name: loop
+        - direct_response:
+            body:
               inline_string: 'the destination of this route was not found
 
                 '

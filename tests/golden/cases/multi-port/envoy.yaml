@@ -534,14 +534,15 @@ RouteConfiguration:
           '[0]':
             direct_response:
               body:
-                inline_string: 'routing loop detected: the request already has the x-gtm-source header
+                inline_string: 'routing loop detected after 16 hops
 
                   '
               status: 508
             match:
               headers:
-              - name: x-gtm-source
-                present_match: true
+              - name: x-gtm-hops
+                string_match:
+                  contains: xxxxxxxxxxxxxxxx
               prefix: /
             name: loop
           '[1]':
@@ -800,6 +801,20 @@ RouteConfiguration:
       shop/web:
         routes:
           '[0]':
+            direct_response:
+              body:
+                inline_string: 'routing loop detected after 4 hops
+
+                  '
+              status: 508
+            match:
+              headers:
+              - name: x-gtm-hops
+                string_match:
+                  contains: xxxx
+              prefix: /
+            name: loop
+          '[1]':
             match:
               headers:
               - name: :method
@@ -844,7 +859,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[1]':
+          '[2]':
             match:
               headers:
               - name: :authority
@@ -883,7 +898,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[2]':
+          '[3]':
             direct_response:
               body:
                 inline_string: 'shop/web is not an HTTP service; connect to gateway port 5432
@@ -898,7 +913,7 @@ RouteConfiguration:
                     regex: '[^:]+:5432'
               prefix: /
             name: elsewhere
-          '[3]':
+          '[4]':
             match:
               headers:
               - name: :authority
@@ -909,7 +924,7 @@ RouteConfiguration:
             name: needed
             route:
               cluster: shop/web@5432|egress
-          '[4]':
+          '[5]':
             match:
               headers:
               - name: :method
@@ -946,7 +961,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[5]':
+          '[6]':
             match:
               prefix: /
             name: other
@@ -977,4 +992,5 @@ RouteConfiguration:
                     update_frequency: 1
               timeout: 0s
           idempotent: (removed)
+          loop: (removed)
           other: (removed)

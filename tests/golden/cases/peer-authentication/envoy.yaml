@@ -12,6 +12,8 @@ Listener:
             name: envoy.filters.network.http_connection_manager
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+              common_http_protocol_options:
+                max_headers_count: 500
               early_header_mutation_extensions:
               - name: envoy.http.early_header_mutation.header_mutation
                 typed_config:
@@ -68,6 +70,8 @@ Listener:
                   suppress_envoy_headers: true
               http_protocol_options:
                 accept_http_10: true
+                allow_custom_methods: true
+                enable_trailers: true
                 ignore_http_11_upgrade:
                 - ignore_case: true
                   prefix: TLS/
@@ -77,6 +81,44 @@ Listener:
                 cidr_ranges:
                 - address_prefix: 255.255.255.255
                   prefix_len: 32
+              local_reply_config:
+                mappers:
+                - body:
+                    inline_string: 'gtm rejects this upgrade, because policies could not check the requests that
+                      follow it; use WebSocket or a TCP port
+
+                      '
+                  filter:
+                    and_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            value:
+                              default_value: 403
+                              runtime_key: gtm.status_403
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: upgrade
+                            string_match:
+                              exact: websocket
+                              ignore_case: true
+                - body:
+                    inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                      its URL
+
+                      '
+                  filter:
+                    and_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            value:
+                              default_value: 400
+                              runtime_key: gtm.status_400
+                      - response_flag_filter:
+                          flags:
+                          - DPE
               normalize_path: true
               proxy_100_continue: true
               rds:
@@ -89,6 +131,10 @@ Listener:
               strip_trailing_host_dot: true
               upgrade_configs:
               - upgrade_type: websocket
+              - upgrade_type: spdy/3.1
+              - upgrade_type: tcp
+              - upgrade_type: derp
+              - upgrade_type: tailscale-control-protocol
               use_remote_address: true
           gtm.rbac: (removed)
           gtm.set_filter_state: (removed)

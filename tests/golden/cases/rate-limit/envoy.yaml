@@ -2,6 +2,39 @@ RouteConfiguration:
   egress:
     virtual_hosts:
       shop/web:
+        routes:
+          (order):
+          - loop
+          - tunnel
+          - lowercase-method
+          - idempotent
+          - other
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
         typed_per_filter_config:
           envoy.filters.http.local_ratelimit:
             '@type': type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit
@@ -57,6 +90,40 @@ RouteConfiguration:
               fill_interval: 1s
               max_tokens: 4294967295
               tokens_per_fill: 4294967295
+  ingress:
+    virtual_hosts:
+      shop/web:
+        routes:
+          (order):
+          - tunnel
+          - lowercase-method
+          - local
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
   public:
     virtual_hosts:
       shop/web:

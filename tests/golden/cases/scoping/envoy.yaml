@@ -64,9 +64,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -100,14 +102,15 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'routing loop detected: the request already has the x-gtm-source header
+              inline_string: 'routing loop detected after 16 hops
 
                 '
             status: 508
           match:
             headers:
-            - name: x-gtm-source
-              present_match: true
+            - name: x-gtm-hops
+              string_match:
+                contains: xxxxxxxxxxxxxxxx
             prefix: /
           name: loop
         - match:

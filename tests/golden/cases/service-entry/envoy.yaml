@@ -75,9 +75,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 4s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         http_filters:
         - name: envoy.filters.http.header_mutation
           typed_config:
@@ -85,6 +87,7 @@ Cluster:
             mutations:
               request_mutations:
               - remove: x-gtm-source
+              - remove: x-gtm-hops
               - remove: x-gtm-service
               - remove: x-gtm-subset
               - remove: x-gtm-clients
@@ -114,14 +117,15 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'routing loop detected: the request already has the x-gtm-source header
+              inline_string: 'routing loop detected after 16 hops
 
                 '
             status: 508
           match:
             headers:
-            - name: x-gtm-source
-              present_match: true
+            - name: x-gtm-hops
+              string_match:
+                contains: xxxxxxxxxxxxxxxx
             prefix: /
           name: loop
         - match:

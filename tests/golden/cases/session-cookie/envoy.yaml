@@ -134,9 +134,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -278,9 +280,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -422,9 +426,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -630,6 +636,20 @@ RouteConfiguration:
       shop/web:
         routes:
           '[0]':
+            direct_response:
+              body:
+                inline_string: 'routing loop detected after 4 hops
+
+                  '
+              status: 508
+            match:
+              headers:
+              - name: x-gtm-hops
+                string_match:
+                  contains: xxxx
+              prefix: /
+            name: loop
+          '[1]':
             match:
               headers:
               - name: :method
@@ -672,7 +692,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[1]':
+          '[2]':
             match:
               headers:
               - name: :method
@@ -715,7 +735,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[2]':
+          '[3]':
             match:
               headers:
               - name: :method
@@ -758,7 +778,7 @@ RouteConfiguration:
                     '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
                     update_frequency: 1
               timeout: 0s
-          '[3]':
+          '[4]':
             match:
               headers:
               - name: :method
@@ -798,4 +818,5 @@ RouteConfiguration:
                     update_frequency: 1
               timeout: 0s
           idempotent: (removed)
+          loop: (removed)
           other: (removed)

@@ -134,9 +134,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -278,9 +280,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -422,9 +426,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -634,14 +640,15 @@ RouteConfiguration:
           '[0]':
             direct_response:
               body:
-                inline_string: 'routing loop detected: the request already has the x-gtm-source header
+                inline_string: 'routing loop detected after 16 hops
 
                   '
               status: 508
             match:
               headers:
-              - name: x-gtm-source
-                present_match: true
+              - name: x-gtm-hops
+                string_match:
+                  contains: xxxxxxxxxxxxxxxx
               prefix: /
             name: loop
           '[1]':

@@ -200,6 +200,7 @@ Listener:
             '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
             common_http_protocol_options:
               max_connection_duration: 3600s
+              max_headers_count: 500
             early_header_mutation_extensions:
             - name: envoy.http.early_header_mutation.header_mutation
               typed_config:
@@ -294,6 +295,8 @@ Listener:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -303,6 +306,44 @@ Listener:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             normalize_path: true
             preserve_external_request_id: true
             proxy_100_continue: true
@@ -316,6 +357,10 @@ Listener:
             strip_trailing_host_dot: true
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
             use_remote_address: true
         name: workloads
         transport_socket:
@@ -430,12 +475,12 @@ Listener:
 RouteConfiguration:
   egress:
     request_headers_to_add:
-      '[1]':
+      '[2]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-caller
           value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
-      '[2]':
+      '[3]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-source
@@ -445,7 +490,45 @@ RouteConfiguration:
     virtual_hosts:
       shop/web:
         routes:
+          (order):
+          - loop
+          - tunnel
+          - lowercase-method
+          - idempotent
+          - other
           loop:
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -471,6 +554,37 @@ RouteConfiguration:
     - x-gtm-caller
     virtual_hosts:
       shop/web:
+        routes:
+          (order):
+          - tunnel
+          - lowercase-method
+          - local
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
         typed_per_filter_config:
           gtm.access:
             '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -663,6 +777,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -672,6 +788,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -687,6 +841,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -770,6 +928,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -779,6 +939,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -794,6 +992,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
       listener_filters:
       - name: envoy.filters.listener.tls_inspector
         typed_config:
@@ -874,6 +1076,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -883,6 +1087,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -898,6 +1140,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -981,6 +1227,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -990,6 +1238,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1005,6 +1291,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
       listener_filters:
       - name: envoy.filters.listener.tls_inspector
         typed_config:
@@ -1060,6 +1350,30 @@ Sidecar injected:shop/web:
         name: inbound|shop/web|80
         request_body_buffer_limit: '1048576'
         routes:
+        - direct_response:
+            status: 403
+          match:
+            headers:
+            - name: upgrade
+              string_match:
+                safe_regex:
+                  regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+            prefix: /
+          name: tunnel
+        - direct_response:
+            body:
+              inline_string: 'this service has policies, so the method must be uppercase
+
+                '
+            status: 400
+          match:
+            headers:
+            - name: :method
+              string_match:
+                safe_regex:
+                  regex: .*[a-z].*
+            prefix: /
+          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer
@@ -1192,6 +1506,30 @@ Sidecar injected:shop/web:
         name: unlisted|shop/web|0|http
         request_body_buffer_limit: '1048576'
         routes:
+        - direct_response:
+            status: 403
+          match:
+            headers:
+            - name: upgrade
+              string_match:
+                safe_regex:
+                  regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+            prefix: /
+          name: tunnel
+        - direct_response:
+            body:
+              inline_string: 'this service has policies, so the method must be uppercase
+
+                '
+            status: 400
+          match:
+            headers:
+            - name: :method
+              string_match:
+                safe_regex:
+                  regex: .*[a-z].*
+            prefix: /
+          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer
@@ -1319,10 +1657,12 @@ Sidecar shop/web:
         envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
           '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
           common_http_protocol_options:
+            idle_timeout: 1.500s
             max_connection_duration: 3600s
             max_headers_count: 1000
           explicit_http_config:
-            http_protocol_options: {}
+            http_protocol_options:
+              enable_trailers: true
     inbound|9090:
       circuit_breakers:
         thresholds:
@@ -1411,6 +1751,8 @@ Sidecar shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -1420,6 +1762,44 @@ Sidecar shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1435,6 +1815,10 @@ Sidecar shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -1518,6 +1902,8 @@ Sidecar shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -1527,6 +1913,44 @@ Sidecar shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1542,6 +1966,10 @@ Sidecar shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
       listener_filters:
       - name: envoy.filters.listener.tls_inspector
         typed_config:
@@ -1661,6 +2089,30 @@ Sidecar shop/web:
         name: inbound|9080
         request_body_buffer_limit: '1048576'
         routes:
+        - direct_response:
+            status: 403
+          match:
+            headers:
+            - name: upgrade
+              string_match:
+                safe_regex:
+                  regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+            prefix: /
+          name: tunnel
+        - direct_response:
+            body:
+              inline_string: 'this service has policies, so the method must be uppercase
+
+                '
+            status: 400
+          match:
+            headers:
+            - name: :method
+              string_match:
+                safe_regex:
+                  regex: .*[a-z].*
+            prefix: /
+          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer

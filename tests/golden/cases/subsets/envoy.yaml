@@ -138,9 +138,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -192,9 +194,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -392,6 +396,7 @@ RouteConfiguration:
       shop/web:
         routes:
           (order):
+          - loop
           - web/0/idempotent
           - web/0/other
           idempotent: (removed)

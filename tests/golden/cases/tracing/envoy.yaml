@@ -223,6 +223,19 @@ RouteConfiguration:
               random_sampling:
                 denominator: MILLION
                 numerator: 50000
+          loop:
+            tracing:
+              client_sampling:
+                numerator: 100
+              custom_tags:
+              - literal:
+                  value: shop/web
+                tag: gtm.service
+              overall_sampling:
+                numerator: 100
+              random_sampling:
+                denominator: MILLION
+                numerator: 50000
           other:
             tracing:
               client_sampling:

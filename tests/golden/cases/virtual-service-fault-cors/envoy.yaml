@@ -107,6 +107,7 @@ RouteConfiguration:
       shop/web:
         routes:
           (order):
+          - loop
           - web/0/idempotent
           - web/0/other
           idempotent: (removed)

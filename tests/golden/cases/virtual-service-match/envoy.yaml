@@ -176,6 +176,7 @@ RouteConfiguration:
       shop/web:
         routes:
           (order):
+          - loop
           - web/0
           - web/1/idempotent
           - web/1/other

@@ -54,6 +54,7 @@ RouteConfiguration:
       shop/web:
         routes:
           (order):
+          - loop
           - web/0
           idempotent: (removed)
           other: (removed)

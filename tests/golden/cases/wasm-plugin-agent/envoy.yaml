@@ -131,6 +131,11 @@ Listener:
                     - type.googleapis.com/envoy.extensions.filters.http.fault.v3.HTTPFault
                   disabled: true
                   name: gtm.wasm/shop/login
+              upgrade_configs:
+                '[1]': (removed)
+                '[2]': (removed)
+                '[3]': (removed)
+                '[4]': (removed)
               xff_num_trusted_hops: 1000000
   ingress:
     address:

@@ -64,9 +64,11 @@ Cluster:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         common_http_protocol_options:
+          idle_timeout: 1.500s
           max_headers_count: 1000
         explicit_http_config:
-          http_protocol_options: {}
+          http_protocol_options:
+            enable_trailers: true
         outlier_detection:
           error_matcher:
             http_response_headers_match:
@@ -129,6 +131,11 @@ Listener:
                     abort_percent_runtime: gtm.wasm.percent
                     filter_metadata:
                       plugin: '{"key":"shop/login","url":"registry.example/plugins/login:v1","sha256":"","pull_always":false,"config":"","root_id":"","env":[],"fail_strategy":"FAIL_CLOSE"}'
+              upgrade_configs:
+                '[1]': (removed)
+                '[2]': (removed)
+                '[3]': (removed)
+                '[4]': (removed)
   public:
     filter_chains:
       '[0]':
@@ -198,14 +205,15 @@ RouteConfiguration:
         routes:
         - direct_response:
             body:
-              inline_string: 'routing loop detected: the request already has the x-gtm-source header
+              inline_string: 'routing loop detected after 16 hops
 
                 '
             status: 508
           match:
             headers:
-            - name: x-gtm-source
-              present_match: true
+            - name: x-gtm-hops
+              string_match:
+                contains: xxxxxxxxxxxxxxxx
             prefix: /
           name: loop
         - match:
@@ -452,11 +460,16 @@ RouteConfiguration:
       shop/web:
         routes:
           (order):
+          - loop
           - web/0/idempotent
           - web/0/other
           - web/1/idempotent
           - web/1/other
           idempotent: (removed)
+          loop:
+            typed_per_filter_config:
+              gtm.wasm.guard/shop/login:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.fault.v3.HTTPFault
           other: (removed)
           web/0/idempotent:
             match:

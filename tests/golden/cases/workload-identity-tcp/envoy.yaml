@@ -261,6 +261,7 @@ Listener:
             '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
             common_http_protocol_options:
               max_connection_duration: 3600s
+              max_headers_count: 500
             early_header_mutation_extensions:
             - name: envoy.http.early_header_mutation.header_mutation
               typed_config:
@@ -355,6 +356,8 @@ Listener:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -364,6 +367,44 @@ Listener:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             normalize_path: true
             preserve_external_request_id: true
             proxy_100_continue: true
@@ -377,6 +418,10 @@ Listener:
             strip_trailing_host_dot: true
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
             use_remote_address: true
         name: workloads
         transport_socket:
@@ -513,12 +558,12 @@ Listener:
 RouteConfiguration:
   egress:
     request_headers_to_add:
-      '[1]':
+      '[2]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-caller
           value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
-      '[2]':
+      '[3]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-source
@@ -690,6 +735,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -699,6 +746,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -714,6 +799,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -797,6 +886,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -806,6 +897,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -821,6 +950,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
       listener_filters:
       - name: envoy.filters.listener.tls_inspector
         typed_config:

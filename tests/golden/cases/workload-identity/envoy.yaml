@@ -194,6 +194,7 @@ Listener:
             '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
             common_http_protocol_options:
               max_connection_duration: 3600s
+              max_headers_count: 500
             early_header_mutation_extensions:
             - name: envoy.http.early_header_mutation.header_mutation
               typed_config:
@@ -288,6 +289,8 @@ Listener:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -297,6 +300,44 @@ Listener:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             normalize_path: true
             preserve_external_request_id: true
             proxy_100_continue: true
@@ -310,6 +351,10 @@ Listener:
             strip_trailing_host_dot: true
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
             use_remote_address: true
         name: workloads
         transport_socket:
@@ -424,12 +469,12 @@ Listener:
 RouteConfiguration:
   egress:
     request_headers_to_add:
-      '[1]':
+      '[2]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-caller
           value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
-      '[2]':
+      '[3]':
         append_action: OVERWRITE_IF_EXISTS_OR_ADD
         header:
           key: x-gtm-source
@@ -439,7 +484,45 @@ RouteConfiguration:
     virtual_hosts:
       shop/web:
         routes:
+          (order):
+          - loop
+          - tunnel
+          - lowercase-method
+          - idempotent
+          - other
           loop:
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+            typed_per_filter_config:
+              gtm.access:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -550,6 +633,37 @@ RouteConfiguration:
     - x-gtm-caller
     virtual_hosts:
       shop/web:
+        routes:
+          (order):
+          - tunnel
+          - lowercase-method
+          - local
+          lowercase-method:
+            direct_response:
+              body:
+                inline_string: 'this service has policies, so the method must be uppercase
+
+                  '
+              status: 400
+            match:
+              headers:
+              - name: :method
+                string_match:
+                  safe_regex:
+                    regex: .*[a-z].*
+              prefix: /
+            name: lowercase-method
+          tunnel:
+            direct_response:
+              status: 403
+            match:
+              headers:
+              - name: upgrade
+                string_match:
+                  safe_regex:
+                    regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+              prefix: /
+            name: tunnel
         typed_per_filter_config:
           gtm.access:
             '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -765,6 +879,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -774,6 +890,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -789,6 +943,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -885,6 +1043,8 @@ Sidecar injected:shop/web:
                 suppress_envoy_headers: true
             http_protocol_options:
               accept_http_10: true
+              allow_custom_methods: true
+              enable_trailers: true
               ignore_http_11_upgrade:
               - ignore_case: true
                 prefix: TLS/
@@ -894,6 +1054,44 @@ Sidecar injected:shop/web:
               cidr_ranges:
               - address_prefix: 255.255.255.255
                 prefix_len: 32
+            local_reply_config:
+              mappers:
+              - body:
+                  inline_string: 'gtm rejects this upgrade, because policies could not check the requests that follow
+                    it; use WebSocket or a TCP port
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 403
+                            runtime_key: gtm.status_403
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: upgrade
+                          string_match:
+                            exact: websocket
+                            ignore_case: true
+              - body:
+                  inline_string: 'gtm cannot parse this request; check its method and headers, and percent-encode
+                    its URL
+
+                    '
+                filter:
+                  and_filter:
+                    filters:
+                    - status_code_filter:
+                        comparison:
+                          value:
+                            default_value: 400
+                            runtime_key: gtm.status_400
+                    - response_flag_filter:
+                        flags:
+                        - DPE
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -909,6 +1107,10 @@ Sidecar injected:shop/web:
             stream_idle_timeout: 0s
             upgrade_configs:
             - upgrade_type: websocket
+            - upgrade_type: spdy/3.1
+            - upgrade_type: tcp
+            - upgrade_type: derp
+            - upgrade_type: tailscale-control-protocol
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -1053,6 +1255,30 @@ Sidecar injected:shop/web:
         name: inbound|shop/web|80
         request_body_buffer_limit: '1048576'
         routes:
+        - direct_response:
+            status: 403
+          match:
+            headers:
+            - name: upgrade
+              string_match:
+                safe_regex:
+                  regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+            prefix: /
+          name: tunnel
+        - direct_response:
+            body:
+              inline_string: 'this service has policies, so the method must be uppercase
+
+                '
+            status: 400
+          match:
+            headers:
+            - name: :method
+              string_match:
+                safe_regex:
+                  regex: .*[a-z].*
+            prefix: /
+          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer
@@ -1201,6 +1427,30 @@ Sidecar injected:shop/web:
         name: unlisted|shop/web|0|http
         request_body_buffer_limit: '1048576'
         routes:
+        - direct_response:
+            status: 403
+          match:
+            headers:
+            - name: upgrade
+              string_match:
+                safe_regex:
+                  regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
+            prefix: /
+          name: tunnel
+        - direct_response:
+            body:
+              inline_string: 'this service has policies, so the method must be uppercase
+
+                '
+            status: 400
+          match:
+            headers:
+            - name: :method
+              string_match:
+                safe_regex:
+                  regex: .*[a-z].*
+            prefix: /
+          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer

@@ -185,47 +185,52 @@ CASES: list[tuple[str, str, Sequence[dict[str, object]], list[str]]] = [
         "VIRTUAL_HOST",
         "ADD",
         [patch("VIRTUAL_HOST", "ADD", OWN, context="GATEWAY")],
-        ["shop/web=02", "own=01"],
+        ["shop/web=03", "own=01"],
     ),
     (
         "VIRTUAL_HOST",
         "MERGE",
         [patch("VIRTUAL_HOST", "MERGE", {"include_request_attempt_count": True}, **WEB)],
-        ["shop/web=12"],
+        ["shop/web=13"],
     ),
     (
         "VIRTUAL_HOST",
         "REPLACE",
         [patch("VIRTUAL_HOST", "REPLACE", OWN, context="GATEWAY", **WEB)],
-        ["shop/web=01"],
+        ["shop/web=02"],
     ),
     ("VIRTUAL_HOST", "REMOVE", [patch("VIRTUAL_HOST", "REMOVE", context="GATEWAY", **WEB)], []),
-    ("HTTP_ROUTE", "ADD", [patch("HTTP_ROUTE", "ADD", ROUTE_OWN)], ["idempotent=10", "other=10", "own=0"]),
+    (
+        "HTTP_ROUTE",
+        "ADD",
+        [patch("HTTP_ROUTE", "ADD", ROUTE_OWN)],
+        ["loop=0", "idempotent=10", "other=10", "own=0"],
+    ),
     (
         "HTTP_ROUTE",
         "INSERT_FIRST",
         [patch("HTTP_ROUTE", "INSERT_FIRST", ROUTE_OWN)],
-        ["own=0", "idempotent=10", "other=10"],
+        ["loop=0", "own=0", "idempotent=10", "other=10"],
     ),
     (
         "HTTP_ROUTE",
         "INSERT_BEFORE",
         [patch("HTTP_ROUTE", "INSERT_BEFORE", ROUTE_OWN, **DEFAULT)],
-        ["idempotent=10", "own=0", "other=10"],
+        ["loop=0", "idempotent=10", "own=0", "other=10"],
     ),
     (
         "HTTP_ROUTE",
         "INSERT_AFTER",
         [patch("HTTP_ROUTE", "INSERT_AFTER", ROUTE_OWN, **DEFAULT)],
-        ["idempotent=10", "other=10", "own=0"],
+        ["loop=0", "idempotent=10", "other=10", "own=0"],
     ),
     (
         "HTTP_ROUTE",
         "MERGE",
         [patch("HTTP_ROUTE", "MERGE", {"route": {"timeout": "3s"}}, **DEFAULT)],
-        ["idempotent=10", "other=3"],
+        ["loop=0", "idempotent=10", "other=3"],
     ),
-    ("HTTP_ROUTE", "REMOVE", [patch("HTTP_ROUTE", "REMOVE", **DEFAULT)], ["idempotent=10"]),
+    ("HTTP_ROUTE", "REMOVE", [patch("HTTP_ROUTE", "REMOVE", **DEFAULT)], ["loop=0", "idempotent=10"]),
     ("CLUSTER", "ADD", [patch("CLUSTER", "ADD", NEW)], [*(f"{n}=0" for n in CLUSTERS), "new=0"]),
     (
         "CLUSTER",
@@ -381,7 +386,7 @@ def test_config_for_a_duplicate_of_a_built_in_filter_reaches_only_the_new_filter
     ).snapshot
     name = "local_ratelimit istio-system/one"
     assert http_filters(found)[-3:] == ["local_ratelimit", name, "router"]
-    told_to = {tuple(way.typed_per_filter_config) for way in host(found).routes}
+    told_to = {tuple(way.typed_per_filter_config) for way in host(found).routes[1:]}
     assert told_to == {(f"envoy.filters.http.{name}",)}
 
 
