@@ -78,7 +78,7 @@ async def _store_change(store: Store, world: World, change: LeaderChange, manage
     actor = Actor(name=manager_name, reason=f"only {change.cluster} passes the health check")
     details = {
         "services": list(map(str, change.services)),
-        "previous": change.previous,
+        "previous_cluster": change.previous,
         "cluster": change.cluster,
     }
     compares = _unchanged(world, compared)[:_MAX_COMPARES]
