@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Single-active services, from a change of resources through the store to the plan."""
+
+import dataclasses
+
+import pytest
+from pydantic import ValidationError
+
+from gtm.control.writes.audit_log import check_chain
+from gtm.control.writes.plan_change import prepare
+from gtm.control.writes.transactions import Actor, write_documents
+from gtm.manager.tasks.single_active import update_records
+from gtm.model.document import GlobalService, Rollout
+from gtm.model.errors import ConfigError
+from gtm.model.ids import ServiceKey
+from gtm.model.lineage import Lineage
+from gtm.model.single_active import FEATURE, ActiveRecord, Switchover, SwitchoverStage
+from gtm.model.vote import WitnessHeartbeat
+from gtm.model.world import World
+from gtm.routing.compute import compute_plan
+from gtm.routing.explain import explain_service
+from gtm.routing.guards.overrides import check_override
+from gtm.routing.inputs.fleet import fleet_inputs_of
+from gtm.routing.simulation.scenarios import settle_ledgers
+from gtm.store import codec, keys
+from gtm.store.codec import Epoch
+from gtm.store.fold import fold_listing
+from gtm.store.memory import MemoryStore
+from gtm.store.protocol import Put
+from tests.support.fleet_records import WEB, cluster_document, profile, report
+from tests.support.gateway_world import drain
+
+API = ServiceKey("shop", "api")
+HEARTBEAT = WitnessHeartbeat(instance="one", sequence=1, features=(FEATURE,))
+SWITCHING = ActiveRecord(
+    cluster="eu", change_id="2", switchover=Switchover(target="us", stage=SwitchoverStage.CLOSED)
+)
+
+
+def service(mode=None, name="web", routing=None, **spec):
+    routing = {"strategy": "failover", "order": ["eu", "us"], "singleActive": mode} | (routing or {})
+    spec |= {"ports": [{"name": "http", "port": 80}], "routing": routing}
+    return GlobalService.model_validate({"metadata": {"namespace": "shop", "name": name}, "spec": spec})
+
+
+def destinations(world, key=WEB):
+    routes = compute_plan(settle_ledgers(world))[0].services[str(key)].routes
+    return {entry.cluster for route in routes for entry in (*route.targets, *route.fallbacks)}
+
+
+class Fleet:
+    def __init__(self, store):
+        self.store, self.world = store, World()
+
+    async def read(self):
+        self.world = fold_listing(World(), await self.store.list(""))
+
+    async def put(self, key, record):
+        await self.store.commit([], [Put(key, codec.encode(record))])
+        await self.read()
+
+    async def apply(self, *documents, deleted=(), action="apply"):
+        actor = Actor(name="kim", reason="test", forced=True)
+        await write_documents(self.store, self.world, documents, deleted, actor, action)
+        await self.read()
+
+    async def report(self, key=WEB, **healthy):
+        for name, count in healthy.items():
+            await self.put(keys.service_report(name, key), report(name, total=2, healthy=count))
+
+    async def follow(self):
+        await update_records(self.store, fleet_inputs_of(self.world), "manager")
+        await self.read()
+
+    async def join(self):
+        await self.put(keys.EPOCH, Epoch(number=1, cluster_id=(await self.store.list("")).cluster_id))
+        await self.apply(cluster_document("eu", "eu"), cluster_document("us", "us"), service())
+        for name in ("eu", "us"):
+            await self.put(keys.profile(name), profile(name))
+            await self.put(keys.heartbeat(name), HEARTBEAT)
+        for key in (WEB, API):
+            await self.report(key, eu=2, us=2)
+        return self
+
+
+@pytest.fixture
+async def fleet():
+    return await Fleet(MemoryStore()).join()
+
+
+@pytest.mark.parametrize(("mode", "expected"), [(None, {"eu", "us"}), ("manual", {"eu"})])
+async def test_unready_pods_restarts_and_drains_reach_the_standby_only_without_the_setting(
+    fleet, mode, expected
+):
+    await fleet.apply(service(mode, routing={"failback": "manual"}))
+    for healthy in (1, 0, 2):
+        await fleet.report(eu=healthy)
+        await fleet.follow()
+        assert destinations(fleet.world) | {"eu"} == expected
+    await fleet.put(keys.override("drain"), drain("eu", step=0.1))
+    assert destinations(fleet.world) == expected
+
+
+async def test_the_serving_cluster_is_adopted_in_the_same_transaction_and_keeps_the_traffic(fleet):
+    await fleet.report(eu=0)
+    await fleet.apply(service("manual"))
+    assert fleet.world.revisions[keys.active(WEB)] == fleet.world.revisions[keys.document(service().key)]
+    await fleet.report(eu=2, us=0)
+    assert destinations(fleet.world) == {"us"}
+
+
+async def test_two_serving_clusters_reject_even_a_forced_change(fleet):
+    await fleet.report(eu=1)
+    assert "served by eu, us" in prepare(fleet.world, [service("manual")]).failed_checks[0]
+    with pytest.raises(ConfigError, match="served by eu, us"):
+        await fleet.apply(service("manual"))
+
+
+async def test_an_old_process_rejects_the_setting(fleet):
+    await fleet.put(keys.heartbeat("us"), WitnessHeartbeat(instance="old", sequence=1))
+    with pytest.raises(ConfigError, match="too old to enforce it: us"):
+        await fleet.apply(service("manual"))
+
+
+async def test_a_new_service_stays_closed_despite_a_leftover_record(fleet):
+    await fleet.put(keys.active(API), ActiveRecord(cluster="us", change_id="1"))
+    assert "gtm switchover shop/api --to" in str(prepare(fleet.world, [service("manual", "api")]).findings)
+    await fleet.apply(service("manual", "api"))
+    assert not destinations(fleet.world, API)
+    assert "gtm switchover shop/api" in str(explain_service(fleet.world, compute_plan(fleet.world)[0], API))
+
+
+async def test_the_record_is_removed_with_the_setting_or_the_service(fleet):
+    for documents, deleted in (([service()], []), ([], [service().key])):
+        await fleet.apply(service("manual"))
+        await fleet.apply(*documents, deleted=deleted)
+        assert not fleet.world.active
+
+
+async def test_a_service_joins_a_group_only_at_its_active_cluster(fleet):
+    await fleet.apply(service("manual", group="db"))
+    await fleet.apply(service("manual", "api", group="db"))
+    await fleet.apply(service("manual", "api"))
+    assert fleet.world.active[API] == fleet.world.active[WEB]
+    await fleet.put(keys.active(API), ActiveRecord(cluster="us", change_id="1"))
+    with pytest.raises(ConfigError, match="group db is served by eu, us"):
+        await fleet.apply(service("manual", "api", group="db"))
+
+
+async def test_a_switchover_suspends_following_and_changes_of_membership(fleet):
+    await fleet.apply(service("healthCheck", group="db"))
+    await fleet.put(keys.active(WEB), SWITCHING)
+    await fleet.report(eu=0)
+    await fleet.follow()
+    assert fleet.world.active[WEB] == SWITCHING
+    for document in (service(), service("healthCheck"), service("healthCheck", "api", group="db")):
+        with pytest.raises(ConfigError, match="during a switchover"):
+            await fleet.apply(document)
+
+
+async def test_a_group_follows_its_database_once_and_not_on_outdated_reports(fleet):
+    await fleet.apply(*(service("healthCheck", name, group="db") for name in ("web", "api")))
+    await fleet.report(eu=0)
+    outdated = fleet_inputs_of(fleet.world)
+    await fleet.report(eu=2)
+    await update_records(fleet.store, outdated, "slow-manager")
+    await fleet.report(eu=0)
+    assert destinations(fleet.world) == {"eu"}
+    await update_records(fleet.store, fleet_inputs_of(fleet.world), "other-manager")
+    await fleet.follow()
+    assert destinations(fleet.world) == destinations(fleet.world, API) == {"us"}
+    audit = await fleet.store.list(keys.audit(""))
+    assert sum(b"follow-leader" in entry.value for entry in audit.entries) == 1
+    assert not check_chain([(entry.key, entry.value) for entry in audit.entries])
+
+
+async def test_a_restored_backup_opens_nothing(fleet):
+    await fleet.apply(service("healthCheck", "api"), action="restore")
+    await fleet.report(API, eu=0)
+    await fleet.follow()
+    assert not destinations(fleet.world, API)
+
+
+async def test_a_restored_snapshot_moves_no_traffic_and_needs_confirmation(fleet):
+    await fleet.apply(service("manual"))
+    snapshot = await fleet.store.list("")
+    await fleet.put(keys.active(WEB), ActiveRecord(cluster="us", change_id="2"))
+    epoch = codec.encode(Epoch(number=2, cluster_id=1, lineage=Lineage(id="restored", epoch=2)))
+    entries = [
+        dataclasses.replace(entry, value=epoch) if entry.key == keys.EPOCH else entry
+        for entry in snapshot.entries
+    ]
+    world = fold_listing(fleet.world, dataclasses.replace(snapshot, entries=entries))
+    assert destinations(world) == {"us"}
+    assert not compute_plan(world)[0].services["shop/web"].active.is_confirmed
+
+
+async def test_a_continued_lineage_keeps_the_record_confirmed(fleet):
+    fleet.world = fleet.world.evolve(lineage=Lineage(id="b", continues="a"))
+    await fleet.apply(service("manual"))
+    world = fleet.world.evolve(lineage=Lineage(id="c", continues="a"))
+    assert compute_plan(world)[0].services["shop/web"].active.is_confirmed
+
+
+@pytest.mark.parametrize(
+    "routing",
+    [
+        {"strategy": "spray"},
+        {"maxFallbacks": 1},
+        {"ramp": {"step": "20%"}},
+        {"failback": {"after": "1m"}},
+        {"grayFailure": {"action": "shift"}},
+        {"allDown": {"addresses": ["192.0.2.1"]}},
+    ],
+)
+def test_contradicting_settings_are_rejected(routing):
+    with pytest.raises(ValidationError, match=f"routing.{next(iter(routing))}.*contradicts singleActive"):
+        service("manual", routing=routing)
+
+
+async def test_contradicting_resources_and_overrides_fail_the_safety_checks(fleet):
+    await fleet.apply(service("manual", group="db"))
+    spec = {"service": "web", "clusters": {"from": ["eu"], "to": ["us"]}}
+    rollout = Rollout.model_validate({"metadata": {"namespace": "shop", "name": "move"}, "spec": spec})
+    for document, text in (
+        (rollout, "a Rollout cannot split"),
+        (service(name="api", group="db"), "group db shares one active cluster"),
+        (service("manual", routing={"policy": {"allowedClusters": ["us"]}}), "excludes the active cluster"),
+    ):
+        assert text in str(prepare(fleet.world, [document]).failed_checks)
+    assert "gtm switchover shop/web" in check_override(fleet.world, drain("eu", step=1))[0]
+    assert not check_override(fleet.world, drain("us", step=1))
