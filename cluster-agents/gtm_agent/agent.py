@@ -73,6 +73,8 @@ class Agent:
         yield Task("lineages", partial(self._peers.run, store.survey, peers_per_round=1))
         yield Task("lag", LoopLag(self._registry).run)
         yield from self._local.tasks()
+        watch_records = partial(self._local.gates.records.run, store, self._lineages, self._peers.ask_all)
+        yield Task("active records", watch_records)
         yield Task("etcd watch", etcd_view.run, is_essential=True)
         yield Task("leadership", partial(self._become_leader, store, etcd_view), is_essential=True)
         for source in identity_sources(self._settings):

@@ -17,6 +17,7 @@ from gtm.xds.server.csds import ClientStatusService
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService
 from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm_agent.gateways.gate_counters import GateCounterService
 from gtm_agent.gateways.log_levels import LogLevelService
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
 from gtm_agent.health.observer import ObservedService
@@ -58,7 +59,12 @@ class GatewayServer:
             view_for_peer=self._identify,
             on_status=self._on_status,
             registry=registry,
-            extra_services=(load_reports.register, client_status.register, self.log_levels.register),
+            extra_services=(
+                load_reports.register,
+                client_status.register,
+                self.log_levels.register,
+                GateCounterService(self.replicas, self._identify).register,
+            ),
             control_plane_id=f"agent/{settings.cluster}",
         )
 

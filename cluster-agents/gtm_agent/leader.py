@@ -77,6 +77,7 @@ class Leader:
             lambda: local_cluster.observer.observed_services,
             local_cluster.balancers,
             self._publisher,
+            lambda: local_cluster.gates.reports,
         )
         self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
 

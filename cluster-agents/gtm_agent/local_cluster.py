@@ -20,10 +20,12 @@ from gtm_agent.components import open_importer, open_kubernetes, open_source
 from gtm_agent.gateway_server import GatewayServer
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.config_merger import ConfigMerger
+from gtm_agent.gateways.gate_controller import GateController
 from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health.observer import HealthObserver
+from gtm_agent.health.summary import EndpointHealthState
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.injection.webhook import InjectionWebhook
@@ -63,9 +65,10 @@ class AgentLocalComponents:
             settings,
             identities.cluster,
             lambda: self.observer.observed_services,
-            updates.gateways_changed,
+            self._on_gateways_changed,
             registry,
         )
+        self.gates = self._open_gate_controller()
         self._last_accepted = LastAcceptedStore(settings.state_dir, self.gateway_server.replicas)
         self.merger = ConfigMerger(
             [gateway for gateway in settings.gateways if not gateway.external],
@@ -109,7 +112,26 @@ class AgentLocalComponents:
         self._set_up_injection(identities)
         self._subset_clusters: object = None
         if self.merger.assignment is not None:  # loaded from disk
+            self.gates.set_assignment(self.merger.assignment)
             self._update_grpc_and_imports(self.merger.assignment)
+
+    def _open_gate_controller(self) -> GateController:
+        return GateController(
+            self._settings,
+            self.gateway_server.replicas,
+            self._passes_health_check,
+            self.source.count_endpoints if isinstance(self.source, KubernetesSource) else lambda _: 0,
+            self.report_updates.services_changed,
+        )
+
+    def _passes_health_check(self, key: ServiceKey) -> bool:
+        observed = self.observer.observed_services.get(key)
+        endpoints = observed.evaluated_endpoints if observed else ()
+        return any(endpoint.condition is not EndpointHealthState.UNHEALTHY for endpoint in endpoints)
+
+    def _on_gateways_changed(self) -> None:
+        self.gates.gateways_changed()
+        self.report_updates.gateways_changed()
 
     def _set_up_injection(self, identities: AgentIdentityFiles) -> None:
         sidecars = self._settings.sidecars
@@ -128,6 +150,8 @@ class AgentLocalComponents:
         merger, updates = self.merger, self.report_updates
         yield Task("service discovery", self.observer.run_source, is_essential=True)
         yield Task("health checks", self.observer.run_probes, is_essential=True)
+        yield Task("gates", self.gates.run)
+        yield Task("open replicas", self.gates.open_replicas.run)
         yield Task("assignment cache", merger.run_cache)
         yield Task("Wasm modules", merger.run_modules)
         yield Task("accepted configuration", self._last_accepted.run)
@@ -158,6 +182,7 @@ class AgentLocalComponents:
     def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Apply a complete assignment from a manager."""
         self.merger.set_assignment(assignment)
+        self.gates.set_assignment(assignment)
         self.report_updates.gateways_changed()  # even if their configuration is unchanged
         self._update_grpc_and_imports(assignment)
         if self.report_updates.reporter:
@@ -190,6 +215,7 @@ class AgentLocalComponents:
     def _on_health_changed(self, changed_services: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.
         self.merger.set_services(self._endpoints(changed_services))
+        self.gates.update_orders()
         observed = self.observer.observed_services
         self.balancers.update(
             {

@@ -6,7 +6,8 @@ A site that returns after a takeover may reach only its old etcd, which cannot t
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from itertools import compress
 
 import aiohttp
 import msgspec
@@ -49,6 +50,12 @@ class PeerLineages:
         async with self._session(timeout_s or _START_TIMEOUT_S) as session:
             await self._ask_some(session, self._addresses_at_start | self._declared(), _PEERS_AT_START)
 
+    async def ask_all(self, addresses: Collection[str]) -> set[str]:
+        """Ask exactly these peers, and return those that responded."""
+        async with self._session(_START_TIMEOUT_S) as session:
+            responded = await asyncio.gather(*(self._ask_one(session, address) for address in addresses))
+        return set(compress(addresses, responded))
+
     async def run(self, survey_members: Callable[[], Awaitable[None]], *, peers_per_round: int) -> None:
         """Ask etcd's members and a random sample of the peers periodically, until cancelled."""
         async with self._session(_INTERVAL_S) as session:
@@ -72,7 +79,7 @@ class PeerLineages:
         sample = random.sample(sorted(addresses), min(count, len(addresses)))
         await asyncio.gather(*(self._ask_one(session, address) for address in sample))
 
-    async def _ask_one(self, session: aiohttp.ClientSession, address: str) -> None:
+    async def _ask_one(self, session: aiohttp.ClientSession, address: str) -> bool:
         try:
             async with session.get(f"https://{address}{LINEAGES_PATH}", allow_redirects=False) as response:
                 body = await response.read()
@@ -80,3 +87,5 @@ class PeerLineages:
             self._lineages.learn(msgspec.json.decode(body, type=list[Lineage]))
         except (aiohttp.ClientError, OSError, ValueError, msgspec.MsgspecError) as error:
             _log.debug("peer_lineages_not_read", address=address, reason=str(error))
+            return False
+        return True

@@ -35,6 +35,8 @@ from gtm.xds.resources.listener.pool_selection import choose_pool
 from gtm.xds.resources.proto import as_field
 
 ResourcesByName = Mapping[str, Resource]
+GATED_METADATA = "gtm.gated"
+"""Marks the Envoy clusters that gtm.xds.gates has already redirected."""
 _HASHING = (cluster_pb2.Cluster.RING_HASH, cluster_pb2.Cluster.MAGLEV)
 
 
@@ -145,6 +147,8 @@ class InternalHopInserter:
 def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _RewrittenResource:
     """Replace the transport sockets of an HTTP service's peers by the one for internal listeners."""
     cluster = cluster_pb2.Cluster.FromString(resource.body)
+    if GATED_METADATA in cluster.metadata.filter_metadata:
+        return _RewrittenResource(resource, resource)
     is_local = names.is_local_cluster(cluster.name)
     is_http = HTTP_OPTIONS in cluster.typed_extension_protocol_options
     if not (is_http and cluster.HasField("eds_cluster_config")) or (is_local and not has_concurrency_limiter):

@@ -323,6 +323,7 @@ def _build_service(
         ),
         telemetry=telemetry_of(resources.telemetries, fleet_settings.telemetry_providers, document),
         longest_route_timeout_s=routes.longest_route_timeout_s.get(key),
+        single_active=document.spec.routing.single_active is not None,
         wildcard_target_ports=document.forwarded_ports if isinstance(document, ExternalHostService) else (),
     )
 

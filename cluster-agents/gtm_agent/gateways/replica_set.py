@@ -12,6 +12,7 @@ from functools import partial, reduce
 import msgspec
 
 from gtm.model.report import GatewayStatus, SideTraffic
+from gtm.xds.gates.envoy_gates import GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.nack.recovery import NackRecoveryState
@@ -39,6 +40,7 @@ class GatewayReplicas:
         self._on_change = on_change
         self._target: XdsSnapshot | None = None
         self._withheld_reason = ""
+        self._gate_orders: GateOrders = {}
         self._pending_extensions: dict[str, frozenset[str]] = {}
         self._injected_faults: FaultRuntimeValues = {}
         self._published: dict[str, XdsSnapshot] = {}
@@ -61,11 +63,11 @@ class GatewayReplicas:
     @property
     def extensions(self) -> dict[str, frozenset[str]]:
         """Return the extensions of each connected replica, by node ID."""
-        return {
-            node_id: session.extensions
-            for node_id, session in self._sessions.items()
-            if session.status.connected
-        }
+        return {node_id: session.extensions for node_id, session in self.connected_sessions.items()}
+
+    @property
+    def connected_sessions(self) -> dict[str, GatewaySession]:
+        return {node_id: session for node_id, session in self._sessions.items() if session.status.connected}
 
     @property
     def lacks_signals(self) -> bool:
@@ -133,6 +135,11 @@ class GatewayReplicas:
         self._target = target_snapshot
         for session in self._sessions.values():
             session.set_target(target_snapshot)
+
+    def set_gate_orders(self, orders: GateOrders) -> None:
+        self._gate_orders = orders
+        for session in self._sessions.values():
+            session.set_gate_orders(orders)
 
     def set_extensions(self, node_id: str, envoy_extensions: frozenset[str]) -> None:
         """Record an Envoy's extensions before it receives any configuration."""
@@ -233,6 +240,7 @@ class GatewayReplicas:
         session.restore_serving(self.serving)
         session.set_extensions(self._pending_extensions.pop(node_id, frozenset()))
         session.set_withheld_reason(self._withheld_reason)
+        session.set_gate_orders(self._gate_orders)
         self._sessions[node_id] = session
         if self._target is not None:
             session.set_target(self._target)

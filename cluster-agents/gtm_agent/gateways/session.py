@@ -6,6 +6,7 @@ gtm.xds.gateway.localize builds the configuration, and gtm.xds.server.grpc_serve
 
 import asyncio
 import time
+import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
@@ -14,8 +15,12 @@ import structlog
 
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
+from gtm.waiting import wait_for_event
+from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
+from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.capabilities import adapt_to_extensions
+from gtm.xds.gateway.log_control import LOG_CONTROL
 from gtm.xds.gateway.metadata_pins import MetadataPins
 from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.nack.recovery import (
@@ -75,6 +80,9 @@ class GatewaySession:
         self.extensions: frozenset[str] = frozenset()
         self._hops = InternalHopInserter()
         self._metadata_pins = MetadataPins()
+        self.gates = EnvoyGates(node_id, uuid.uuid4().hex[:8])
+        self._counters_due = asyncio.Event()
+        self._gates_ordered_at_s = time.monotonic()
         self._published: XdsSnapshot | None = None
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
@@ -113,7 +121,13 @@ class GatewaySession:
 
     def set_target(self, target_snapshot: XdsSnapshot) -> None:
         """Set the desired configuration, adapted to this Envoy's extensions."""
-        self._target = adapt_to_extensions(target_snapshot, self.extensions, self._hops)
+        if {INTERNAL_LISTENERS, LOG_CONTROL} <= self.extensions:
+            gated = self.gates.apply(target_snapshot)
+        else:
+            gated = self.gates.apply_without_gates(target_snapshot)
+        if self.gates.needs_counters:
+            self._counters_due.set()
+        self._target = adapt_to_extensions(gated, self.extensions, self._hops)
         if self.extensions:  # only a real Envoy lists them
             self._target = self._metadata_pins.apply(self._target)
         self._unadapted_target = target_snapshot
@@ -123,10 +137,35 @@ class GatewaySession:
     def set_extensions(self, envoy_extensions: frozenset[str]) -> None:
         """Record the Envoy's extensions before it receives any configuration."""
         self.nack_state = mark_blame_unconfirmed(self.nack_state)
+        self.gates.forget_counters()
+        self._gates_ordered_at_s = time.monotonic()
+        self._counters_due.set()
         if envoy_extensions != self.extensions:
             self.extensions = envoy_extensions
-            if self._unadapted_target is not None:
-                self.set_target(self._unadapted_target)
+            self._adapt_target()
+
+    def set_gate_orders(self, orders: GateOrders) -> None:
+        """Set the orders for the single-active services."""
+        self.gates.set_orders(orders)
+        self._gates_ordered_at_s = time.monotonic()
+        self._adapt_target()
+
+    def record_gate_counters(self, counters: GateCounters) -> None:
+        if self.gates.record(counters):
+            self._adapt_target()
+        self._on_change()
+
+    async def wait_until_counters_are_due(self) -> bool:
+        """Delay the Envoy's poll, and return whether it should send the counters of its gates."""
+        # Reading the counters blocks Envoy's main thread, so an old order gets fewer polls.
+        pause_s = min(0.5, (time.monotonic() - self._gates_ordered_at_s) / 20)
+        self._counters_due.clear()
+        await wait_for_event(self._counters_due, pause_s if self.gates.needs_counters else MAX_WAIT_S)
+        return self.gates.needs_counters
+
+    def _adapt_target(self) -> None:
+        if self._unadapted_target is not None:
+            self.set_target(self._unadapted_target)
 
     def set_withheld_reason(self, reason: str) -> None:
         """Record why all or part of an assignment is withheld. An empty string clears the reason."""

@@ -12,6 +12,7 @@ from gtm.federation.bundle import Bundle, render_bundle
 from gtm.model.errors import RecordError
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import ClusterProfile, Gateway, GatewayStatus, Served, ServiceReport
+from gtm.model.single_active import GateReport
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
@@ -36,7 +37,9 @@ class ClusterReporter:
         observed_services: Callable[[], Mapping[ServiceKey, ObservedService]],
         balancers: ExternalLoadBalancerTracker,
         publisher: ReportPublisher,
+        gate_reports: Callable[[], Mapping[ServiceKey, GateReport]] = dict,
     ) -> None:
+        self._gate_reports = gate_reports
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
         self._gateways_in_region = own_gateways_for_region
@@ -103,6 +106,8 @@ class ClusterReporter:
             report = summarize(
                 observed.service, observed.evaluated_endpoints, served, self._region, subsets, self._cluster
             )
+            if gate := self._gate_reports().get(key):
+                report = replace(report, gate=gate)
             self._publisher.want(report_key, encode(report))
 
     def _publish_endpoints(self, key: ServiceKey, observed_service: ObservedService | None) -> None:

@@ -5,18 +5,16 @@
 addresses and key pairs. Neither changes traffic shares or the order of priorities.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
 from envoy.config.core.v3 import base_pb2
-from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
-from gtm.model.locality import Locality
+from gtm.xds.gateway.local_endpoints import LocalEndpoint, build_load_assignment
 from gtm.xds.gateway.unused_filters import disable_unused_filters
 from gtm.xds.resource import (
     CLUSTER,
@@ -38,18 +36,14 @@ from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import EndpointSelector, endpoint_selector_of
 from gtm.xds.resources.cluster.endpoints import (
     EndpointHealth,
-    empty_assignment,
-    is_valid_endpoint,
-    local_endpoint,
-    locality_message,
     socket_address,
 )
 from gtm.xds.resources.http_filters.jwt_discovery import move_providers_to_ecds
 from gtm.xds.resources.listener import http3
 from gtm.xds.resources.listener.peer_discovery import move_peer_lists_to_ecds
-from gtm.xds.resources.names import LOCAL_ZONE, ListenerName
-from gtm.xds.resources.proto import uint32
+from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route.forwarded_headers import trust_hops
+from gtm.xds.resources.single_active import Decisions, passive_services, update_decisions
 from gtm.xds.resources.tls import secrets
 
 __all__ = [
@@ -63,24 +57,6 @@ __all__ = [
     "has_labels",
     "read_subsets",
 ]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalEndpoint:
-    """An endpoint in the local cluster. `address` is an IP address.
-
-    `port` is the target of the service's first port, and `target_by_service_port` maps each service port to
-    its target port.
-    """
-
-    address: str
-    port: int
-    target_by_service_port: Mapping[int, int] = field(default_factory=dict)
-    locality: Locality = Locality()
-    health: EndpointHealth = EndpointHealth.HEALTHY
-    labels: Mapping[str, str] = field(default_factory=dict)
-    has_sidecar: bool = False
-    """Whether an injected sidecar serves `port`. `add_local_endpoints` derives it from the labels."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,15 +89,6 @@ class GatewayTlsKeyPairs:
     public_private_key: bytes | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class _LocalityEndpoints:
-    """The endpoints of one locality. `weight` is the number of healthy endpoints."""
-
-    locality: Locality
-    endpoints: tuple[LocalEndpoint, ...]
-    weight: int
-
-
 EndpointsByService = Mapping[ServiceKey, tuple[LocalEndpoint, ...]]
 
 
@@ -138,6 +105,7 @@ class LocalizedAssignment:
     selectors_by_envoy_cluster: Mapping[str, EndpointSelector]
     eds_names_by_service: Mapping[ServiceKey, list[str]] = field(default_factory=dict)
     """The names of each service's load assignments."""
+    decisions: Decisions = field(default_factory=dict)
 
 
 def add_local_endpoints(
@@ -165,15 +133,17 @@ def add_local_endpoints(
         CLUSTER
     ) is assignment.of(CLUSTER)
     selectors = previous_selectors if same_clusters else _endpoint_selectors(assignment)
+    old_decisions = previous_result.decisions if previous_result else {}
+    decisions = update_decisions(old_decisions, old, new)
+    passive = passive_services(decisions)
+    changed_services = (passive ^ passive_services(old_decisions)).union(changed_services)
 
-    def endpoints_of(envoy_cluster_name: str) -> tuple[LocalEndpoint, ...]:
-        matching = _matching_endpoints(envoy_cluster_name, endpoints_by_service, selectors)
-        return tuple(map(_mark_sidecar, matching)) if intercepts else matching
-
-    def build(envoy_cluster_name: str) -> Resource:
-        if names.is_local_cluster(envoy_cluster_name):
-            return _build_local_assignment(envoy_cluster_name, endpoints_of(envoy_cluster_name))
-        return _fill_local_endpoints(new[envoy_cluster_name], endpoints_of(envoy_cluster_name))
+    def build(name: str) -> Resource:
+        is_passive = passive and names.service_of(name) in passive
+        matching = () if is_passive else _matching_endpoints(name, endpoints_by_service, selectors)
+        return build_load_assignment(
+            name, new, tuple(map(_mark_sidecar, matching)) if intercepts else matching
+        )
 
     if previous_result is not None and same_clusters and len(old) == len(new) and not removed_names(old, new):
         outdated = list(changed_resources(old, new))
@@ -184,7 +154,9 @@ def add_local_endpoints(
             if outdated
             else previous_endpoints
         )
-        return replace(previous_result, manager_assignment=assignment, load_assignments=updated)
+        return replace(
+            previous_result, manager_assignment=assignment, load_assignments=updated, decisions=decisions
+        )
 
     def is_still_valid(envoy_cluster_name: str) -> bool:
         """Return whether the previous result for this Envoy cluster is still valid."""
@@ -205,6 +177,7 @@ def add_local_endpoints(
         load_assignments=endpoints,
         selectors_by_envoy_cluster=selectors,
         eds_names_by_service=names_by_service,
+        decisions=decisions,
     )
 
 
@@ -404,97 +377,3 @@ def _bind_port(resource: Resource, address: str, port: int) -> Resource:
     listener = listener_pb2.Listener.FromString(resource.body)
     listener.address.CopyFrom(socket_address(address, port))
     return make_resource(LISTENER, resource.name, listener)
-
-
-def _group_by_locality(endpoints: Iterable[LocalEndpoint]) -> tuple[_LocalityEndpoints, ...]:
-    """Group the endpoints by locality, sorted and without duplicate addresses.
-
-    Weights count healthy endpoints, so that each gets equal traffic. If none is healthy, they count all.
-    """
-    unique: dict[tuple[str, int], LocalEndpoint] = {}
-    for endpoint in sorted(
-        endpoints, key=lambda endpoint: (endpoint.address, endpoint.port, endpoint.locality)
-    ):
-        if is_valid_endpoint(endpoint.address, endpoint.port):
-            unique.setdefault((endpoint.address, endpoint.port), endpoint)
-    grouped: dict[Locality, list[LocalEndpoint]] = defaultdict(list)
-    for endpoint in unique.values():
-        grouped[endpoint.locality].append(endpoint)
-    any_healthy = _count_healthy(unique.values()) > 0
-    return tuple(
-        _LocalityEndpoints(locality, tuple(group), _count_healthy(group) if any_healthy else len(group))
-        for locality, group in sorted(grouped.items())
-    )
-
-
-def _count_healthy(endpoints: Iterable[LocalEndpoint]) -> int:
-    return sum(endpoint.health is EndpointHealth.HEALTHY for endpoint in endpoints)
-
-
-def _fill_local_endpoints(load_assignment: Resource, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
-    """Replace a load assignment's local-cluster placeholder, and renumber priorities to skip empty ones."""
-    message = endpoint_pb2.ClusterLoadAssignment.FromString(load_assignment.body)
-    if not any(_is_placeholder(group) for group in message.endpoints):
-        return load_assignment
-    zones = _group_by_locality(endpoints)
-    levels: dict[int, list[endpoint_components_pb2.LocalityLbEndpoints]] = defaultdict(list)
-    for group in message.endpoints:
-        levels[group.priority].append(group)
-    filled = empty_assignment(load_assignment.name)
-    filled_levels = (_expand_local_placeholder(groups, zones) for _, groups in sorted(levels.items()))
-    for level, groups in enumerate(groups for groups in filled_levels if groups):
-        for group in groups:
-            group.priority = level
-        filled.endpoints.extend(groups)
-    return make_resource(ENDPOINT, load_assignment.name, filled)
-
-
-def _expand_local_placeholder(
-    locality_groups: list[endpoint_components_pb2.LocalityLbEndpoints],
-    local_zones: tuple[_LocalityEndpoints, ...],
-) -> list[endpoint_components_pb2.LocalityLbEndpoints]:
-    """Fill one priority. All weights are scaled equally, so zones split the local share without rounding."""
-    splits_local_share = any(_is_placeholder(group) for group in locality_groups) and bool(local_zones)
-    factor = sum(zone.weight for zone in local_zones) if splits_local_share else 1
-    filled = []
-    for group in locality_groups:
-        share = group.load_balancing_weight.value
-        if _is_placeholder(group):
-            metadata = group.metadata if group.HasField("metadata") else None
-            filled += [_zone_group(zone, share, metadata) for zone in local_zones]
-        else:
-            group.load_balancing_weight.value = share * factor
-            filled.append(group)
-    return filled
-
-
-def _is_placeholder(locality_group: endpoint_components_pb2.LocalityLbEndpoints) -> bool:
-    return bool(locality_group.locality.zone == LOCAL_ZONE)
-
-
-def _zone_group(
-    zone: _LocalityEndpoints, weight_multiplier: int, reason_metadata: base_pb2.Metadata | None = None
-) -> endpoint_components_pb2.LocalityLbEndpoints:
-    # A zone without healthy endpoints stays listed. Its weight has no effect while it is unhealthy.
-    return endpoint_components_pb2.LocalityLbEndpoints(
-        locality=locality_message(zone.locality),
-        load_balancing_weight=uint32(weight_multiplier * max(zone.weight, 1)),
-        lb_endpoints=[
-            local_endpoint(
-                endpoint.address,
-                endpoint.port,
-                endpoint.health,
-                reason_metadata,
-                has_sidecar=endpoint.has_sidecar,
-            )
-            for endpoint in zone.endpoints
-        ],
-    )
-
-
-def _build_local_assignment(envoy_cluster_name: str, endpoints: tuple[LocalEndpoint, ...]) -> Resource:
-    """Build the ingress's load assignment, which spreads traffic evenly over the local endpoints."""
-    zones = _group_by_locality(endpoints)
-    message = empty_assignment(envoy_cluster_name)
-    message.endpoints.extend(_zone_group(zone, 1) for zone in zones)
-    return make_resource(ENDPOINT, envoy_cluster_name, message)

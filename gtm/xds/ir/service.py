@@ -101,6 +101,8 @@ class Service:
     """For a wildcard host without endpoints: each port's ID, and the port that gateways connect to."""
     has_multi_port_endpoints: bool = False
     """The endpoints have several ports, so each Envoy cluster tells the agent which one it uses."""
+    single_active: bool = False
+    """Only the active cluster may deliver traffic to its endpoints."""
 
     @property
     def http_rules(self) -> list[HttpRoutingRule]:

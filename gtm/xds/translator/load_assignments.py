@@ -11,7 +11,8 @@ from gtm.model.plan import Source, SourceKind
 from gtm.xds.resource import Resource, UpdatedResources
 from gtm.xds.resources import names, session_persistence
 from gtm.xds.resources.cluster import endpoints
-from gtm.xds.translator.priorities import serialised_localities
+from gtm.xds.resources.single_active import ActiveDecision, serialise_decision
+from gtm.xds.translator.priorities import ServicePeers, serialised_localities
 from gtm.xds.translator.translation_input import TranslationInput
 
 ResourcesByName = Mapping[str, Resource]
@@ -115,12 +116,24 @@ def _load_assignment_cache_key(
     service_plan = translation.service_peers[key].service_plan
     route = service_plan.route(Source(SourceKind.CLUSTER, cluster)) if service_plan else None
     locality = translation.catalog.locality_by_cluster.get(cluster)
-    if route is None or locality is None:
+    if route is None or locality is None or translation.service_peers[key].routing.single_active:
         return None
     destinations = msgspec.msgpack.encode((route.targets, route.fallbacks, route.excluded))
     if msgspec.msgpack.encode(cluster) in destinations:
         return None
     return key, destinations, locality.region, translation.catalog.forbids(key, cluster)
+
+
+def _decision(peers: ServicePeers, cluster: ClusterName) -> Iterator[bytes]:
+    """Yield the serialised decision of a single-active service."""
+    if mode := peers.routing.single_active:
+        yield serialise_decision(
+            ActiveDecision(
+                active=peers.active,
+                is_local=peers.active.cluster == cluster,
+                follows_health_check=mode == "healthCheck",
+            )
+        )
 
 
 def _planned_assignments(
@@ -137,7 +150,7 @@ def _planned_assignments(
     )
     all_fallbacks = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
     all_localities = serialised_localities(peers, cluster, localities, keep_all_fallbacks=all_fallbacks)
-    yield _shared_load_assignment(names.egress_cluster(key), tuple(all_localities))
+    yield _shared_load_assignment(names.egress_cluster(key), (*all_localities, *_decision(peers, cluster)))
     for variant in parts.subset_and_port_parts:
         eligible_localities = (
             serialised_localities(

@@ -18,6 +18,7 @@ from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind, Target
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Because, Reason
+from gtm.model.single_active import ActiveCluster
 from gtm.xds.resources.cluster.endpoints import (
     FULL_WEIGHT,
     GatewayAddress,
@@ -62,6 +63,11 @@ class ServicePeers:
     locality_by_peer: Mapping[ClusterName, LocalityEndpoints]
     has_duplicate_addresses: bool = False
     routing: Routing = DEFAULT_ROUTING
+
+    @property
+    def active(self) -> ActiveCluster:
+        """The decision for a single-active service. Without one, all clusters are closed."""
+        return (self.service_plan.active if self.service_plan else None) or ActiveCluster()
 
 
 def resolve_service_peers(
@@ -114,6 +120,8 @@ def serialised_localities(
     reachable[cluster] = local_cluster_locality(region)
     if not _may_serve_locally(service_peers.routing, route, cluster, region):
         del reachable[cluster]
+    if service_peers.routing.single_active:
+        reachable = {name: peer for name, peer in reachable.items() if name == service_peers.active.cluster}
     if route is None:
         return serialise_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []

@@ -122,6 +122,9 @@ class KubernetesInventory:
         }
         return tuple(sorted(addresses))
 
+    def slices(self, key: ServiceKey) -> Iterable[EndpointSlice]:
+        return self._slices.get(key, {}).values()
+
     def update_services(self, changes: Iterable[ObjectChange[KubeService]]) -> None:
         for change in changes:
             _set_or_remove(self._services, change.key, change.object)

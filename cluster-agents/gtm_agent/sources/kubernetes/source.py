@@ -117,6 +117,14 @@ class KubernetesSource:
         """Return the addresses of a Service's ready endpoints, whether or not it is exported."""
         return self._inventory.addresses(key)
 
+    def count_endpoints(self, key: ServiceKey) -> int:
+        """Count a Service's pods, including those that are unready or terminating."""
+        by_family: dict[str, set[str]] = {}
+        for endpoint_slice in self._inventory.slices(key):
+            for endpoint in endpoint_slice.endpoints or ():
+                by_family.setdefault(endpoint_slice.address_type, set()).update(endpoint.addresses[:1])
+        return max(map(len, by_family.values()), default=0)
+
     def cluster_services(self) -> list[ExportedKubernetesService]:
         """Return the exported Services as injected sidecars need them."""
         return self._inventory.cluster_services()

@@ -32,6 +32,7 @@ from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import pack, proto_duration, uint32
+from gtm.xds.resources.single_active import forwarded_tcp_name
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls import transport_socket
 
@@ -66,7 +67,9 @@ def build_tcp_listeners(
     ingress_chains = []
     if port.protocol != "http" and port.security.connections.has_access_policies:
         ingress_chains += [
-            _authorized_ingress_chain(service, port, subset, gateway_spiffe_ids) for subset in subsets
+            chain
+            for subset in subsets
+            for chain in _authorized_ingress_chains(service, port, subset, gateway_spiffe_ids)
         ]
     for subset in subsets:
         if passes_tls_through(service, port, subset):
@@ -165,9 +168,14 @@ def _routing_chains(
                         service, port, destinations, is_public_listener=is_public_listener
                     ),
                 ]
-                name = f"{service.port_label(port)} {len(chains)}"
+                name = f"{_chain_label(service, port)} {len(chains)}"
                 chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
     return chains
+
+
+def _chain_label(service: Service, port: ServicePortConfig) -> str:
+    """A new name drains the connections from before `singleActive` was set, which pass through no gate."""
+    return service.port_label(port) + (" single-active" if service.single_active else "")
 
 
 def _wildcard_filters(
@@ -215,7 +223,7 @@ def _passthrough_chain(service: Service, port: ServicePortConfig, subset: str) -
         *(f"{key.name}.{key.namespace}.svc{suffix}" for suffix in ("", ".cluster.local")),
     )
     return FilterChain(
-        name=f"passthrough {service.port_label(port)}" + (f" {subset}" if subset else ""),
+        name=f"passthrough {_chain_label(service, port)}" + (f" {subset}" if subset else ""),
         filter_chain_match=FilterChainMatch(
             server_names=[f"outbound_.{port.number}_.{subset}_.{host}" for host in hosts],
             transport_protocol="tls",
@@ -224,15 +232,16 @@ def _passthrough_chain(service: Service, port: ServicePortConfig, subset: str) -
     )
 
 
-def _authorized_ingress_chain(
+def _authorized_ingress_chains(
     service: Service, port: ServicePortConfig, subset: str, gateway_spiffe_ids: Collection[str]
-) -> FilterChain:
-    """Build a dedicated version of the wildcard ingress chain for a service with authorization policies."""
+) -> Iterable[FilterChain]:
+    """Build dedicated versions of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
     rbac_filters = _rbac_filters(port, caller_has_certificate=True)
-    return _peer_gateway_chain(
-        host, gateway_spiffe_ids, [*rbac_filters, _proxy_to_local(service, port, subset)]
-    )
+    for sni in (host, forwarded_tcp_name(host)) if service.single_active else (host,):
+        proxy = _tcp_proxy_config(str(service.key), names.local_tcp_name(sni))
+        filters = [*rbac_filters, _gtm_network_filter("tcp_proxy", proxy)]
+        yield _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
 
 
 @lru_cache(maxsize=2)

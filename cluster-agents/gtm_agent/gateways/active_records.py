@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Watches the records of single-active services, and decides whether one may open this cluster (ADR 0046).
+
+An assignment is no proof, because it can come from this agent's or a manager's saved state. A quorum read is
+no proof either, because another site may have taken over while this site was down.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+
+import msgspec
+
+from gtm.model.document import Cluster, Witness
+from gtm.model.errors import StoreUnavailable
+from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.single_active import ActiveRecord
+from gtm.retry import Backoff
+from gtm.store import codec, keys
+from gtm.store.known_lineages import KnownLineages
+from gtm.store.protocol import Listing, Store
+
+_PREFIX = "active/"
+_NO_QUORUM = "the agent has not read this change from an etcd quorum"
+
+AskPeers = Callable[[Collection[str]], Awaitable[Collection[str]]]
+"""Learns the lineages of the witnesses at these addresses, and returns the addresses that responded."""
+
+
+class ActiveRecords:
+    """The records as this agent has read them. Calls `on_change` when a record or an obstacle changes."""
+
+    def __init__(self, cluster: str, on_change: Callable[[], None]) -> None:
+        self._cluster = cluster
+        self._on_change = on_change
+        self._records: dict[str, ActiveRecord] = {}
+        self._trusted: dict[str, str] = {}
+        """The change that is known to be current, by etcd key."""
+        self._obstacle = "the agent is asking the other sites whether they have taken over"
+        self._lineages = KnownLineages()
+        self._updated = asyncio.Event()
+
+    def get(self, service: ServiceKey) -> ActiveRecord | None:
+        return self._records.get(keys.active(service))
+
+    def obstacle(self, service: ServiceKey, change_id: str) -> str:
+        """Return why this change must not open the cluster, or '' if it may."""
+        if rejection := self._lineages.rejection(self._lineages.followed):
+            return f"this site's etcd is out of date: {rejection}"
+        if self._trusted.get(keys.active(service)) == change_id:
+            return ""
+        record = self.get(service)
+        return self._obstacle if record and record.change_id == change_id else _NO_QUORUM
+
+    async def run(self, store: Store, lineages: KnownLineages, ask_peers: AskPeers) -> None:
+        """Watch and verify the records until cancelled."""
+        self._lineages = lineages
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._verify_listed_records(store, ask_peers))
+            await self._watch(store)
+
+    async def _watch(self, store: Store) -> None:
+        revision = None
+        async for event in store.follow(_PREFIX):
+            before, is_newer = dict(self._records), True
+            if isinstance(event, Listing):
+                self._records.clear()
+                is_newer = revision is not None and (
+                    event.follows_takeover or (not event.history_regressed and event.revision >= revision)
+                )
+            revision = event.revision
+            for change in event.entries if isinstance(event, Listing) else event.changes:
+                old, record = before.get(change.key), _decode(change.value)
+                if record is None:
+                    self._records.pop(change.key, None)
+                    continue
+                self._records[change.key] = record
+                if is_newer and (old is None or old.change_id != record.change_id):
+                    self._trusted[change.key] = record.change_id
+            if self._records != before:
+                self._updated.set()
+                self._on_change()
+
+    def _unverified(self) -> dict[str, ActiveRecord]:
+        return {
+            key: record
+            for key, record in self._records.items()
+            if record.cluster == self._cluster and self._trusted.get(key) != record.change_id
+        }
+
+    async def _verify_listed_records(self, store: Store, ask_peers: AskPeers) -> None:
+        backoff = Backoff(0.2, 2.0)
+        while True:
+            if not self._unverified():
+                backoff.reset()
+                self._updated.clear()
+                await self._updated.wait()
+                continue
+            try:
+                self._obstacle = await self._verify(store, ask_peers) or _NO_QUORUM
+            except StoreUnavailable:
+                self._obstacle = _NO_QUORUM
+            self._on_change()
+            await backoff.wait()
+
+    async def _verify(self, store: Store, ask_peers: AskPeers) -> str:
+        """Trust the records if no other site has taken over. Otherwise return the obstacle."""
+        addresses_by_site = await self._other_sites(store)
+        responded = await ask_peers(set[str]().union(*addresses_by_site.values()))
+        for site, addresses in sorted(addresses_by_site.items()):
+            if addresses.isdisjoint(responded):
+                cause = "does not respond" if addresses else "has no Witness with a `ready` address"
+                return f"site {site} {cause}, so the agent cannot rule out that it has taken over"
+        if self._lineages.rivals_of(self._lineages.followed):
+            return "two sites have taken over"
+        # Read again, because the store now rejects the members that those sites have superseded.
+        listing = await store.list(_PREFIX)
+        current = {entry.key: _decode(entry.value) for entry in listing.entries}
+        for key, record in self._unverified().items():
+            if current.get(key) == record:
+                self._trusted[key] = record.change_id
+        return ""
+
+    async def _other_sites(self, store: Store) -> dict[str, set[str]]:
+        """Return the addresses of the managers and DNS nodes at each other site."""
+        addresses: dict[str, set[str]] = {}
+        for entry in (await store.list("config/witness/")).entries:
+            if witness := codec.decode_if_valid(entry, Witness):
+                addresses.setdefault(witness.spec.site, set()).update(filter(None, [witness.spec.ready]))
+        own_key = keys.document(DocumentKey("Cluster", "", self._cluster))
+        for entry in (await store.list(own_key, limit=1)).entries:
+            if entry.key == own_key and (cluster := codec.decode_if_valid(entry, Cluster)):
+                addresses.pop(cluster.site, None)
+        return addresses
+
+
+def _decode(value: bytes | None) -> ActiveRecord | None:
+    try:
+        return msgspec.json.decode(value or b"", type=ActiveRecord)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return None  # It is deleted, or it is invalid and the managers report it.

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Gates: the hops inside Envoy that cut a single-active service's connections (ADR 0046). Pure."""

@@ -1,0 +1,275 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Real agents and Envoys enforce the active cluster of a single-active service."""
+
+from contextlib import AsyncExitStack
+
+import aiohttp
+import grpc
+import pytest
+import pytest_asyncio
+
+from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.model.document import Witness
+from gtm.store import keys
+from gtm.store.protocol import Delete
+from gtm.xds.resources import names
+from gtm.xds.resources.single_active import forwarded_tcp_name
+from tests.integration.agent.two_clusters import DB, two_clusters
+from tests.support.envoy import eventually
+from tests.support.gateway_world import policy_document
+from tests.support.ports import free_port
+from tests.support.tcp_backend import TcpBackend, answers, dial
+
+pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
+
+HOST = {"host": "db.shop.global:80"}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def running_fleet(tmp_path_factory):
+    async with two_clusters(tmp_path_factory.mktemp("fleet")) as fleet:
+        yield fleet
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def fleet(running_fleet):
+    """The fleet with eu active."""
+    fleet = running_fleet
+    fleet.eu.write_services()
+    await fleet.set_mode("manual")
+    await fleet.record("eu")
+    await fleet.eu.reports(is_open=True)
+    await fleet.us.reports(is_open=False)
+    for site in (fleet.eu, fleet.us):
+        await served_by("eu", site.address, fleet.db_port)
+    return fleet
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def stack():
+    async with AsyncExitStack() as stack:
+        yield stack
+
+
+async def served_by(backend, *destination):
+    async def is_served():
+        return await answers(*destination) == backend
+
+    await eventually(is_served, f"{backend!r} serves {destination}")
+
+
+async def connect(stack, *destination):
+    connection = await dial(*destination)
+    stack.push_async_callback(connection.close)
+    return connection
+
+
+def as_gateway(fleet, cluster):
+    context = client_ssl_context(fleet.pki.gateway(cluster), authorizer=bool)
+    for bundle in fleet.pki.bundles().values():
+        context.load_verify_locations(cadata=bundle.pem())
+    return context
+
+
+async def post(site):
+    """Return the backend's name, or the status and Retry-After."""
+    async with aiohttp.request("POST", f"http://{site.address}:{site.egress}/body", headers=HOST) as response:
+        if response.ok:
+            return (await response.json())["backend"]
+        return response.status, response.headers.get("retry-after")
+
+
+async def open_websocket(stack, site):
+    session = await stack.enter_async_context(aiohttp.ClientSession(headers=HOST))
+    socket = await stack.enter_async_context(session.ws_connect(f"http://{site.address}:{site.egress}/socket"))
+    await socket.send_str("write")
+    assert await socket.receive_str() == "eu: write"
+    return socket
+
+
+async def open_grpc_stream(stack, site):
+    options = [("grpc.default_authority", "db.shop.global:81"), ("grpc.enable_http_proxy", 0)]
+    channel = grpc.aio.insecure_channel(f"{site.address}:{site.egress}", options)
+    call = (await stack.enter_async_context(channel)).stream_stream("/echo.Echo/Echo")(timeout=90)
+    await call.write(b"write")
+    assert await call.read() == b"eu: write"
+    return call
+
+
+async def test_a_switchover_closes_all_connections_of_the_service_and_no_others(fleet, stack):
+    sites, tls = (fleet.eu, fleet.us), as_gateway(fleet, "eu")
+    connections = [await connect(stack, site.address, fleet.db_port) for site in sites]
+    connections += [await connect(stack, site.address, site.egress, tls, "db.shop.global") for site in sites]
+    sockets = [await open_websocket(stack, site) for site in sites]
+    calls = [await open_grpc_stream(stack, site) for site in sites]
+    others = [await connect(stack, site.address, fleet.other_port) for site in sites]
+    assert [await post(site) for site in sites] == ["eu", "eu"]
+    listener_changes = "listener_manager.listener_(modified|removed|in_place_updated)"
+    before = await fleet.eu.envoy.counters(listener_changes)
+
+    await fleet.close_eu()
+    await fleet.eu.reports(is_open=False)
+    assert not any([await connection.echo("write") for connection in connections])
+    assert [(await socket.receive(90)).type for socket in sockets] == [aiohttp.WSMsgType.CLOSED] * 2
+    assert {await call.code() for call in calls} <= {grpc.StatusCode.INTERNAL, grpc.StatusCode.UNAVAILABLE}
+    await fleet.us.reports(is_open=False)
+    assert [await post(site) for site in sites] == [(503, "1")] * 2
+    assert [await answers(site.address, fleet.db_port) for site in sites] == ["", ""]
+
+    await fleet.record("us")
+    await fleet.us.reports(is_open=True)
+    assert await post(fleet.us) == "us"
+    await served_by("us", fleet.eu.address, fleet.db_port)
+    assert all([await connection.echo("read") for connection in others])
+    assert await fleet.eu.envoy.counters(listener_changes) == before
+
+
+async def test_a_connection_to_a_removed_endpoint_of_a_changed_cluster_closes(fleet, stack):
+    connection = await connect(stack, fleet.eu.address, fleet.db_port)
+    replacement = await TcpBackend("replacement").start()
+    stack.push_async_callback(replacement.close)
+    await fleet.set_mode("manual", routing={"singleActive": "manual", "allDown": "noData"})
+    fleet.eu.write_services(port=replacement.port)
+    await served_by("replacement", fleet.eu.address, fleet.db_port)
+    assert await connection.echo("write")
+    await fleet.close_eu()
+    assert await connection.ended(90)
+
+
+async def test_streams_behind_a_concurrency_limiter_close(fleet, stack):
+    await fleet.set_mode("manual", adaptiveConcurrency={})
+
+    async def uses_limiter():
+        await post(fleet.eu)
+        return any((await fleet.eu.envoy.counters("limiter.upstream_rq_200")).values())
+
+    await eventually(uses_limiter, "requests pass through the limiter")
+    await fleet.record("eu")
+    await fleet.eu.reports(is_open=True)
+    socket = await open_websocket(stack, fleet.eu)
+    await fleet.close_eu()
+    assert (await socket.receive(90)).type is aiohttp.WSMsgType.CLOSED
+    await fleet.eu.reports(is_open=False)
+
+
+async def test_the_grace_period_lasts_until_the_last_stream_ends(fleet, stack):
+    assert await post(fleet.eu) == "eu"  # This leaves an idle upstream connection.
+    socket = await open_websocket(stack, fleet.us)
+    await fleet.close_eu(grace_s=600)
+    await served_by("", fleet.eu.address, fleet.db_port)
+    await fleet.us.reports(is_open=False)
+    await fleet.eu.reports(is_open=False, unconfirmed=("gw",))
+    await socket.send_str("commit")
+    assert await socket.receive_str() == "eu: commit"
+    await socket.close()
+    await fleet.eu.reports(is_open=False)
+
+
+async def test_a_connection_closes_when_the_grace_period_ends(fleet, stack):
+    connection = await connect(stack, fleet.eu.address, fleet.db_port)
+    await fleet.close_eu(grace_s=0.3)
+    assert await connection.ended(90)
+
+
+async def test_a_passive_cluster_forwards_a_request(fleet, stack):
+    session = await stack.enter_async_context(aiohttp.ClientSession())
+    response = await session.post(
+        f"https://{fleet.us.address}:{fleet.us.ingress}/body",
+        headers={**HOST, names.SUBSET_HEADER: "80/", names.SOURCE_HEADER: "eu"},
+        ssl=as_gateway(fleet, "eu"),
+        server_hostname=names.gateway_host("us"),
+    )
+    assert response.ok, await response.text()
+    assert (await response.json())["backend"] == "eu"
+
+
+async def test_a_passive_cluster_forwards_a_connection_once_and_applies_the_policies(fleet, stack):
+    sni = names.tcp_host(DB, fleet.db_port)
+    passive, active = ((site.address, site.ingress) for site in (fleet.us, fleet.eu))
+    from_eu, from_us = as_gateway(fleet, "eu"), as_gateway(fleet, "us")
+    assert await answers(*passive, from_eu, sni) == "eu"
+    assert await answers(*passive, from_eu, forwarded_tcp_name(sni)) == ""
+
+    denied = str(fleet.pki.gateway("eu").current().spiffe_id).removeprefix("spiffe://")
+    policy = policy_document(
+        "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {namespace: shop, name: db}\n"
+        f"spec: {{action: DENY, rules: [{{from: [{{source: {{principals: [{denied}]}}}}]}}]}}"
+    )
+    await fleet.apply(policy)
+    stack.push_async_callback(fleet.manager.store.commit, (), [Delete(keys.document(policy.key))])
+    await served_by("", *passive, from_eu, sni)
+    await served_by("", *active, from_eu, forwarded_tcp_name(sni))
+    assert await answers(*passive, from_us, sni) == "eu"
+
+
+async def test_a_frozen_gateway_is_unconfirmed_and_callers_drop_their_connections(fleet, stack):
+    connection = await connect(stack, fleet.us.address, fleet.db_port)
+    fleet.eu.envoy.stop()
+    stack.callback(fleet.eu.envoy.cont)
+    await fleet.close_eu()
+    assert await connection.ended(90)
+    await fleet.eu.reports(is_open=False, unconfirmed=("gw",))
+    fleet.eu.envoy.cont()
+    await fleet.eu.reports(is_open=False)
+
+
+async def test_a_disconnected_replica_is_unconfirmed_until_another_cluster_opens(fleet):
+    replica = await fleet.eu.start_envoy("gw.2")
+    await replica.wait_listening("egress")
+    await replica.kill()
+    await fleet.close_eu()
+    await fleet.us.reports(is_open=False)
+    await served_by("", fleet.eu.address, fleet.db_port)
+    await fleet.eu.reports(is_open=False, unconfirmed=("gw",))
+    await fleet.record("us")
+    await fleet.eu.reports(is_open=False)
+
+
+async def test_a_connection_from_before_the_setting_delays_the_confirmation(fleet, stack):
+    await fleet.set_mode(None)
+
+    async def has_no_gates():
+        return not any(name.startswith("gtm-gate") for name in await fleet.eu.envoy.listeners())
+
+    await eventually(has_no_gates, "the gates are removed")
+    await served_by("eu", fleet.eu.address, fleet.db_port)
+    connection = await connect(stack, fleet.eu.address, fleet.db_port)
+    await fleet.set_mode("manual")
+    await fleet.close_eu()
+    await fleet.eu.reports(is_open=False, unconfirmed=("gw",), reason="from before singleActive")
+    await connection.close()
+    await fleet.eu.reports(is_open=False)
+
+
+async def test_a_restarted_agent_keeps_connections_but_opens_no_gateway_without_proof(fleet, stack):
+    eu, spec = fleet.eu, {"site": "us", "region": "us", "ready": f"127.0.0.1:{free_port()}"}
+    await fleet.apply(Witness.model_validate({"metadata": {"name": "silent"}, "spec": spec}))
+    connection = await connect(stack, eu.address, fleet.db_port)
+    await eu.kill_agent()
+    await fleet.record("eu")  # The new agent finds this change in its first read.
+    await eu.start_agent()
+    await eu.reports(is_open=True)
+    assert await connection.echo("write")
+    assert await post(eu) == "eu"
+
+    await eu.envoy.kill()
+    eu.envoy = await eu.start_envoy()
+    await eu.reports(is_open=False, reason="site us does not respond")
+    assert await answers(eu.address, fleet.db_port) == ""
+    assert await post(eu) == (503, "1")
+    await fleet.record("eu")
+    await served_by("eu", eu.address, fleet.db_port)
+
+
+async def test_a_failed_health_check_closes_the_cluster_without_etcd(fleet, stack):
+    await fleet.set_mode("healthCheck")
+    await fleet.record("eu")
+    await fleet.eu.reports(is_open=True)
+    connection = await connect(stack, fleet.eu.address, fleet.db_port)
+    fleet.etcd.members[0].pause()
+    stack.callback(fleet.etcd.members[0].resume)
+    await fleet.eu.health.close()
+    assert await connection.ended(90)
+    assert await post(fleet.eu) == (503, "1")
+    await fleet.eu.health.start(port=fleet.eu.health.port)
+    await served_by("eu", fleet.eu.address, fleet.db_port)
