@@ -44,16 +44,17 @@ PORTS = [{"name": "http", "port": 80}, {"name": "metrics", "port": METRICS}]
 
 
 class SmallManager:
-    """Follows etcd, plans, records facts and serves cluster eu's assignment."""
+    """Follows etcd, plans, records facts and serves the assignments of `clusters`."""
 
-    def __init__(self, etcd: EtcdCluster, pki: LabPki) -> None:
+    def __init__(self, etcd: EtcdCluster, pki: LabPki, clusters: tuple[str, ...] = ("eu",)) -> None:
+        self._clusters = clusters
         registry = CollectorRegistry()
         self.store = EtcdStore(EtcdClientConfig(etcd.endpoints), registry)
         self._follower = Follower(self.store, registry=registry)
         self._board = SnapshotCache()
         self._server = XdsServer(
             self._board,
-            view_for_peer=lambda _peer, _node: "eu",
+            view_for_peer=lambda peer, _node: peer.spiffe_ids[0].rpartition("/")[2],
             registry=registry,
         )
         self._pki = pki
@@ -86,7 +87,8 @@ class SmallManager:
 
     def _on_world(self, world: World, _changed: frozenset[str]) -> None:
         plan, writes = compute_plan(world)
-        self._board.publish("eu", build_snapshot(world, plan, "eu"))
+        for cluster in self._clusters:
+            self._board.publish(cluster, build_snapshot(world, plan, cluster))
         for write in writes:
             if write.record is not None:
                 compares = [Compare(key, revision) for key, revision in write.compares]

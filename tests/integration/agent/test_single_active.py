@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Real agents and Envoys enforce the active cluster of a single-active service."""
 
+import ssl
 from contextlib import AsyncExitStack
 
 import aiohttp
@@ -8,7 +9,6 @@ import grpc
 import pytest
 import pytest_asyncio
 
-from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.model.document import Witness
 from gtm.store import keys
 from gtm.store.protocol import Delete
@@ -65,7 +65,9 @@ async def connect(stack, *destination):
 
 
 def as_gateway(fleet, cluster):
-    context = client_ssl_context(fleet.pki.gateway(cluster), authorizer=bool)
+    context, directory = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), fleet.pki.gateway(cluster).directory
+    context.check_hostname = False
+    context.load_cert_chain(directory / "svid.pem", directory / "key.pem")
     for bundle in fleet.pki.bundles().values():
         context.load_verify_locations(cadata=bundle.pem())
     return context
@@ -81,7 +83,9 @@ async def post(site):
 
 async def open_websocket(stack, site):
     session = await stack.enter_async_context(aiohttp.ClientSession(headers=HOST))
-    socket = await stack.enter_async_context(session.ws_connect(f"http://{site.address}:{site.egress}/socket"))
+    socket = await stack.enter_async_context(
+        session.ws_connect(f"http://{site.address}:{site.egress}/socket")
+    )
     await socket.send_str("write")
     assert await socket.receive_str() == "eu: write"
     return socket
@@ -265,11 +269,11 @@ async def test_a_failed_health_check_closes_the_cluster_without_etcd(fleet, stac
     await fleet.set_mode("healthCheck")
     await fleet.record("eu")
     await fleet.eu.reports(is_open=True)
-    connection = await connect(stack, fleet.eu.address, fleet.db_port)
-    fleet.etcd.members[0].pause()
+    socket = await open_websocket(stack, fleet.eu)
+    fleet.etcd.members[0].stop()
     stack.callback(fleet.etcd.members[0].resume)
-    await fleet.eu.health.close()
-    assert await connection.ended(90)
+    await fleet.eu.tcp.close()
+    assert (await socket.receive(90)).type is aiohttp.WSMsgType.CLOSED
     assert await post(fleet.eu) == (503, "1")
-    await fleet.eu.health.start(port=fleet.eu.health.port)
+    await fleet.eu.tcp.start(port=fleet.eu.tcp.port)
     await served_by("eu", fleet.eu.address, fleet.db_port)

@@ -50,7 +50,9 @@ class Site:
         self.http, self.grpc = StreamBackend(name), GrpcBackend(name)
 
     async def start(self) -> None:
-        await self.tls.start(tls=server_ssl_context(self._fleet.pki.gateway(self.name), authorizer=bool))
+        await self.tls.start(
+            tls=server_ssl_context(self._fleet.pki.gateway(self.name), require_client_certificate=False)
+        )
         for backend in (self.tcp, self.http, self.grpc):
             await backend.start("127.0.0.1")
         for backend in (self.tcp, self.tls, self.http, self.grpc):
@@ -66,8 +68,16 @@ class Site:
         further = {"http": self.http.port, "grpc": self.grpc.port, "tls": self.tls.port}
         endpoint = {**plain, "further": further, "labels": {"version": "v1"}, **endpoint_fields}
         common, fleet = {"namespace": "shop", "protocol": "TCP"}, self._fleet
+        probe = {"tcp": True, "interval": "500ms", "rise": 1, "fall": 3}
         services = [
-            {**common, "name": "db", "port": fleet.db_port, "further": fleet.ports[1:], "endpoints": [endpoint]},
+            {
+                **common,
+                "name": "db",
+                "port": fleet.db_port,
+                "further": fleet.ports[1:],
+                "endpoints": [endpoint],
+                "probe": probe,
+            },
             {**common, "name": "other", "port": fleet.other_port, "endpoints": [plain]},
         ]
         written = write_file(self.directory / "services.new", yaml.safe_dump({"services": services}))
@@ -141,7 +151,9 @@ class TwoClusters:
         self.manager = SmallManager(etcd, self.pki, tuple(ADDRESSES))
         self.manager_port, self.db_port, self.other_port = free_port(), free_port(), free_port()
         numbers = {"tcp": self.db_port, "http": 80, "grpc": 81, "tls": 443}
-        self.ports = [{"name": name, "port": port, "protocol": name.upper()} for name, port in numbers.items()]
+        self.ports = [
+            {"name": name, "port": port, "protocol": name.upper()} for name, port in numbers.items()
+        ]
         self.eu, self.us = Site("eu", self), Site("us", self)
         self.change_id, self._changes = "", itertools.count()
 
