@@ -33,8 +33,10 @@ ADDRESSES = {"eu": "127.0.1.1", "us": "127.0.1.2"}
 _ISTIO = "apiVersion: networking.istio.io/v1\nmetadata: {namespace: shop, name: db}\n"
 _SUBSET_RULES = (
     "kind: DestinationRule\nspec: {host: db, subsets: [{name: v1, labels: {version: v1}}]}",
-    "kind: VirtualService\nspec: {hosts: [db], http: [{match: [{uri: {prefix: /socket}}], "
-    "route: [{destination: {host: db, subset: v1}}]}, {route: [{destination: {host: db}}]}]}",
+    (
+        "kind: VirtualService\nspec: {hosts: [db], http: [{match: [{uri: {prefix: /socket}}], "
+        "route: [{destination: {host: db, subset: v1}}]}, {route: [{destination: {host: db}}]}]}"
+    ),
 )
 
 
