@@ -213,11 +213,8 @@ async def write_documents(
     other_puts = [*create_only_puts, *guard_puts, *active.operations()]
     if before is not None:
         compares = [*(Compare(entry.key, entry.mod_revision) for entry in previous), *other_compares]
-        operations = [
-            *(Delete(key) if value is None else Put(key, value) for key, value in writes),
-            *other_puts,
-            *(Delete(keys.active(service)) for service in active.unused),
-        ]
+        operations = [Delete(key) if value is None else Put(key, value) for key, value in writes]
+        operations += [*other_puts, *(Delete(keys.active(service)) for service in active.unused)]
         body = {"documents": names, "deleted": deleted_keys, "before": before, **(audit_details or {})}
         try:
             return await _commit_after_bulk(store, world, compares, operations, actor, audit_action, body)
