@@ -44,7 +44,29 @@ spec:
   policyTypes: [Ingress]
   ingress:
     # Allow callers, clients and other clusters' gateways. A service can have its own port here (gatewayPort).
-    - ports: [{port: 1, endPort: 15089}, {port: 15091, endPort: 65535}, {protocol: UDP, port: 1, endPort: 65535}]
+    {{- /* Rules only add up, so the open ranges must skip each restricted port. Zero padding sorts them by number. */}}
+    {{- $gaps := list "15090" "65536" }}
+    {{- range .Values.gateway.tcpPorts }}
+      {{- if .from }}
+        {{- $gaps = append $gaps (printf "%05d" (int .port)) }}
+      {{- end }}
+    {{- end }}
+    - ports:
+        {{- $first := 1 }}
+        {{- range sortAlpha $gaps }}
+        {{- if lt $first (atoi .) }}
+        - {port: {{ $first }}, endPort: {{ sub (atoi .) 1 }}}
+        {{- end }}
+        {{- $first = add1 (atoi .) }}
+        {{- end }}
+        - {protocol: UDP, port: 1, endPort: 65535}
+    {{- /* Published ports get their own rule, which also works with network plugins that ignore endPort. */}}
+    {{- range .Values.gateway.tcpPorts }}
+    - ports: [{port: {{ .port }}}]
+      {{- with .from }}
+      from: {{ toJson . }}
+      {{- end }}
+    {{- end }}
     - ports: [{port: metrics}]
       from: {{ toJson $metrics }}
 {{- end }}

@@ -1,5 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 {{- $gateway := .Values.gateway }}
+{{- $taken := dict "9901" "Envoy's admin listener" "15090" "the metrics listener" }}
+{{- range $listener, $port := $gateway.ports }}
+  {{- $_ := set $taken (toString $port) (printf "gateway.ports.%s" $listener) }}
+{{- end }}
+{{- if $gateway.ports.egress }}
+  {{- $_ := set $taken "80" "the egress Service's HTTP port" }}
+{{- end }}
+{{- range $gateway.tcpPorts }}
+  {{- $port := toString .port }}
+  {{- if hasKey $taken $port }}
+    {{- fail (printf "gateway.tcpPorts: %s is taken by %s. Give the service another gatewayPort" $port (get $taken $port)) }}
+  {{- else if and .public (ne (include "gtm.hasVisitors" $) "true") }}
+    {{- fail (printf "gateway.tcpPorts: %s is public, but only gateway.ports.ingress or gateway.ports.public creates a load balancer" $port) }}
+  {{- else if and .from (not $.Values.networkPolicy.enabled) }}
+    {{- fail (printf "gateway.tcpPorts: `from` of %s needs networkPolicy.enabled" $port) }}
+  {{- end }}
+  {{- $_ := set $taken $port "another entry" }}
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -52,6 +70,11 @@ spec:
     {{- if and $gateway.http3 $gateway.ports.public }}
     - {name: public-udp, port: {{ $gateway.ports.public }}, targetPort: public-udp, protocol: UDP}
     {{- end }}
+    {{- range $gateway.tcpPorts }}
+    {{- if .public }}
+    - {name: tcp-{{ .port }}, port: {{ .port }}}
+    {{- end }}
+    {{- end }}
 {{- end }}
 {{- if $gateway.ports.egress }}
 ---
@@ -64,6 +87,10 @@ metadata:
 spec:
   ipFamilyPolicy: {{ include "gtm.families" $ }}
   selector: {{- include "gtm.selector" $role | nindent 4 }}
-  ports: [{name: http, port: 80, targetPort: egress}]
+  ports:
+    - {name: http, port: 80, targetPort: egress}
+    {{- range $gateway.tcpPorts }}
+    - {name: tcp-{{ .port }}, port: {{ .port }}}
+    {{- end }}
 {{- end }}
 {{- end }}
