@@ -77,6 +77,7 @@ values:
       replicas: $replicas
       autoscaling: {enabled: false}
       ports: {public: 80}
+      tcpPorts: [{port: 6379}]
       resources: {requests: {cpu: 100m}}
       service: {externalTrafficPolicy: Cluster}
 EOF

@@ -44,18 +44,29 @@ $(sed 's/^/        /' "$work/sidecars/tls.crt")
 EOF
 }
 
-# Succeeds if every pod of the demo in that cluster has the sidecar, and otherwise deletes those that lack it.
-replace_pods_without_sidecar() { prints 'No resources found' shop "$1" delete pods --selector '!gtm.internal/injected'; }
+# replace_pods_without_sidecar INDEX [NAMESPACE]: succeeds if every pod has the sidecar, and otherwise deletes the others.
+replace_pods_without_sidecar() {
+    prints 'No resources found' shop "$1" --namespace "${2:-shop}" delete pods --selector '!gtm.internal/injected'
+}
+
+trust_workloads() {
+    print_workload_identity >"$work/workload-identity.yaml"
+    wait_for "the managers to trust the workloads' CA" fleet 0 apply -f "$work/workload-identity.yaml" --reason demo
+}
+
+# label_namespace INDEX NAMESPACE
+label_namespace() {
+    on "$1" label namespace "$2" gtm.internal/inject=enabled --overwrite
+    wait_for "the webhook in ${sites[$1]}" prints gtm-sidecar \
+        shop "$1" --namespace "$2" run webhook-check --image none --dry-run=server -o yaml
+}
 
 # Labels the demo's namespace. Its callers then use the ordinary Service name.
 inject_application() {
     local index
-    print_workload_identity >"$work/workload-identity.yaml"
-    wait_for "the managers to trust the workloads' CA" fleet 0 apply -f "$work/workload-identity.yaml" --reason demo
+    trust_workloads
     for index in 0 1 2; do
-        on "$index" label namespace shop gtm.internal/inject=enabled --overwrite
-        wait_for "the webhook in ${sites[index]}" prints gtm-sidecar \
-            shop "$index" run webhook-check --image none --dry-run=server -o yaml
+        label_namespace "$index" shop
         shop "$index" set env deployment/caller SERVICE_HOST=web.shop.svc.cluster.local
         wait_for "sidecars in ${sites[index]}" replace_pods_without_sidecar "$index"
         shop "$index" rollout status deployment/web deployment/caller --timeout "${GTM_WAIT_SECONDS:-600}s"

@@ -35,6 +35,7 @@ say "Installing the demo application"
 deploy_application
 if injects; then inject_application; fi
 publish_application
+if injects; then echo "  $here/bookstore.sh"; fi
 lost="docker ps --quiet --all --filter name=^gtm-eu-"
 say "To include the loss of the whole cluster eu in the demo, run:"
 echo "  $here/demo.sh --kubeconfig ${configs[*]} --lose 'docker pause \$($lost)' --return 'docker unpause \$($lost)'"

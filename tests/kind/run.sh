@@ -27,5 +27,5 @@ if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
     exit 1
 fi
 "$here/stages.sh" up demo demo demo commands rejoin rotate-ca up \
-    inject demo sidecar-{failover,policy,job,restart,outage} uninstall purge existing-etcd install-old adopt down \
+    inject demo sidecar-{failover,policy,job,restart,outage} bookstore uninstall purge existing-etcd install-old adopt down \
     two-sites down

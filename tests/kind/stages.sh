@@ -11,7 +11,7 @@ export GTM_WORK=$cache/fleet XDG_STATE_HOME=$cache/state PATH=$root/.venv/bin:$c
 export TMPDIR=$cache/tmp
 mkdir -p "$TMPDIR"
 unset GTM_API GTM_IDENTITY
-# Only the stage `inject` adds sidecars, because they rule out an unattended CA rotation.
+# Only `inject` and `bookstore-fleet` add sidecars, because they rule out an unattended CA rotation.
 export GTM_INJECT=false
 # shellcheck source=../../multicluster-kind/kind.sh
 . "$root/multicluster-kind/kind.sh"
@@ -92,6 +92,15 @@ stage_install() {
 stage_demo() {
     "$here/demo.sh" --kubeconfig "${configs[@]}" \
         --lose "$eu_nodes | xargs docker pause" --return "$eu_nodes | xargs docker unpause"
+}
+
+# Installs a fleet with sidecar injection in the clusters of `two-sites-clusters`.
+stage_bookstore_fleet() { GTM_INJECT=true apply_fleet 0 1; }
+
+# Needs `inject` or `bookstore-fleet`.
+stage_bookstore() {
+    "$here/bookstore.sh"
+    "$here/bookstore.sh" remove
 }
 
 # Commands find the fleet without flags or variables, also while its first cluster is down.
