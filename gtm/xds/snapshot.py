@@ -39,6 +39,7 @@ from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
 from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement
+from gtm.xds.translator.ingress_hosts import ingress_hosts
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.service_parts import ServiceParts
@@ -292,7 +293,7 @@ def _resources_without_endpoints(
         all_listeners.append(_ingress_listener(catalog, cluster, exported, service_security))
         route_configs.append(
             virtual_hosts.build_ingress_routes(
-                [parts.hosts for parts in exported], cluster, catalog.gateway_spiffe_ids
+                ingress_hosts(catalog, cluster, memo), cluster, catalog.gateway_spiffe_ids
             )
         )
     secrets = catalog.trust_secrets

@@ -182,6 +182,20 @@ spec:
                             type: integer
                             minimum: 1
                             maximum: 65535
+                        timeouts:
+                          description: Timeouts of calls to this service.
+                          type: object
+                          properties:
+                            request:
+                              description: Time from the end of the request to the end of the response, for all attempts together.
+                                By default there is no limit, so that downloads and streams can last.
+                              type: string
+                              pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                            idle:
+                              description: How long a request or stream may go without a byte in either direction. The default
+                                is 5 minutes.
+                              type: string
+                              pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   clusters:
                     description: Local clusters whose callers may reach the partner. The default is all clusters.
                     type: array
@@ -194,6 +208,17 @@ spec:
                     type: string
                     pattern: ^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)+[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                     maxLength: 253
+                  partner:
+                    description: Name shared by the Federations of one partner's clusters. Calls to `<name>.<namespace>.<partner>.global`
+                      fail over among those that list the service.
+                    type: string
+                    pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                  priority:
+                    description: Failover order under a shared host, lowest first. Equal priorities share the calls. The default
+                      is 0.
+                    type: integer
+                    minimum: 0
+                    maximum: 100
               reconnect:
                 description: 'Age at which connections in both directions are closed gracefully. Identities are verified only
                   when a connection opens. Default: 10m.'

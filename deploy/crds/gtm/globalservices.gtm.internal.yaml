@@ -497,6 +497,13 @@ spec:
                           One impaired cluster is never too many. Default: 50%.'
                         pattern: ^\s*\d+(\.\d+)?%\s*$
                         x-kubernetes-preserve-unknown-fields: true
+                  singleActive:
+                    description: Send all traffic to one active cluster, and close the others. With `manual`, only `gtm switchover`
+                      changes that cluster. With `healthCheck`, gtm follows the one cluster whose health check passes.
+                    type: string
+                    enum:
+                    - manual
+                    - healthCheck
               capacity:
                 description: Capacity of the endpoints.
                 type: object

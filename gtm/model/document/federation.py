@@ -94,6 +94,16 @@ class InboundPart(Part):
         return str(service) in self.services or service.namespace in self.namespaces
 
 
+class PartnerTimeoutsPart(Part):
+    """Timeouts of calls to a partner. The partner's own timeouts apply too."""
+
+    request: Duration | None = Field(default=None, ge=0.001, le=3600)
+    """Time from the end of the request to the end of the response, for all attempts together. By default
+    there is no limit, so that downloads and streams can last."""
+    idle: Duration | None = Field(default=None, ge=0.001, le=86400)
+    """How long a request or stream may go without a byte in either direction. The default is 5 minutes."""
+
+
 class RemoteServicePart(Part):
     """A partner service. Local callers reach it at `<name>.<namespace>.<Federation's name>.global`."""
 
@@ -107,6 +117,8 @@ class RemoteServicePart(Part):
     further_ports: tuple[ValidPortNumber, ...] = Field(default=(), max_length=100)
     """Additional ports, reached as `<host>:<port>`. The partner must run gtm. Like the first port, they
     support only HTTP and gRPC."""
+    timeouts: PartnerTimeoutsPart | None = None
+    """Timeouts of calls to this service."""
 
     @property
     def authority(self) -> str:
@@ -129,6 +141,12 @@ class OutboundPart(Part):
     server_name: Host | None = None
     """Server name (SNI) to send. The default is `<trust domain of the calling
     cluster>.federated.gtm.internal`, which a gtm ingress uses to distinguish partners."""
+    partner: Label | None = None
+    """Name shared by the Federations of one partner's clusters. Calls to
+    `<name>.<namespace>.<partner>.global` fail over among those that list the service."""
+    priority: int | None = Field(default=None, ge=0, le=100)
+    """Failover order under a shared host, lowest first. Equal priorities share the calls. The default is
+    0."""
 
     @model_validator(mode="after")
     def _check_gateways_and_services(self) -> Self:
@@ -218,6 +236,13 @@ class Federation(ClusterWideBase):
     def local_host(self, remote: RemoteServicePart) -> str:
         """Return the host at which local callers reach a partner service."""
         return f"{remote.name}.{remote.namespace}.{self.metadata.name}.global"
+
+    def local_hosts(self, remote: RemoteServicePart) -> tuple[str, ...]:
+        """Return `local_host`, and the host that the partner's clusters share if it differs."""
+        partner = self.spec.outbound.partner if self.spec.outbound else None
+        if partner in {None, self.metadata.name}:
+            return (self.local_host(remote),)
+        return self.local_host(remote), f"{remote.name}.{remote.namespace}.{partner}.global"
 
 
 def _bundle_url_errors(url: str) -> list[str]:

@@ -4,7 +4,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gtm.model.document import Cluster, Federation, GlobalService
-from gtm.model.document.federation import spiffe_trust_domain
+from gtm.model.document.federation import RemoteServicePart, spiffe_trust_domain
 from gtm.policy.finding import Severity
 from gtm.settings.validation_errors import suggest_name
 
@@ -46,6 +46,23 @@ def check_federations(
         yield from _check_bundle_endpoint(document, {*cluster_by_domain, *domains})
         yield from _check_inbound(document, services)
         yield from _check_outbound(document, clusters, services)
+    yield from _check_shared_hosts(federations)
+
+
+def _check_shared_hosts(federations: Sequence[Federation]) -> Iterator[FederationFinding]:
+    """Report Federations that share a host but disagree about its service. A host has one set of routes."""
+    first_by_host: dict[str, tuple[str, RemoteServicePart]] = {}
+    for document in federations:
+        for index, remote in enumerate(document.spec.outbound.services if document.spec.outbound else ()):
+            for host in document.local_hosts(remote):
+                other_name, other = first_by_host.setdefault(host, (document.metadata.name, remote))
+                if other != remote:
+                    message = (
+                        f"Federation {other_name} has other settings for {host}, "
+                        "and only those of the first by priority and name apply"
+                    )
+                    hint = "give both the same host, furtherPorts and timeouts"
+                    yield Severity.WARNING, document, f"spec.outbound.services[{index}]", message, hint
 
 
 def _check_bundle_endpoint(
@@ -100,8 +117,7 @@ def _check_outbound(
             yield Severity.WARNING, document, path, message, suggest_name(name, list(clusters))
     host_owners = {host: str(service.service) for service in services for host in service.spec.hosts}
     for index, remote in enumerate(outbound.services):
-        host = document.local_host(remote)
-        if host in host_owners:
+        for host in sorted(host_owners.keys() & document.local_hosts(remote)):
             message = (
                 f"{host} belongs to {host_owners[host]}, "
                 "so callers reach that service instead of the partner's"

@@ -131,9 +131,12 @@ def _count_streams(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) 
     router = router_pb2.Router()
     if not (manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router)):
         return
-    router.upstream_log.append(_event_logger(caller, _log_type_filter(UpstreamPeriodic), names.OPEN_STREAM))
+    is_open, ended = _log_type_filter(UpstreamPeriodic), _log_type_filter(UpstreamEnd)
+    if manager.stat_prefix == "partner":  # these calls can be forwarded to other clusters
+        is_open, ended = _all(is_open, cel_filter(_IS_LOCAL)), _all(ended, cel_filter(_IS_LOCAL))
+    router.upstream_log.append(_event_logger(caller, is_open, names.OPEN_STREAM))
     if manager.stat_prefix in _OUTSIDE_CALLERS:
-        router.upstream_log.append(_event_logger(caller, _log_type_filter(UpstreamEnd), names.ENDED))
+        router.upstream_log.append(_event_logger(caller, ended, names.ENDED))
     router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(WAITED_MS[0])
     manager.http_filters[-1].typed_config.CopyFrom(pack(router))
 

@@ -48,6 +48,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources.cluster.peer_pool import is_pool_cluster
 from gtm.xds.resources.http_filters.jwt_discovery import is_jwt_config, jwks_clusters, retain_requirements
 from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.route.forwarding import FORWARDED_DOMAIN
 
 WITHDRAWAL_HOLD_S = 60.0
 """How long the ingress keeps serving a removed service, because other clusters learn of the removal late."""
@@ -264,8 +265,9 @@ def _withdrawn_hosts(state: XdsUpdateState, desired_snapshot: XdsSnapshot, now_s
         return {}
     return {
         name: state.withdrawn_at_s_by_host.get(name, now_s)
-        for name in before.published.hosts
-        if name not in wanted
+        for name, host in before.published.hosts.items()
+        # A host that forwards, or receives forwarded requests, would keep a revoked partner's access.
+        if name not in wanted and FORWARDED_DOMAIN.encode() not in host.body
     }
 
 

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the Envoy resources for the partner trust domains that Federation resources allow.
 
-Inbound, each trust domain has a filter chain, selected by SNI. Outbound, each partner has an Envoy cluster
-and each of its services has a virtual host. Trust bundles are never combined: each validation context holds
-one trust domain's bundle and exact SPIFFE IDs.
+Inbound, each trust domain has a filter chain, selected by SNI. Outbound, each host routes to an Envoy cluster
+with the gateways of all Federations that offer it. Trust bundles are never combined: each validation context
+holds one trust domain's bundle and exact SPIFFE IDs.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import protocol_pb2
@@ -15,18 +16,29 @@ from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.model.document import Federation
-from gtm.model.document.federation import OutboundPart, RemoteServicePart, federated_server_name
+from gtm.model.document.federation import (
+    OutboundPart,
+    PartnerTimeoutsPart,
+    RemoteServicePart,
+    federated_server_name,
+)
 from gtm.model.ids import ClusterName
+from gtm.model.traffic import HttpRoutingRule, Match
+from gtm.xds.ir.port import ServiceTimeouts
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
-from gtm.xds.resources.cluster.outlier_detection import outlier_detection
+from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
+from gtm.xds.resources.cluster.outlier_detection import outlier_detection, tolerate_timeouts
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.local_replies import MARKERS
-from gtm.xds.resources.proto import pack, proto_duration, set_endpoints, uint32
-from gtm.xds.resources.route import route_actions, virtual_hosts
+from gtm.xds.resources.proto import pack, proto_duration, uint32
+from gtm.xds.resources.route import retry_policy, route_actions, virtual_hosts
 from gtm.xds.resources.tls import secrets, transport_socket
+
+_FEDERATION_LABEL = "federation"
+"""The endpoint metadata key that selects the transport socket."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,15 +102,38 @@ def partner_validators(partners: Iterable[Partner]) -> list[Resource]:
     return validators
 
 
+class _Offer(NamedTuple):
+    """One Federation's entry for a partner service."""
+
+    partner: Partner
+    outbound: OutboundPart
+    service: RemoteServicePart
+
+    @property
+    def priority(self) -> int:
+        return self.outbound.priority or 0
+
+
+def _offers_by_host(partners: Iterable[Partner], cluster: ClusterName) -> dict[str, list[_Offer]]:
+    offers: dict[str, list[_Offer]] = {}
+    for partner in partners:
+        if (outbound := partner.outbound(cluster)) is not None:
+            for remote in outbound.services:
+                for host in partner.document.local_hosts(remote):
+                    offers.setdefault(host, []).append(_Offer(partner, outbound, remote))
+    return offers
+
+
+def _cluster_name(offers: Sequence[_Offer]) -> str:
+    return names.partner_cluster("+".join(offer.partner.name for offer in offers))
+
+
 def egress_clusters(
     partners: Iterable[Partner], cluster: ClusterName, own_trust_domain: str
 ) -> list[Resource]:
-    """Build an Envoy cluster for the gateways of each partner that `cluster` may call."""
-    return [
-        _partner_cluster(partner, outbound, outbound.server_name or federated_server_name(own_trust_domain))
-        for partner in partners
-        if (outbound := partner.outbound(cluster)) is not None
-    ]
+    """Build an Envoy cluster for each set of Federations that offers a host to `cluster`."""
+    distinct = {_cluster_name(offers): offers for offers in _offers_by_host(partners, cluster).values()}
+    return [_partner_cluster(offers, own_trust_domain) for offers in distinct.values()]
 
 
 def egress_hosts(
@@ -106,46 +141,45 @@ def egress_hosts(
 ) -> list[bytes]:
     """Serialise a virtual host for each partner service, except `taken_hosts`: Envoy rejects duplicates."""
     return [
-        virtual_hosts.serialise_host(_host(partner, host, remote))
-        for partner in partners
-        if (outbound := partner.outbound(cluster)) is not None
-        for remote in outbound.services
-        if (host := partner.document.local_host(remote)) not in taken_hosts
+        virtual_hosts.serialise_host(_host(host, offers))
+        for host, offers in _offers_by_host(partners, cluster).items()
+        if host not in taken_hosts
     ]
 
 
-def _host(
-    partner: Partner, local_hostname: str, remote_service: RemoteServicePart
-) -> route_components_pb2.VirtualHost:
+def _host(local_hostname: str, offers: Sequence[_Offer]) -> route_components_pb2.VirtualHost:
+    """Build a host with the service settings of the preferred Federation."""
+    preferred = min(offers, key=lambda offer: offer.priority)
     routes = [
-        _partner_route(partner, remote_service, port)
-        for port in (*dict.fromkeys(remote_service.further_ports), 0)
+        route
+        for port in (*dict.fromkeys(preferred.service.further_ports), 0)
+        for route in _partner_routes(_cluster_name(offers), preferred.service, port)
     ]
+    served_by = (
+        f"%UPSTREAM_METADATA({SOCKET_MATCH}:{_FEDERATION_LABEL})%" if offers[1:] else preferred.partner.name
+    )
     virtual_host = route_components_pb2.VirtualHost(
         name=local_hostname,
         domains=[local_hostname],
         routes=[virtual_hosts.loop_guard(), *routes],
         response_headers_to_remove=MARKERS,
         response_headers_to_add=[
-            route_actions.header_value_option(names.CLUSTER_HEADER, f"partner:{partner.name}")
+            route_actions.header_value_option(names.CLUSTER_HEADER, f"partner:{served_by}")
         ],
     )
     virtual_host.request_body_buffer_limit.value = http_limits.REQUEST_BODY_BUFFER_BYTES
     return virtual_host
 
 
-def _partner_route(
-    partner: Partner, remote_service: RemoteServicePart, additional_port: int
-) -> route_components_pb2.Route:
-    """Build the route for requests that name `additional_port`, or the default route if it is 0."""
+def _partner_routes(
+    envoy_cluster_name: str, remote_service: RemoteServicePart, additional_port: int
+) -> Iterator[route_components_pb2.Route]:
+    """Yield the routes for requests that name `additional_port`, or the default routes if it is 0."""
     route = route_components_pb2.Route(
         name=f"partner {additional_port}" if additional_port else "partner",
         match=route_components_pb2.RouteMatch(prefix="/"),
         route=route_components_pb2.RouteAction(
-            cluster=names.partner_cluster(partner.name),
-            host_rewrite_literal=remote_service.authority,
-            timeout=proto_duration(15.0),
-            retry_policy=_retry(),
+            cluster=envoy_cluster_name, host_rewrite_literal=remote_service.authority
         ),
         # gtm's internal routing headers have no meaning at a partner, so they are removed.
         request_headers_to_remove=[names.SERVICE_HEADER, names.SUBSET_HEADER, names.CLIENTS_HEADER],
@@ -156,22 +190,16 @@ def _partner_route(
             names.SUBSET_HEADER, names.subset_header_value("", additional_port)
         )
         route.request_headers_to_add.append(subset_header)
-    return route
-
-
-def _retry() -> route_components_pb2.RetryPolicy:
-    """Build a policy that retries only requests that cannot have reached a backend."""
-    policy = route_components_pb2.RetryPolicy(
-        retry_on="connect-failure,refused-stream,reset-before-request,retriable-headers",
-        num_retries=uint32(3),
-        host_selection_retry_max_attempts=5,
+    timeouts, defaults = remote_service.timeouts or PartnerTimeoutsPart(), ServiceTimeouts()
+    retry_policy.set_route_timeouts(
+        route.route, timeouts.request or defaults.request_s, timeouts.idle or defaults.idle_s
     )
-    policy.retriable_headers.add(name=names.UNSERVED_HEADER, present_match=True)
-    return policy
+    for _, retries in retry_policy.outbound_retry_routes(defaults, HttpRoutingRule(name=""), Match()):
+        yield route_components_pb2.Route.FromString(route.SerializeToString() + retries)
 
 
-def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, sni: str) -> Resource:
-    name = names.partner_cluster(partner.name)
+def _partner_cluster(offers: Sequence[_Offer], own_trust_domain: str) -> Resource:
+    name = _cluster_name(offers)
     options = http_protocol_options_pb2.HttpProtocolOptions()
     # ALPN selects HTTP/2 if the partner offers it, and HTTP/1.1 otherwise.
     keepalive = protocol_pb2.KeepaliveSettings(interval=proto_duration(5.0), timeout=proto_duration(2.0))
@@ -179,9 +207,11 @@ def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, sni: str
     http_limits.set_flow_control_windows(
         options.auto_config.http2_protocol_options, http_limits.RESPONSE_WINDOW
     )
+    options.auto_config.http2_protocol_options.allow_connect = True
+    options.common_http_protocol_options.max_headers_count.value = http_limits.MAX_HEADERS
     http_limits.cap_connection_requests(options)
     options.common_http_protocol_options.max_connection_duration.CopyFrom(
-        proto_duration(partner.document.spec.reconnect)
+        proto_duration(min(offer.partner.document.spec.reconnect for offer in offers))
     )
     cluster = cluster_pb2.Cluster(
         name=name,
@@ -190,15 +220,34 @@ def _partner_cluster(partner: Partner, outbound_settings: OutboundPart, sni: str
         connect_timeout=proto_duration(2.0),
         respect_dns_ttl=True,
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
-        transport_socket=transport_socket.partner_upstream_socket(
-            names.partner_gateway_trust_secret(partner.name), sni
-        ),
+        transport_socket=transport_socket.rejecting_upstream_socket(),
         circuit_breakers=default_circuit_breakers(),
         outlier_detection=outlier_detection(),
         ignore_health_on_host_removal=True,
     )
     cluster.common_lb_config.healthy_panic_threshold.value = 1.0
     cluster.typed_extension_protocol_options[HTTP_OPTIONS].CopyFrom(pack(options))
-    addresses = (gateway.rpartition(":") for gateway in dict.fromkeys(outbound_settings.gateways))
-    set_endpoints(cluster, [(host.strip("[]"), int(port)) for host, _, port in addresses])
+    services = (service for offer in offers for service in offer.outbound.services)
+    if any(service.timeouts and service.timeouts.request for service in services):
+        tolerate_timeouts(cluster.outlier_detection)
+    cluster.load_assignment.cluster_name = name
+    priorities = sorted({offer.priority for offer in offers})
+    for offer in offers:
+        _add_gateways(cluster, offer, priorities.index(offer.priority), own_trust_domain)
     return make_resource(CLUSTER, name, cluster)
+
+
+def _add_gateways(cluster: cluster_pb2.Cluster, offer: _Offer, priority: int, own_trust_domain: str) -> None:
+    """Add one Federation's gateways, with a transport socket that accepts only their identity."""
+    name = offer.partner.name
+    sni = offer.outbound.server_name or federated_server_name(own_trust_domain)
+    socket = transport_socket.partner_upstream_socket(names.partner_gateway_trust_secret(name), sni)
+    cluster.transport_socket_matches.add(name=name, transport_socket=socket).match[_FEDERATION_LABEL] = name
+    group = cluster.load_assignment.endpoints.add(priority=priority)
+    group.locality.zone = name
+    for gateway in dict.fromkeys(offer.outbound.gateways):
+        host, _, port = gateway.rpartition(":")
+        endpoint = group.lb_endpoints.add()
+        address = endpoint.endpoint.address.socket_address
+        address.address, address.port_value = host.strip("[]"), int(port)
+        endpoint.metadata.filter_metadata[SOCKET_MATCH][_FEDERATION_LABEL] = name

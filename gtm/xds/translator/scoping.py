@@ -27,6 +27,7 @@ from gtm.policy.index.visibility import (
 )
 from gtm.xds.ir.service import Service
 from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts
+from gtm.xds.resources.route.forwarding import accepts_partners
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.translator.service_imports import Imports
 from gtm.xds.translator.service_parts import ServiceParts
@@ -76,6 +77,13 @@ class FleetScopingContext:
             else external[key.name]
             for key in self.catalog.services
         }
+
+    @cached_property
+    def called_by_partners(self) -> frozenset[ServiceKey]:
+        """The services that partners may call through any cluster."""
+        return frozenset(
+            key for key, parts in self.catalog.services.items() if accepts_partners(parts.service)
+        )
 
     @cached_property
     def used_by_patches(self) -> frozenset[ServiceKey]:
@@ -163,6 +171,7 @@ def scope_catalog(
         exported,
         visible,
         scopes.used_by_patches,
+        scopes.called_by_partners,
         *(_destinations(for_callers.services[key].service) for key in visible),
     )
     split = splits.virtual_hosts_in(cluster) if splits else {}

@@ -35,7 +35,7 @@ from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
-from gtm.xds.translator.gateway_summary import FleetGatewayInventory, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewayInventory, has_old_manager, summarize_gateways
 from gtm.xds.translator.service_parts import (
     ServiceParts,
     build_service_parts,
@@ -105,6 +105,7 @@ class CatalogConfigInputs:
     bundle_json_by_domain: Mapping[str, str]
     gateway_count: int
     dns_only_clusters: frozenset[ClusterName] = frozenset()
+    has_old_manager: bool = False
 
 
 def read_catalog(
@@ -127,6 +128,7 @@ def read_catalog(
         bundle_json_by_domain={domain: strip_fetch_metadata(text) for domain, text in world.trust.items()},
         gateway_count=gateways.gateway_count,
         dns_only_clusters=gateways.dns_only_clusters,
+        has_old_manager=has_old_manager(world),
     )
     if previous_catalog is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
@@ -277,6 +279,7 @@ def _same_inputs(
         same
         and old.bundle_json_by_domain == current_inputs.bundle_json_by_domain
         and old.dns_only_clusters == current_inputs.dns_only_clusters
+        and old.has_old_manager == current_inputs.has_old_manager
         and old.documents is current_inputs.documents
         and old.creation_revisions is current_inputs.creation_revisions
         and old.bundle_json_by_cluster is current_inputs.bundle_json_by_cluster

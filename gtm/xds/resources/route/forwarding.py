@@ -11,6 +11,7 @@ Only a gateway can mark a request as forwarded, because egress and public listen
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from typing import NamedTuple
 
 from envoy.config.core.v3.base_pb2 import HeaderValueOption
 from envoy.config.route.v3.route_components_pb2 import Route, VirtualHost
@@ -19,7 +20,6 @@ from envoy.extensions.filters.http.header_to_metadata.v3 import header_to_metada
 
 from gtm.model.document.federation import spiffe_trust_domain
 from gtm.model.security import (
-    ALWAYS,
     AccessCondition,
     AccessPolicy,
     AttributeMatch,
@@ -54,18 +54,25 @@ _MARK = ";forwarded"
 _PortAndSubsetByCluster = Mapping[str, tuple[ServicePortConfig, str]]
 
 
+class Forwarding(NamedTuple):
+    """How one cluster forwards the requests for one service."""
+
+    is_exported: bool
+    forwards_partners: bool
+    single_active_gateways: tuple[str, ...] = ()
+    """The SPIFFE IDs of the gateways in front of a single-active service. They forward for every caller."""
+
+
 def accepts_partners(service: Service) -> bool:
     """Return whether a Federation exposes the service. An allowed namespace exposes no ServiceEntry."""
     return bool(service.callers.partner_ids) and not service.is_external and bool(_local_clusters(service))
 
 
-def ingress_hosts(
-    service: Service, hosts: VirtualHosts, *, is_exported: bool, forwards_all: bool = False
-) -> VirtualHosts:
-    """Return `hosts` with ingress routes that forward the requests of partners, or those of all callers."""
-    entry = _entry_host(service, _read_ingress_host(hosts), forwards_all=forwards_all)
-    receiver = _receiving_host(service, forwards_all=forwards_all)
-    if not is_exported:
+def with_forwarding(service: Service, hosts: VirtualHosts, forwarding: Forwarding) -> VirtualHosts:
+    """Return `hosts` with ingress routes that forward requests, and with the host that receives them."""
+    entry = _entry_host(service, _read_ingress_host(hosts), forwarding)
+    receiver = _receiving_host(service, forwarding)
+    if not forwarding.is_exported:
         for route in (*entry.routes, *receiver.routes):
             if names.is_local_cluster(route.route.cluster):
                 _reply_unserved(route)
@@ -107,7 +114,7 @@ def _reply_unserved(route: Route) -> None:
     route.response_headers_to_add.append(header_value_option(names.UNSERVED_HEADER, "1"))
 
 
-def _entry_host(service: Service, host: VirtualHost, *, forwards_all: bool) -> VirtualHost:
+def _entry_host(service: Service, host: VirtualHost, forwarding: Forwarding) -> VirtualHost:
     """Put forwarding routes before each local route. They keep its match, policies and patches."""
     local_clusters = _local_clusters(service)
     partner_domains = sorted(set(map(spiffe_trust_domain, service.callers.partner_ids)))
@@ -115,7 +122,10 @@ def _entry_host(service: Service, host: VirtualHost, *, forwards_all: bool) -> V
     for local in host.routes:
         if local.route.cluster in local_clusters:
             for route in _forwarding_routes(service, local, *local_clusters[local.route.cluster]):
-                routes += [route] if forwards_all else [_only_for(route, name) for name in partner_domains]
+                if forwarding.single_active_gateways:
+                    routes.append(route)
+                elif forwarding.forwards_partners:
+                    routes += [_only_for(route, domain) for domain in partner_domains]
         routes.append(local)
     del host.routes[:]
     host.routes.extend(routes)
@@ -129,7 +139,9 @@ def _only_for(route: Route, trust_domain: str) -> Route:
     return restricted
 
 
-def _forwarding_routes(service: Service, local: Route, port: ServicePortConfig, subset: str) -> Iterator[Route]:
+def _forwarding_routes(
+    service: Service, local: Route, port: ServicePortConfig, subset: str
+) -> Iterator[Route]:
     """Yield a route to the egress cluster for each group of methods with the same retry policy."""
     template = Route.FromString(local.SerializeToString())
     template.route.cluster = names.egress_cluster(service.key, subset, port.id)
@@ -160,7 +172,7 @@ def _forwarding_routes(service: Service, local: Route, port: ServicePortConfig, 
         yield route
 
 
-def _receiving_host(service: Service, *, forwards_all: bool) -> VirtualHost:
+def _receiving_host(service: Service, forwarding: Forwarding) -> VirtualHost:
     """Build the host for forwarded requests. The first gateway has applied JWT rules, limits and patches."""
     host = _read_ingress_host(build_virtual_hosts(service))
     host.name = _forwarded_host(service)
@@ -170,14 +182,19 @@ def _receiving_host(service: Service, *, forwards_all: bool) -> VirtualHost:
     host.ClearField("typed_per_filter_config")
     host.typed_per_filter_config[names.CALLER_METADATA].CopyFrom(pack(_record_forwarded_workload()))
     is_marked = AttributeMatch(RequestAttribute.HEADER, "suffix", _MARK, (names.SOURCE_HEADER,))
-    is_valid = all_of_conditions([is_marked, ALWAYS if forwards_all else _names_a_partner(service)])
+    peers = (
+        AttributeMatch(RequestAttribute.IDENTITY, "exact", peer) for peer in forwarding.single_active_gateways
+    )
+    is_valid = all_of_conditions([is_marked, any_of_conditions([*peers, _names_a_partner(service)])])
     invalid = AccessPolicy("not forwarded", negate_condition(is_valid))
     local_clusters = _local_clusters(service)
     for route in host.routes:
         route.ClearField("typed_per_filter_config")
         if route.route.cluster in local_clusters:
             port, _ = local_clusters[route.route.cluster]
-            security = _for_forwarded_caller(for_ingress(port.security.requests, service.callers.workload_trust))
+            security = _for_forwarded_caller(
+                for_ingress(port.security.requests, service.callers.workload_trust)
+            )
             apply_security(route, replace(security, deny=(invalid, *security.deny)))
             route.request_headers_to_remove.append(_XFCC)
             route.request_headers_to_add.append(header_value_option(_XFCC, f"%REQ({_CERT_HEADER})%"))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds route configurations, with one virtual host for each service.
 
-A request crosses clusters at most once, because ingress virtual hosts route only to local endpoints. Cluster
-weights and priorities are in the load assignment, not in routes. gtm.xds.resources.http_filters.table adds
-the settings of HTTP filters.
+Ingress virtual hosts route only to local endpoints, unless gtm.xds.resources.route.forwarding extends them.
+Cluster weights and priorities are in the load assignment, not in routes. gtm.xds.resources.http_filters.table
+adds the settings of HTTP filters.
 """
 
 from collections.abc import Iterable
