@@ -25,6 +25,7 @@ from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
 from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
 from gtm.api.handlers.rollback import AuditLog, Rollbacks
 from gtm.api.handlers.rollouts import RolloutHandlers
+from gtm.api.handlers.single_active import SwitchoverHandlers
 from gtm.api.handlers.switchover import Switches
 from gtm.api.handlers.timeline import TimelineReads
 from gtm.api.handlers.traffic import TrafficReads
@@ -83,6 +84,7 @@ def api_application(
         ForecastHandlers(manager),
         ChangeHandlers(manager),
         Switches(manager),
+        SwitchoverHandlers(manager),
         AnalyzeHandler(manager),
         ClientMapReads(manager),
         Doctor(manager, federator),

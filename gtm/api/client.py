@@ -8,22 +8,25 @@ that got 429 changed nothing, and is retried after its `Retry-After`.
 
 import io
 import ssl
+import uuid
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 import aiohttp
 import msgspec
 
+from gtm.api.switchover_client import SwitchoverCommand, SwitchoverRun
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.ssl_context import bundle_client_context, client_ssl_context
 from gtm.federation.spiffe_id import DNS, MANAGER
 from gtm.federation.svid import BUNDLE_FILE
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff, parse_retry_after
+from gtm.switchover.messages import SwitchoverRequest
 
 REQUEST_TIMEOUT_S = 30.0
 """The default timeout for one request."""
@@ -124,6 +127,35 @@ class ApiClient:
 
     async def delete(self, path: str, body: object) -> Any:
         return await self._request("DELETE", path, body, {})
+
+    async def switchover(
+        self,
+        service: str,
+        to: str = "",
+        *,
+        action: Literal["start", "resume", "abort"] = "start",
+        command: SwitchoverCommand | None = None,
+        fenced: Sequence[str] = (),
+        grace_s: float | None = None,
+        reason: str = "",
+        timeout_s: float = 120.0,
+    ) -> float:
+        """Do what `gtm switchover` does for `namespace/name`, and return the seconds that it took.
+
+        `command` is awaited with the plan while all clusters are closed. Raises GuardRefused if nothing was
+        changed, and SwitchoverUnfinished for a later failure.
+        """
+        request = SwitchoverRequest(
+            run_id=uuid.uuid4().hex,
+            action=action,
+            to=to,
+            has_command=command is not None,
+            fenced=tuple(fenced),
+            grace_s=grace_s,
+            reason=reason,
+        )
+        run = SwitchoverRun(self, service, request, command, timeout_s=timeout_s)
+        return await run.execute(await run.preview())
 
     async def events(self) -> AsyncIterator[StateEvent]:
         """Yield the state after each planning cycle, from the first manager that responds, until it

@@ -22,6 +22,7 @@ from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
+from gtm.api.handlers.single_active import SwitchoverHandlers
 from gtm.api.handlers.switchover import Switches
 from gtm.api.handlers.timeline import TimelineReads
 from gtm.api.handlers.traffic import TrafficReads
@@ -44,6 +45,7 @@ from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.plan import RoutingPlan
 from gtm.routing.simulation.impact import Loss, Outlook
+from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
 
 _Schema = Mapping[str, object]
 _REASON: _Schema = {"properties": {"reason": {"pattern": r"\S"}}, "required": ["reason"]}
@@ -130,6 +132,10 @@ ROUTES: tuple[ApiRoute, ...] = (
              switchover.Switch, (_REASON_UNLESS_DRY_RUN, _REASON_IF_FORCED)),
     ApiRoute("POST", "failback", Switches.failback, OPERATOR, FailbackResult, switchover.FailbackRequest,
              (_REASON_IF_FORCED,)),
+    ApiRoute("POST", f"{_SERVICE}/switchover", SwitchoverHandlers.begin, OPERATOR, SwitchoverPlan,
+             SwitchoverRequest, (_REASON_IF_FORCED,)),
+    ApiRoute("POST", f"{_SERVICE}/switchover/advance", SwitchoverHandlers.advance, OPERATOR,
+             SwitchoverProgress, SwitchoverStep),
     ApiRoute("GET", "overrides/lock", FleetHandlers.lock, VIEWER, out.Locked),
     ApiRoute("POST", "overrides/lock", Switches.lock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),
     ApiRoute("DELETE", "overrides/lock", Switches.unlock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),

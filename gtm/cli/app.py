@@ -104,6 +104,11 @@ _SECTIONS: dict[str, CommandTable] = {
             "failback",
             "Return services to the clusters that have recovered and wait for failback.",
         ),
+        "switchover": (
+            "commands.traffic.switchover",
+            "switchover",
+            "Move a single-active service and its group to another cluster, closing the old one first.",
+        ),
         "override": ("commands.traffic.overrides", "app", "Force a cluster up or down, or set its weight."),
         "rollout": (
             "commands.traffic.rollout",

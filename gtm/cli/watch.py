@@ -153,6 +153,10 @@ def status_lines(status: Row) -> dict[str, str]:
         }
     rollouts = [row for row in status.get("activity", ()) if row["kind"] == "rollout"]
     activity = {f"rollout of {row['services'][0]}": row["summary"] for row in rollouts}
+    for row in status.get("single_active", ()):
+        activity[f"active cluster of {', '.join(row['services'])}"] = (
+            f"{row['active'] or 'none'}, {row['state']}"
+        )
     return {**etcd, **alarms, **activity, **cluster_lines(status["clusters"]), **gateways, **overrides}
 
 

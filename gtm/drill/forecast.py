@@ -17,9 +17,10 @@ from gtm.model.document.drill_plan import (
     DrainFault,
     DrillFault,
     ProcessFault,
+    SwitchoverFault,
     WithdrawFault,
 )
-from gtm.model.ids import Percent, Side
+from gtm.model.ids import Percent, ServiceKey, Side
 from gtm.model.impact import Impact
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
@@ -29,6 +30,7 @@ from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline, moved_percent
 from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
 from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
+from gtm.routing.single_active.following import group_members
 
 PercentSharesBySource = dict[str, dict[str, int]]
 """Percent by `service from source` and cluster."""
@@ -194,6 +196,12 @@ def shares_of(plan: RoutingPlan) -> PercentSharesBySource:
 
 def _after_fault(world: World, fault: DrillFault, *, is_lab: bool) -> World:
     """Apply a link, gateway or backend fault. Losing an agent, manager or etcd moves no traffic."""
+    if isinstance(fault, SwitchoverFault):
+        members = [
+            key for key in group_members(world, ServiceKey.parse(fault.service)) if key in world.active
+        ]
+        moved = {key: replace(world.active[key], cluster=fault.to) for key in members}
+        return world.evolve(active=world.active.update(moved))
     if isinstance(fault, CutFault):
         if is_lab and fault.peer is None:
             return mark_cluster_lost(world, fault.cluster)  # its agent is cut off as well

@@ -12,7 +12,7 @@ import msgspec
 
 from gtm.drill.records import Event, State
 from gtm.model.document import DrillPlanSpec
-from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, ProcessFault
+from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, ProcessFault, SwitchoverFault
 from gtm.model.ids import Digest, Sentence
 from gtm.model.incident import Incident
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
@@ -167,6 +167,7 @@ def unexplained_alerts(
     """
     faults = [action.provider for action in spec.method]
     affected_clusters = {*spec.clusters, *(fault.peer for fault in faults if isinstance(fault, CutFault))}
+    affected_clusters |= {fault.to for fault in faults if isinstance(fault, SwitchoverFault)}
     may_hit_any_cluster = any(
         isinstance(fault, ProcessFault | ClockFault)
         and fault.process in _CLUSTER_PROCESSES

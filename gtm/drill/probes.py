@@ -15,6 +15,7 @@ from gtm.model.document.drill_plan import (
     DrillFault,
     HttpProvider,
     ProbePart,
+    SwitchoverFault,
     WithdrawFault,
     agent_fault_name,
 )
@@ -61,6 +62,8 @@ class NoLabFaultInjector:
     lab = False
 
     async def check(self, faults: Sequence[DrillFault]) -> None:
+        if any(isinstance(fault, SwitchoverFault) for fault in faults):
+            raise GuardRefused("switchover: needs the operator's command; use `gtm drill run --run COMMAND`")
         unsupported = [
             fault.fault
             for fault in faults

@@ -15,6 +15,7 @@ import aiohttp
 import msgspec
 from msgspec.structs import replace
 
+from gtm.drill.cancellation import clear_cancellation, run_uncancellable, run_until_cancelled
 from gtm.drill.detection_times import DetectionTimer
 from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.manager_api import (
@@ -26,10 +27,11 @@ from gtm.drill.manager_api import (
     unrestored_shares,
 )
 from gtm.drill.probes import GetUnservedSources, RunnerFaultInjector, SteadyStateProbes, TrafficGenerator
-from gtm.drill.records import Event, State
+from gtm.drill.records import DRILL_TTL_S, Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.result import Outcome, Report, Times
+from gtm.drill.switchover import SwitchoverInjector
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault, agent_fault_name
 from gtm.model.errors import GtmError, GuardRefused, StaleWrite
@@ -131,7 +133,7 @@ class Runner:
         except asyncio.CancelledError:
             # Ctrl-C: roll back before exiting.
             outcome, reason = Outcome.INTERRUPTED, "interrupted"
-            _clear_cancellation()
+            clear_cancellation()
         except (GtmError, aiohttp.ClientError, OSError) as error:
             outcome, reason = Outcome.ABORTED, str(error)
         except Exception:
@@ -141,14 +143,14 @@ class Runner:
         self._detection_timer.mark_fault_end()
         if reason:
             self._record_event(f"{outcome}: {reason}")
-        undo_error, was_cancelled = await _run_uncancellable(self._undo(drill, counts_before))
+        undo_error, was_cancelled = await run_uncancellable(self._undo(drill, counts_before))
         restored_s = None
         if undo_error:
             outcome = Outcome.ROLLBACK_FAILED
             reason = "; ".join(message for message in (reason, undo_error) if message)
         elif outcome is Outcome.PASSED:
             if not was_cancelled:
-                restored_s, was_cancelled = await _run_until_cancelled(
+                restored_s, was_cancelled = await run_until_cancelled(
                     self._wait_until_restored(drill, shares_before)
                 )
             if was_cancelled:
@@ -156,10 +158,10 @@ class Runner:
         if outcome is Outcome.PASSED and self._traffic_task is not None:
             # Wait for requests in flight: under overload, they are the ones most likely to fail.
             self._traffic_task.cancel()
-            await _run_until_cancelled(asyncio.wait({self._traffic_task}))
-        await _run_until_cancelled(self._call_rollback_urls(drill))
+            await run_until_cancelled(asyncio.wait({self._traffic_task}))
+        await run_until_cancelled(self._call_rollback_urls(drill))
         report = self._report(drill, outcome, reason, shares_before, restored_s)
-        await _run_uncancellable(self._store_report(drill, report))
+        await run_uncancellable(self._store_report(drill, report))
         return report
 
     # Before.
@@ -239,9 +241,24 @@ class Runner:
             fault = action.provider
             is_agent_fault = agent_fault_name(fault, in_lab=self._fault_injector.lab) is not None
             if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
-                self._record_event(await self._fault_injector.inject(fault))
+                self._record_event(await self._with_heartbeats(drill, self._fault_injector.inject(fault)))
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._wait_and_monitor(drill, action.pauses.after)
+
+    async def _with_heartbeats(self, drill: "_DrillContext", work: Coroutine[object, object, T]) -> T:
+        """Keep the lock during a long step, such as a promotion. An abort takes effect after the step."""
+
+        async def send_heartbeats() -> None:
+            while True:
+                await asyncio.sleep(DRILL_TTL_S / 6)
+                with suppress(DrillEnded):
+                    await self._send_heartbeat(drill)
+
+        heartbeats = asyncio.create_task(send_heartbeats())
+        try:
+            return await work
+        finally:
+            await cancel_and_wait(heartbeats)
 
     async def _wait_and_monitor(self, drill: "_DrillContext", duration_s: float) -> None:
         """Wait for `duration_s`, checking probes and alerts every second. Raise DrillEnded to abort."""
@@ -323,7 +340,7 @@ class Runner:
         self._record_event("restoring")
         errors = []
         try:
-            await self._fault_injector.lift()
+            await self._with_heartbeats(drill, self._fault_injector.lift())
         except (GtmError, OSError) as error:
             errors.append(f"a fault could not be removed: {error}")
         deadline = time.monotonic() + _UNDO_TIMEOUT_S
@@ -405,6 +422,8 @@ class Runner:
             gateways=dict(sorted(timer.gateway_synced_s.items())),
             restored=restored_s,
         )
+        if isinstance(injector := self._fault_injector, SwitchoverInjector):
+            times = replace(times, pause=injector.pause_s, return_pause=injector.return_pause_s)
         observations = DrillRunObservations(
             state=drill.state,
             spec=drill.spec,
@@ -448,35 +467,6 @@ class _DrillContext:
         self.probes = probes
         self.session = session
         self.counts_by_gateway: dict[str, measurements.GatewayCounts] = {}
-
-
-def _clear_cancellation() -> None:
-    """Clear the current task's cancellation request so that it can clean up."""
-    task = asyncio.current_task()
-    assert task is not None
-    task.uncancel()
-
-
-async def _run_uncancellable(work: Coroutine[object, object, T]) -> tuple[T, bool]:
-    """Finish `work` despite cancellation. Return its result and whether cancellation was requested."""
-    task = asyncio.ensure_future(work)
-    was_cancelled = False
-    while not task.done():
-        try:
-            await asyncio.wait({task})
-        except asyncio.CancelledError:
-            was_cancelled = True
-            _clear_cancellation()
-    return task.result(), was_cancelled
-
-
-async def _run_until_cancelled(work: Coroutine[object, object, T]) -> tuple[T | None, bool]:
-    """Return the result of `work` (None if cancelled) and whether it was cancelled."""
-    try:
-        return await work, False
-    except asyncio.CancelledError:
-        _clear_cancellation()
-        return None, True
 
 
 def _has_overrides(spec: DrillPlanSpec) -> bool:

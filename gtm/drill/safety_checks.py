@@ -9,7 +9,8 @@ from math import ceil
 
 from gtm.drill.forecast import Forecast, affected_clusters, overrides_of, serving_clusters
 from gtm.model.document import DrillPlanSpec
-from gtm.model.document.drill_plan import RANDOM, DrainFault, WithdrawFault
+from gtm.model.document.drill_plan import RANDOM, DrainFault, SwitchoverFault, WithdrawFault
+from gtm.model.ids import ServiceKey
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
@@ -27,7 +28,7 @@ def unknown_name_errors(world: World, spec: DrillPlanSpec) -> list[str]:
     clusters = world.cluster_names()
     services = [str(key) for key in world.global_services()]
     other_clusters = [
-        getattr(action.provider, key, None) for action in spec.method for key in ("peer", "source")
+        getattr(action.provider, key, None) for action in spec.method for key in ("peer", "source", "to")
     ]
     errors = [
         f"method: {name}: there is no such cluster ({suggest_name(name, list(clusters))})"
@@ -77,6 +78,20 @@ def check_failback_done(drill_forecast: Forecast) -> list[str]:
     return [f"{problem}; wait until the ramp-up ends (`gtm status`)"]
 
 
+def check_switchover(world: World, spec: DrillPlanSpec) -> list[str]:
+    """Reject a switchover that does not lead from the active cluster to another one."""
+    rejections = []
+    for fault in (action.provider for action in spec.method):
+        if not isinstance(fault, SwitchoverFault):
+            continue
+        record = world.active.get(ServiceKey.parse(fault.service))
+        if record is None or record.switchover or record.cluster != fault.cluster:
+            rejections.append(f"{fault.cluster} is not the active cluster of {fault.service}")
+        elif fault.to == fault.cluster:
+            rejections.append(f"{fault.to} is already the active cluster of {fault.service}")
+    return rejections
+
+
 def check_drill(world: World, spec: DrillPlanSpec, drill_forecast: Forecast) -> list[str]:
     """Check the forecast against the scenario's limits, and check for active overrides."""
     rejections = [
@@ -118,7 +133,7 @@ def _check_agentless_clusters(world: World, spec: DrillPlanSpec) -> list[str]:
     faults = [
         action.provider
         for action in spec.method
-        if not isinstance(action.provider, DrainFault | WithdrawFault)
+        if not isinstance(action.provider, DrainFault | WithdrawFault | SwitchoverFault)
     ]
     named_clusters = {getattr(fault, field, None) for fault in faults for field in ("cluster", "peer")}
     return [

@@ -70,7 +70,21 @@ def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVe
         clusters=(cluster,),
         effect=f"gtm would not see the backends of {cluster} fail.",
         reaction="Its last report stays in effect, so no traffic moves.",
-        next_step=f"Restart the agent, or move traffic with `gtm drain {cluster} --reason agent-silent`.",
+        next_step=f"Restart the agent, or move traffic with `gtm drain {cluster} --reason agent-silent`."
+        + _single_active_note(plan, cluster),
+    )
+
+
+def _single_active_note(plan: RoutingPlan, cluster: str) -> str:
+    names = [
+        name
+        for name, service in plan.services.items()
+        if service.active and service.active.cluster == cluster
+    ]
+    return (
+        f" That does not apply to {abbreviate_names(names)}, whose active cluster is {cluster}."
+        if names
+        else ""
     )
 
 
@@ -125,7 +139,7 @@ def _gateway_and_link_incidents(
             services=services_in(plan, cluster),
             clusters=(cluster, *sources),
             effect=f"Callers in {abbreviate_names(sources)} cannot use {cluster}.",
-            reaction="Their requests go to the other clusters.",
+            reaction="Their requests go to the other clusters." + _single_active_note(plan, cluster),
             next_step="Check the network between them. `gtm witnesses` shows the failing paths.",
         )
 

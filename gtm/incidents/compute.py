@@ -29,6 +29,7 @@ from gtm.incidents.resources import resource_incidents, unknown_cluster_incident
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
+from gtm.incidents.single_active import single_active_incidents, switchover_activity
 from gtm.incidents.takeover import takeover_incidents
 from gtm.incidents.takeover_conflict import takeover_conflict_incidents
 from gtm.incidents.targets import target_incidents
@@ -44,6 +45,14 @@ MAX_PER_KIND = 10
 _PER_SERVICE_KINDS = frozenset(
     {
         "service-down",
+        "no-active-cluster",
+        "active-unconfirmed",
+        "active-down",
+        "active-closed",
+        "switchover-unfinished",
+        "several-leaders",
+        "no-leader",
+        "standby-unreachable",
         "failover-held",
         "target-unresolved",
         "service-errors",
@@ -66,6 +75,7 @@ def compute_incidents(
         *etcd_incidents(world, process_facts, plan),
         *takeover_incidents(world, plan, process_facts),
         *_traffic_incidents(world, plan, process_facts),
+        *single_active_incidents(world, plan, is_etcd_connected=process_facts.is_etcd_connected),
         *takeover_conflict_incidents(world),
         *target_incidents(world, plan),
         *rollout_incidents(world),
@@ -89,7 +99,12 @@ def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_P
     returns = ramp_up_activity(world, process_facts.previous_incidents)
     activity = [
         replace(entry, started_s=(entry.started_s or 0.0) + offset_s)
-        for entry in (*rollout_activity(world), *override_activity(world), *returns)
+        for entry in (
+            *rollout_activity(world),
+            *override_activity(world),
+            *switchover_activity(world),
+            *returns,
+        )
     ]
     return sorted(activity, key=lambda item: item.started_s or 0.0)
 

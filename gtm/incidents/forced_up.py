@@ -24,7 +24,8 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         services = sorted(
             name
             for name in plan.services
-            if _is_forced_up(resolve_overrides(overrides, name, world.clock))
+            if not plan.services[name].active  # Its traffic would not fail over without the override either.
+            and _is_forced_up(resolve_overrides(overrides, name, world.clock))
             and fails_health_checks(world, plan, name, cluster)
         )
         if not services:

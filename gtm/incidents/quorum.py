@@ -54,6 +54,8 @@ def outage_incident(world: World, plan: RoutingPlan | None, facts: LocalProcessH
             effect = f"{abbreviate_names(stranded)} still {verb} clients there. {effect}"
         if plan and (moved := sorted(set(_services_routed_to(plan, failing)) - set(stranded))):
             reaction += f" DNS nodes that see the same failures move {abbreviate_names(moved)} by themselves."
+        if single := [name for name in stranded if checks.dns_plan.services[name].active]:
+            reaction += f" After a takeover, {abbreviate_names(single)} will also need a switchover."
     elif results:
         effect += f" {observer} still reaches {abbreviate_names(sorted(results))}."
     return Incident(

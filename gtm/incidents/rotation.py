@@ -183,6 +183,12 @@ def _clusters_to_check(
     names.update(
         ledger.declined, service.impaired or (), service.clusters if check_all or ledger.failed else ()
     )
+    if (
+        service.active
+    ):  # `gtm.incidents.single_active` reports all but a partial failure of the active cluster.
+        counts = service.clusters.get(service.active.cluster)
+        follows_leader = spec.routing.single_active == "healthCheck"
+        names &= {service.active.cluster} if counts and counts.healthy and not follows_leader else set()
     policy = spec.routing.policy
     for name in names & service.clusters.keys():
         verdict = plan.clusters.get(name)

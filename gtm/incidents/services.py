@@ -14,6 +14,11 @@ from gtm.routing.eligibility import DELIBERATE_ABSENCES
 _ALL_DOWN = {Reason.ALL_DOWN_FALLBACK: "its allDown fallback", Reason.ALL_DOWN_NO_DATA: "no addresses"}
 
 
+def is_passive(service: ServicePlan, cluster: str) -> bool:
+    """Return whether a single-active service does not use a cluster, whose health check may then fail."""
+    return service.active.cluster != cluster if service.active else False
+
+
 def fail_open_clusters(service: ServicePlan) -> list[str]:
     """Return the unhealthy clusters that get a service's traffic because no cluster is in rotation."""
     routes = [route for route in service.routes if route.outcome and route.outcome.reason is Reason.FAIL_OPEN]
@@ -58,6 +63,8 @@ def all_down_answer(service: ServicePlan) -> str:
 def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each service that has no cluster in rotation, or has lost most at once."""
     for name, service in plan.services.items():
+        if service.active:
+            continue  # `gtm.incidents.single_active` reports it.
         next_step = f"Run `gtm explain {name}` to see why."
         ledger = world.service_ledgers.get(ServiceKey.parse(name))
         absences = ledger.out.values() if ledger else ()

@@ -70,4 +70,7 @@ def _return_advice(plan: RoutingPlan, site: str, clusters: Sequence[str]) -> str
     if silent:
         return f"Start the agent of {abbreviate_names(silent)}, because its health is unknown."
     commands = " and ".join(f"`gtm override clear {shlex.quote(name)} --cluster-wide`" for name in clusters)
-    return f"When the applications and data at {site} are ready for traffic, run {commands}."
+    advice = f"When the applications and data at {site} are ready for traffic, run {commands}."
+    if any(plan.services[name].active for cluster in clusters for name in services_in(plan, cluster)):
+        advice += " That does not change the active cluster of a single-active service."
+    return advice

@@ -75,7 +75,8 @@ def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterato
         clusters=tuple(failing),
         effect="Requests that go there probably fail." if has_traffic else "A failover would probably fail.",
         reaction="DNS answers do not change, because routing.withoutQuorum is hold.",
-        next_step=f"Run `gtm explain {name}`. If the failure is real, drain the address or its cluster.",
+        next_step=f"Run `gtm explain {name}`. If the failure is real, drain the address or "
+        + ("switch over." if service.active else "its cluster."),
     )
 
 

@@ -25,13 +25,28 @@ class Switchover(msgspec.Struct, frozen=True, kw_only=True):
     """An unfinished move of the active cluster."""
 
     target: ClusterName
+    """The cluster to open."""
     stage: SwitchoverStage
     owner: str = ""
+    """The operator who started or last resumed it."""
     reason: str = ""
+    """The reason that the operator gave."""
     grace_s: float = 0.0
     """How long requests in flight may continue before gateways close their connections."""
     fenced: tuple[ClusterName, ...] = ()
     """The clusters whose databases take no writes, as the operator stated."""
+    id: str = ""
+    """Identifies the switchover in the audit log."""
+    run_id: str = ""
+    """The client run that may advance it. Empty if that run has stopped."""
+    updated_at: float = 0.0
+    """The plan time of the last step."""
+    closes_all: bool = False
+    """Whether every other cluster must confirm, because the record was missing or old."""
+    needs_command: bool = False
+    """Whether the operator's command has yet to succeed."""
+    command_started: bool = False
+    """Whether a command may have promoted the target."""
 
 
 class ActiveRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -204,7 +204,8 @@ def _conditions(
                 failed[ClusterAlertCondition(ConditionKind.OUT, cluster_and_listener.partition("/")[0])].add(
                     name
                 )
-        for address in ledger.failed or ():
+        # A replica fails the check for a leader, and the address of an active cluster has no failover.
+        for address in () if plan.services[name].active else ledger.failed or ():
             if cluster := _cluster_of(address, name, world, plan):
                 active[ClusterAlertCondition(ConditionKind.ADDRESS, cluster, address)].add(name)
         for cluster, impairment in (ledger.impaired or {}).items():

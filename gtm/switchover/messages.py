@@ -26,7 +26,7 @@ class SwitchoverRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknow
     fenced: tuple[ClusterName, ...] = ()
     """The clusters whose databases take no writes, also after a reboot."""
     grace_s: Annotated[float, msgspec.Meta(ge=0, le=3600)] | None = None
-    """How long requests in flight may continue. The default is 5, or 0 if no port uses HTTP."""
+    """How long requests in flight may continue. The default is 5, or 0 with a TCP or TLS port."""
     revision: int | None = None
     """The `revision` of a dry run. The request is rejected if the record has changed since."""
     reason: Annotated[str, msgspec.Meta(max_length=1000)] = ""
@@ -91,3 +91,5 @@ class SingleActiveRow(msgspec.Struct, frozen=True, kw_only=True):
     """Whether that cluster is open, or how far the switchover has come."""
     switchover: Switchover | None = None
     """The unfinished switchover."""
+    next_step: Sentence = ""
+    """How to resume or abort it."""

@@ -25,7 +25,7 @@ _GROUPS = {
         ),
     ),
     "resources": ("Resource commands", ("apply", "diff", "get", "delete", "analyze", "confirm", "sync")),
-    "overrides": ("Drain and override commands", ("drain", "undrain", "failback", "override")),
+    "overrides": ("Drain and override commands", ("drain", "undrain", "failback", "switchover", "override")),
     "rollout": ("Rollout commands", ("rollout",)),
     "drill": ("Drill commands", ("drill",)),
     "audit": (

@@ -42,6 +42,8 @@ from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
 from gtm.routing.simulation.losses import after_loss
 from gtm.store.etcd.space import Database
+from gtm.switchover.advice import status_row
+from gtm.switchover.observation import observe_groups
 
 MAX_WHATIF_S = 3600.0
 MAX_WHATIF_RATE = 1e9
@@ -96,6 +98,9 @@ class FleetHandlers:
             "settled": manager.settled(),
             "digests": manager.digests(),
             "activity": current_activity(manager),
+            "single_active": [
+                status_row(group, is_stale=not manager.connected) for group in observe_groups(world)
+            ],
             "findings": manager.findings(),
             "witnesses": fleet.witness_views(world),
             "gateways": fleet.gateway_views(

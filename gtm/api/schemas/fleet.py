@@ -35,6 +35,7 @@ from gtm.model.plan import ServicePlan
 from gtm.model.report import GatewayTrafficByListener, ServiceReport, SideTraffic
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
+from gtm.switchover.messages import SingleActiveRow
 
 FlapPenalty = int
 """A flap damping penalty, which decays exponentially."""
@@ -337,6 +338,8 @@ class Status(Struct):
     """The active incidents: the most severe first, then the oldest."""
     activity: list[Activity] = []
     """The rollouts, drains and drills that run as planned. They raise no alert."""
+    single_active: list[SingleActiveRow] = []
+    """The active cluster and any unfinished switchover of the services with `routing.singleActive`."""
 
 
 class Risk(Struct):

@@ -21,6 +21,7 @@ from gtm.control.diagnostics.service_health import (
     client_error_problems,
     fail_open_problems,
     impairment_problems,
+    single_active_problems,
     unhealthy_target_problems,
 )
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
@@ -266,6 +267,7 @@ def health(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """No service is down or fails open, and all targets are healthy."""
     plan = fleet.replan_result.plan
     yield from all_down_problems(plan)
+    yield from single_active_problems(fleet.world, plan)
     yield from fail_open_problems(plan)
     yield from impairment_problems(plan)
     yield from client_error_problems(fleet.world)

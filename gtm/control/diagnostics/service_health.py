@@ -4,7 +4,8 @@
 from collections.abc import Iterable, Iterator
 
 from gtm.incidents.request_failures import client_error_incidents, impairment_incidents
-from gtm.incidents.services import down_incidents, fail_open_clusters
+from gtm.incidents.services import down_incidents, fail_open_clusters, is_passive
+from gtm.incidents.single_active import single_active_incidents
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
@@ -38,13 +39,17 @@ def client_error_problems(world: World) -> list[tuple[str, str]]:
     return _problems(client_error_incidents(world), "clusters answer 4xx for a service")
 
 
+def single_active_problems(world: World, plan: RoutingPlan) -> list[tuple[str, str]]:
+    return _problems(single_active_incidents(world, plan), "single-active services have problems")
+
+
 def unhealthy_target_problems(plan: RoutingPlan) -> list[tuple[str, str]]:
     problems = []
     for name, service in plan.services.items():
         descriptions = [
             f"{counts.total - counts.healthy} of {counts.total} in {cluster}"
             for cluster, counts in sorted(service.clusters.items())
-            if counts.has_targets and counts.healthy < counts.total
+            if counts.has_targets and counts.healthy < counts.total and not is_passive(service, cluster)
         ]
         if descriptions:
             problems.append(

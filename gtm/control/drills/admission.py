@@ -61,6 +61,7 @@ def assess_drill(
             refusals=(
                 *fleet_wide_errors,
                 *disallowed,
+                *safety_checks.check_switchover(world, candidate),
                 *safety_checks.check_drill(world, candidate, forecast),
             ),
         )

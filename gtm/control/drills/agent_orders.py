@@ -19,7 +19,14 @@ from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
 from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id
 from gtm.model.document import DrillPlanSpec
-from gtm.model.document.drill_plan import CutFault, DrainFault, DrillFault, WithdrawFault, agent_fault_name
+from gtm.model.document.drill_plan import (
+    CutFault,
+    DrainFault,
+    DrillFault,
+    SwitchoverFault,
+    WithdrawFault,
+    agent_fault_name,
+)
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import GuardRefused
 from gtm.model.world import World
@@ -113,7 +120,7 @@ def disallowed_faults(
     errors: list[str] = []
     for action in spec.method:
         fault = action.provider
-        if isinstance(fault, DrainFault | WithdrawFault):
+        if isinstance(fault, DrainFault | WithdrawFault | SwitchoverFault):
             continue
         name = agent_fault_name(fault, in_lab=is_lab)
         clusters = _injecting_clusters(fault, world)

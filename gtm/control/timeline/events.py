@@ -33,6 +33,7 @@ class EventKind(StrEnum):
     DRAIN = "drain"
     APPLY = "apply"
     DRILL = "drill"
+    SWITCHOVER = "switchover"
 
 
 class TimelineStep(msgspec.Struct, frozen=True):

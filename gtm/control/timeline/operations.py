@@ -7,6 +7,7 @@ import msgspec
 
 from gtm.control.timeline.events import EventKind, StoredEvent, TimelineUpdate
 from gtm.drill.records import State
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import DocumentName, DrillId, OverrideId, StoreKey, UnixTime, UserName
 from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.rollout import RolloutPhase
@@ -28,6 +29,12 @@ _DRILL_SENTENCES = {
     "abort-drill": "{record.who} aborted the drill",
     "drill-phase": "Phase {record.phase} began",
     "end-drill": "The drill ended with the result {record.outcome}",
+}
+_SWITCHOVER_VERBS = {
+    "start-switchover": "started",
+    "resume-switchover": "resumed",
+    "abort-switchover": "aborted",
+    "stop-switchover": "stopped running",
 }
 _ROLLOUT_STATES = {
     RolloutPhase.PROGRESSING: "started",
@@ -68,6 +75,17 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the drill phase that began, from 1."""
     outcome: str = ""
     """How the drill ended."""
+    switchover: str = ""
+    """The switchover's ID."""
+    services: tuple[str, ...] = ()
+    """The services whose active cluster changes."""
+    previous_cluster: str = ""
+    cluster: str = ""
+    """The cluster that becomes active."""
+    stage: str = ""
+    """The stage that the switchover has reached."""
+    fenced: tuple[str, ...] = ()
+    """The clusters that the operator stated to be fenced."""
 
     def append_reason_to(self, sentence: str) -> str:
         return f"{sentence}: {self.why}" if self.why else sentence
@@ -88,6 +106,10 @@ def add_audit_record_to_timeline(
         removed = record.removed
     if record.documents:
         _record_apply(draft, record)
+    elif record.switchover:
+        _record_switchover(draft, record)
+    elif record.action == "follow-leader":
+        _record_leader_change(draft, record)
     elif audited_drill and record.action in _DRILL_SENTENCES:
         _record_drill(draft, record, audited_drill)
     for override_id in (*removed, *added):
@@ -178,6 +200,32 @@ def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
     if count > _MAX_NAMED:
         steps.append(f"Audit record {record.sequence} covers {count - _MAX_NAMED} more")
     draft.save(event, record.wall_time_s, steps, summary)
+
+
+def _active_cluster_event(draft: TimelineUpdate, record: AuditRecord) -> StoredEvent:
+    clusters = sorted({record.previous_cluster, record.cluster} - {""})
+    key = f"switchover {record.switchover or record.wall_time_s} {record.services[:1]}"
+    return draft.event(key, EventKind.SWITCHOVER, record.wall_time_s, clusters).with_added_services(
+        record.services
+    )
+
+
+def _record_leader_change(draft: TimelineUpdate, record: AuditRecord) -> None:
+    text = record.append_reason_to(f"{record.cluster} became active for {abbreviate_names(record.services)}")
+    draft.save(_active_cluster_event(draft, record), record.wall_time_s, [text])
+
+
+def _record_switchover(draft: TimelineUpdate, record: AuditRecord) -> None:
+    state = "is complete" if record.stage == "open" else f"is at the stage {record.stage}"
+    if record.action == "abort-switchover":
+        state = "was aborted"
+    step = f"The switchover {state}"
+    if verb := _SWITCHOVER_VERBS.get(record.action):
+        fenced = f", with {', '.join(record.fenced)} stated as fenced" if record.fenced else ""
+        step = record.append_reason_to(f"{record.who} {verb} the switchover{fenced}")
+    source = "" if record.previous_cluster in ("", record.cluster) else f" from {record.previous_cluster}"
+    summary = f"The switchover of {abbreviate_names(record.services)}{source} to {record.cluster} {state}"
+    draft.save(_active_cluster_event(draft, record), record.wall_time_s, [step], summary)
 
 
 def _override_event(draft: TimelineUpdate, override_id: str, at_s: float) -> tuple[StoredEvent, Action, str]:

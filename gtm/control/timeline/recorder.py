@@ -106,6 +106,7 @@ def _same_timeline_inputs(before: World, after: World) -> bool:
         and before.service_ledgers is after.service_ledgers
         and before.cluster_ledgers is after.cluster_ledgers
         and before.overrides is after.overrides
+        and before.active is after.active
         and before.rollouts is after.rollouts
         and not any(before.clock < expiry <= after.clock for expiry in expiries)
     )

@@ -13,6 +13,7 @@ import msgspec
 
 from gtm.control.views.time_series import SeriesStore, TimeSeries
 from gtm.incidents import figures
+from gtm.incidents.services import is_passive
 from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
 from gtm.model.plan import RoutingPlan, ServicePlan
@@ -247,11 +248,10 @@ class TrafficTable:
         signals = self._signals(service_name)
         silent = self._silent_clusters
         healthy, total = figures.endpoint_counts(plan, silent)
+        used = {name: counts for name, counts in plan.clusters.items() if not is_passive(plan, name)}
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
         is_up = any(
-            counts.healthy
-            for cluster, counts in plan.clusters.items()
-            if cluster not in silent.lost_by_quorum
+            counts.healthy for cluster, counts in used.items() if cluster not in silent.lost_by_quorum
         )
         causes: dict[ServiceHealthLabel, list[str]] = {
             "impaired": _impaired_clusters(plan, ImpairmentState.IMPAIRED),
@@ -259,7 +259,7 @@ class TrafficTable:
             "recovering": _impaired_clusters(plan, ImpairmentState.RECOVERING),
             "degraded": sorted(
                 cluster
-                for cluster, counts in plan.clusters.items()
+                for cluster, counts in used.items()
                 if silent.includes(cluster)
                 or cluster in self._unreachable_clusters
                 or counts.healthy < DEGRADED_BELOW * counts.total

@@ -92,7 +92,10 @@ def _preview(world: World, services: Sequence[ServiceKey], cluster: str) -> Fail
     for key in services:
         failback = failbacks[key]
         obstacles = [f"{key}: {text}" for text in failback.obstacles]
-        if failback.clusters:
+        if resources[key].spec.routing.single_active:
+            command = f"gtm switchover {key} --to {cluster or 'CLUSTER'}"
+            result.refused.append(f"{key} is single-active; use `{command}`")
+        elif failback.clusters:
             result.returning[str(key)] = failback.clusters
             result.notes += obstacles
         elif obstacles:

@@ -20,6 +20,8 @@ TIME_LABELS = {
     "moved_90": "90 % of the traffic moved",
     "moved_99": "99 % of the traffic moved",
     "shifted": "90 % of requests and DNS answers moved",
+    "pause": "pause during the switchover",
+    "return_pause": "pause during the switchback",
     "restored": "restored (after the fault ended)",
 }
 _MARKUP = re.compile(r"[\\`*|\[\]~]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])")

@@ -74,6 +74,10 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
     moved_99: SecondsAfterFault | None = None
     restored: SecondsAfterFaultEnded | None = None
     shifted: SecondsAfterFault | None = None
+    pause: float | None = None
+    """Seconds from the start of a switchover until the target confirmed that it is open."""
+    return_pause: float | None = None
+    """The same for the switchover back."""
 
 
 class Expectation(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,6 +157,8 @@ def evaluate_expectations(
         _expect_within("99 % of the traffic moved", expect.moved, measured_durations.moved_99),
         _expect_within("90 % of requests and DNS answers moved", expect.shifted, measured_durations.shifted),
         _expect_within("restored", expect.restored, measured_durations.restored),
+        _expect_within("switchover pause ended", expect.pause, measured_durations.pause),
+        _expect_within("switchback pause ended", expect.pause, measured_durations.return_pause),
         _expect_few_failures("failed requests", expect.failed_share, request_counts),
         _expect_few_failures(
             "failed requests after the shift", expect.failed_share_after_shift, counts_after_shift

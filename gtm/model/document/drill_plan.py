@@ -228,10 +228,23 @@ class LoadFault(Part):
     """A request succeeds if a backend responds with this HTTP status."""
 
 
+class SwitchoverFault(Part):
+    """Switch a single-active service over, and back when the drill ends. Needs `gtm drill run --run`."""
+
+    type: Literal["gtm"] = "gtm"
+    fault: Literal["switchover"]
+    service: str = Field(pattern=r"^[a-z0-9-]+/[a-z0-9-]+$")
+    """The service (`namespace/name`). Its whole group moves."""
+    cluster: Label
+    """The active cluster."""
+    to: Label
+    """The cluster to open."""
+
+
 LabFault = TrustFault | ClockFault | BackendFault | LoadFault
 DrillFault = (
     DrainFault | WithdrawFault | ProcessFault | FreezeFault | DelayFault | ErrorFault | CutFault | LabFault
-)
+) | SwitchoverFault
 AgentFault = Literal["pause-agent", "freeze", "kill-gateway", "kill-backend", "delay", "error", "cut"]
 """The faults that agents can inject, by their names in the agent settings."""
 
@@ -375,6 +388,8 @@ class ExpectPart(Part):
     it for a gray failure, which leaves a trickle."""
     restored: Duration | None = None
     """Maximum time from the end of the fault to the steady state."""
+    pause: Duration | None = None
+    """Maximum time for which a switchover keeps the service closed, including the operator's command."""
     failed_share: Fraction | None = Field(default=None, ge=0, le=1)
     """Error budget: the fraction of all requests that may fail."""
     failed_share_after_shift: Fraction | None = Field(default=None, ge=0, le=1)
@@ -434,6 +449,9 @@ class DrillPlanSpec(Part):
         errors = []
         if shares != sorted(shares):
             errors.append("phases: share must not decrease from one phase to the next")
+        switchovers = sum(isinstance(action.provider, SwitchoverFault) for action in self.method)
+        if switchovers > (0 if self.schedule else 1):
+            errors.append("method: a drill can have one switchover, and a scheduled drill none")
         if self.schedule is not None:
             if not self.steady_state_hypothesis.probes:
                 errors.append(
@@ -442,7 +460,7 @@ class DrillPlanSpec(Part):
             errors += [
                 f"method: {action.name}: {action.provider.fault} needs a lab; managers can't run it"
                 for action in self.method
-                if not isinstance(action.provider, DrainFault | WithdrawFault)
+                if not isinstance(action.provider, DrainFault | WithdrawFault | SwitchoverFault)
                 and agent_fault_name(action.provider) is None
             ]
         raise_validation_errors(errors)

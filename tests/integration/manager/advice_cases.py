@@ -16,12 +16,14 @@ from gtm.model.override import Action
 from gtm.model.report import GatewayStatus, Nack
 from gtm.model.rollout import PauseCause, RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
 from gtm.model.signals import SignalReport, signal_shard
+from gtm.model.single_active import GateReport, Switchover, SwitchoverStage
 from gtm.model.vote import UNRESOLVED, AddressVote, DroppedDnsAddresses, TargetVotes
 from gtm.policy.load import load_documents
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.scenario.gray_loop import TWO, Loop, signal
+from tests.support import single_active_fleet as single
 from tests.support import targets
 from tests.support.fleet_records import WEB, report, service
 from tests.support.rollout_guide import MANIFEST
@@ -41,6 +43,8 @@ class Case:
     shows: str = ""
     moves_to: str = ""
     deleted_keys: tuple[str, ...] = ()
+    alternative: int | None = None
+    """The command to run, if the advice offers a choice."""
 
 
 def later(world, seconds=5):
@@ -169,9 +173,37 @@ def unresolved_target():
     )
 
 
+def failed_switchover():
+    stage = SwitchoverStage.COMMAND_FAILED
+    return single.fleet(
+        switchover=Switchover(target="us", stage=stage, needs_command=True, command_started=True)
+    )
+
+
+def closed_after_reboot():
+    return single.with_reports(single.fleet(), "eu", gate=GateReport(change_id="first", reason="rebooted"))
+
+
+def active_forced_down(*unreachable):
+    world = single.failing(single.fleet(), *unreachable, reason="connect refused")
+    return with_overrides(world, Action.FORCE_DOWN, "eu", DB)
+
+
 _SERVICE_KEYS = tuple(keys.document(document.key) for document in large_fleet().global_services().values())
 _STRANDING_POLICY = {"forbiddenClusters": ["eu"], "residency": {"us": ["eu"]}}
 CASES = [
+    Case("no-active-cluster", partial(single.fleet, ""), moves_to="eu"),
+    Case("active-unconfirmed", partial(single.fleet, lineage_id="old"), "without closing"),
+    Case("active-unconfirmed", lambda: single.silent(single.fleet(lineage_id="old"), "eu"), moves_to="us"),
+    Case("active-down", lambda: single.failing(single.fleet(), "eu"), moves_to="us"),
+    Case("active-down", active_forced_down, moves_to="us"),
+    Case("active-down", partial(active_forced_down, "us", "ap")),
+    Case("active-closed", closed_after_reboot),
+    Case("switchover-unfinished", failed_switchover, moves_to="us", alternative=0),
+    Case("switchover-unfinished", failed_switchover, moves_to="eu", alternative=1),
+    Case("several-leaders", partial(single.fleet, mode="healthCheck"), "4 of 4"),
+    Case("no-leader", lambda: single.failing(single.fleet(mode="healthCheck"), *single.CLUSTERS), "0 of 1"),
+    Case("standby-unreachable", lambda: single.failing(single.fleet(), "us", reason="timeout"), "0 of 1"),
     Case("awaiting-failback", two_wait_and_one_fails, moves_to="eu"),
     Case("forced-up-failing", partial(forced_up, WEB), moves_to="us"),
     Case("forced-up-failing", partial(forced_up, WEB, ""), moves_to="us"),

@@ -30,6 +30,7 @@ from gtm.store.state_file import records_of
 from gtm.waiting import cancel_and_wait
 from tests.integration.manager.advice_cases import CASES, later
 from tests.support.pki import make_pki
+from tests.support.single_active_fleet import report_gates
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
@@ -64,7 +65,7 @@ def may_name_a_command(next_step, module):
     """A text that is built elsewhere can have any command of its module."""
     is_inline = isinstance(next_step, ast.Constant | ast.JoinedStr)
     text = ast.unparse(next_step if is_inline else module)
-    return COMMAND.search(text) or "`{" in text or "{command" in text
+    return COMMAND.search(text) or "`{" in text or "{command" in text or re.search(r"\{_?advi[cs]e", text)
 
 
 def literals(tree):
@@ -93,6 +94,7 @@ async def serving(case, pki):
     await store.commit([], [Put(key, codec.encode(record)) for key, record in records.items()])
     manager = BreakGlassBackend(store)
     task = asyncio.create_task(manager.run())
+    agents = asyncio.create_task(report_gates(store, list(world.heartbeats)))
     admin = FixedCallerAuthenticator(Caller(name="kim", role=Role.ADMIN, auth_method=AuthMethod.BREAK_GLASS))
     server = TestServer(api_application(manager, CollectorRegistry(), authenticator=admin))
     identity, context = pki.manager(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -106,7 +108,7 @@ async def serving(case, pki):
         yield manager, CliRunner(env=environment)
     finally:
         await server.close()
-        await cancel_and_wait(task)
+        await cancel_and_wait(task, agents)
         await store.close()
 
 
@@ -125,6 +127,8 @@ async def test_the_advice_helps_and_changes_no_other_service(case, pki):
         before, incident = manager.world, incidents_of(manager, case.kind)[0]
         commands, output = COMMAND.findall(incident.next_step), ""
         assert commands
+        if case.alternative is not None:
+            commands = [commands[case.alternative]]
         for command in commands:
             result = await asyncio.to_thread(cli.invoke, app, shlex.split(command), catch_exceptions=False)
             # A report exits with 1, 4 or 7 if it shows a problem.

@@ -2,7 +2,7 @@
 // Incidents and planned activity, as the manager reports them. The page derives no alerts of its own.
 
 import { h, prose } from "/dashboard/dom.js";
-import { duration, moment, serviceLinks, tag } from "/dashboard/words.js";
+import { duration, moment, serviceLinks, table, tag } from "/dashboard/words.js";
 
 const EXPANDED = 6;
 const TONES = { critical: "bad", warning: "held" };
@@ -25,6 +25,11 @@ export const incidentList = (incidents) =>
   incidents.length > 0 && h("section", { class: "alarms", "aria-label": "Incidents" },
     h("ul", { class: "alarms" }, incidents.slice(0, EXPANDED).map(incidentItem)),
     incidents.length > EXPANDED && h("details", {}, h("summary", {}, `${incidents.length - EXPANDED} more`), h("ul", { class: "alarms" }, incidents.slice(EXPANDED).map(incidentItem))));
+
+export const singleActiveTable = (groups = []) =>
+  groups.length > 0 && h("section", { class: "card", "aria-labelledby": "single-active" }, h("h2", { id: "single-active" }, "Active cluster"),
+    table("Single-active services", ["Services", "Mode", "Active cluster", "State"],
+      groups.map((group) => [serviceLinks(group.services), group.mode, group.active || "none", tag(group.state === "open" ? "good" : "held", group.state)])));
 
 const activityItem = (activity) =>
   h("li", { class: "alarm idle head", "data-activity": activity.kind }, h("p", {}, prose(activity.summary)), since(activity));

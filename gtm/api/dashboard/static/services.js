@@ -3,7 +3,7 @@
 
 import { h } from "/dashboard/dom.js";
 import { checkTable } from "/dashboard/checks.js";
-import { activityList, incidentList } from "/dashboard/incidents.js";
+import { activityList, incidentList, singleActiveTable } from "/dashboard/incidents.js";
 import { lines, rangeOf, rangePicker } from "/dashboard/lines.js";
 import { currentRollout, rolloutCard } from "/dashboard/rollouts.js";
 import * as list from "/dashboard/service-list.js";
@@ -55,6 +55,7 @@ export function view(page) {
     head,
     incidentList(status.incidents.filter((incident) => incident.services.includes(data.chosen))),
     activityList(status.activity.filter((activity) => affects(activity, data))),
+    singleActiveTable(status.single_active?.filter((group) => group.services.includes(data.chosen))),
     data.rollout && rolloutCard(data.rollout),
     traffic(data.measured, status, marks),
     responses(data.measured, status, marks),
@@ -120,7 +121,7 @@ function health({ reports, plan, standing, targets = [] }, status) {
   const names = [...new Set([...Object.keys(reports), ...Object.keys(plan.clusters)])].sort();
   return table("Endpoints, gateways and flap penalties by cluster", ["Cluster", "Endpoints", "Gateways in rotation", "Flapping", "Failing endpoints"], names.map((name) => {
     const clusterPlan = plan.clusters[name] ?? { healthy: 0, total: 0, ingress_gateways: [], public_gateways: [] };
-    const tone = !clusterPlan.healthy ? "bad" : clusterPlan.healthy < clusterPlan.total ? "held" : "good";
+    const tone = plan.active && plan.active.cluster !== name ? "idle" : !clusterPlan.healthy ? "bad" : clusterPlan.healthy < clusterPlan.total ? "held" : "good";
     const cluster = status.clusters.find((candidate) => candidate.name === name) ?? {};
     const endpoints = `${clusterPlan.healthy} of ${clusterPlan.total}`;
     const facts = standing.filter((row) => row.cluster === name && (row.penalty || row.out_s !== null));

@@ -3,7 +3,7 @@
 
 import { h } from "/dashboard/dom.js";
 import { flowPicture } from "/dashboard/flow.js";
-import { activityList, headline, incidentList } from "/dashboard/incidents.js";
+import { activityList, headline, incidentList, singleActiveTable } from "/dashboard/incidents.js";
 import { eventList, loadEvents } from "/dashboard/timeline.js";
 import { FEW, TROUBLE, ageNote, duration, isSilent, number, sourceName, standing, table, tag } from "/dashboard/words.js";
 
@@ -32,6 +32,7 @@ export function view({ status: reported, data, mayAct, width }) {
         status.settled ? "" : " · changes in progress")),
     incidentList(status.incidents),
     activityList(status.activity),
+    singleActiveTable(status.single_active),
     h("section", { class: "card", "aria-labelledby": "flows" },
       h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow", !status.etcd_connected && " (last known)"), legend(status)),
       flows.length ? flowPicture(flows, status.clusters, status.overrides, width) : h("p", { class: "quiet" }, !data ? "Loading…" : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),

@@ -23,6 +23,7 @@ from gtm.api.client import ApiClient
 from gtm.api.drill_client import ApiDrillControl
 from gtm.cli.commands.drill.history import WRITERS, write_report
 from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_drill_forecast
+from gtm.cli.commands.drill.switcher import CommandSwitcher
 from gtm.cli.output import (
     EXIT_INTERRUPTED,
     EXIT_REFUSED,
@@ -42,8 +43,17 @@ from gtm.cli.watch import Row
 from gtm.drill.probes import NoLabFaultInjector, RunnerFaultInjector, TrafficGenerator
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
+from gtm.drill.switchover import SwitchoverInjector
 from gtm.model.document import DrillPlanSpec
+from gtm.model.document.drill_plan import SwitchoverFault
 from gtm.model.errors import ConfigError, GuardRefused
+
+_RunOption = Annotated[
+    str,
+    typer.Option(
+        "--run", metavar="COMMAND", help="The command of a switchover fault, as in `gtm switchover --run`."
+    ),
+]
 
 
 @api_command
@@ -66,6 +76,7 @@ async def run(
         ),
     ] = None,
     output: OutputOption = Output.TABLE,
+    command: _RunOption = "",
 ) -> None:
     """Run a drill: forecast it, check safety and steady state, run its phases, undo it and report.
 
@@ -90,16 +101,19 @@ async def run(
         if output is Output.TABLE:
             show(forecast, output, lambda console: show_drill_forecast(forecast, console))
         _enforce_safety_checks(forecast, force=force)
+        spec = _checked_scenario(forecast, command)
         if not yes:
             _confirm_drill(forecast)
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
+        if command:
+            faults = SwitchoverInjector(CommandSwitcher(client, command, reason), faults)
         control = ApiDrillControl(
             client, {**body, "reason": reason, "force": force, "approval": require_approval}
         )
         with _progress_display(quiet=output is not Output.TABLE) as (on_event, on_progress):
             runner = Runner(control, faults, traffic, on_event, on_progress, needs_approval=require_approval)
             with _until_terminated():
-                drill_report = await runner.run(DrillPlanSpec.model_validate(forecast["scenario"]))
+                drill_report = await runner.run(spec)
     for path in report or ():
         try:
             write_report(drill_report, path)
@@ -109,6 +123,16 @@ async def run(
             )
     show(drill_report, output, lambda console: _print_conclusion(console, drill_report))
     raise typer.Exit(EXIT_CODES[drill_report.outcome])
+
+
+def _checked_scenario(forecast: Row, command: str) -> DrillPlanSpec:
+    spec = DrillPlanSpec.model_validate(forecast["scenario"])
+    has_switchover = any(isinstance(action.provider, SwitchoverFault) for action in spec.method)
+    if has_switchover and not command.strip():
+        raise ConfigError(["--run: a switchover needs the command that promotes GTM_TO, or `true` for none"])
+    if command and not has_switchover:
+        raise ConfigError(["--run: the scenario has no switchover"])
+    return spec
 
 
 def _check_report_paths(paths: Sequence[Path]) -> None:
@@ -248,6 +272,10 @@ def _print_conclusion(console: Console, report: Report) -> None:
     for expectation in report.expectations:
         mark = Text("ok  " if expectation.holds else "NOT ", style="green" if expectation.holds else "red")
         console.print(mark, f"{expectation.what}: {expectation.measured} (expected {expectation.wanted})")
+    if report.times.pause is not None and report.times.return_pause is not None:
+        console.print(
+            f"pause: {report.times.pause:.2f} s, and {report.times.return_pause:.2f} s to switch back"
+        )
     counts = report.requests
     console.print(f"{counts.total} requests, {counts.lost} lost, {counts.failed} failed, {counts.slow} slow")
     style = "green" if EXIT_CODES[report.outcome] == 0 else "bold red"

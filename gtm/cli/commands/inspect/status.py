@@ -96,6 +96,8 @@ def _print_status(fleet_status: Row, console: Console) -> None:
             status_lines({**fleet_status, "clusters": [], "alarms": [], "incidents": [], "activity": []}),
         )
         return
+    if groups := fleet_status.get("single_active"):
+        console.print(_single_active_table(groups))
     if fleet_status["gateways"]:
         console.print(gateways_table(fleet_status["gateways"]))
     active_overrides = [row for row in fleet_status["overrides"] if row["remaining_s"] != 0]
@@ -126,6 +128,13 @@ def _print_incidents(fleet_status: Row, console: Console) -> None:
         if details:
             console.print(make_grid(*details))
     console.print()
+
+
+def _single_active_table(rows: list[Row]) -> Table:
+    table = make_table("single-active service", "mode", "active cluster", "state")
+    for row in rows:
+        table.add_row(", ".join(row["services"]), row["mode"], row["active"] or "-", row["state"])
+    return table
 
 
 def _print_targets(cluster_rows: list[Row], console: Console) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from gtm.api.client import ApiClient
+from gtm.api.publication_wait import wait_until_published
 from gtm.cli.output import emit, invalid_value, print_stderr
 from gtm.model.errors import GtmError
 from gtm.model.plan import Liveness, ServicePlan
@@ -23,8 +24,6 @@ from gtm.routing.answered_addresses import answered_targets
 _Row = dict[str, Any]
 """A row of an API response."""
 _POLL_S = 0.2
-_PROVIDER_POLL_S = 2.0
-"""Each poll reads the whole zone."""
 _SETTLE_S = 5.0
 """How long a gateway may be PENDING. Weights apply at once, but other changes can wait for a minute."""
 _REPORT_TIMEOUT_S = 15.0
@@ -151,30 +150,9 @@ class ClusterDrainTracker:
         self._longest_ttl_s = max(self._longest_ttl_s, ttl_s)
         self._cached_until = max(self._cached_until, answered_at + ttl_s)
 
-    async def _wait_until_published(self) -> None:
-        """Wait until each publication's server has the plan. It can be down, or another node can write it."""
-        for publication in await self._client.get("publications"):
-            if publication["state"] == "refused":
-                continue
-            while reason := await self._unpublished_reason(publication["name"]):
-                self._print_progress(f"waiting for DnsPublication {publication['name']}: {reason}")
-                await asyncio.sleep(_PROVIDER_POLL_S)
-            self._note_answers(self._clock(), max(self._longest_ttl_s, publication.get("min_ttl_s", 0)))
-
-    async def _unpublished_reason(self, publication_name: str) -> str:
-        """Return why a publication's server may not have the plan, or an empty string."""
-        try:
-            proposal = await self._client.post(f"publications/{publication_name}", {"dry_run": True})
-        except GtmError as error:
-            return str(error)
-        names = [change["name"] for change in (*proposal["changes"], *proposal["held"]) if change["before"]]
-        names += proposal.get("stale", ())
-        if names:
-            return f"{names[0]} still has its old records"
-        return "the provider is still propagating a change" if proposal.get("propagating") else ""
-
     async def _wait_until_answers_expire(self) -> None:
-        await self._wait_until_published()
+        for min_ttl_s in await wait_until_published(self._client, self._print_progress):
+            self._note_answers(self._clock(), max(self._longest_ttl_s, min_ttl_s))
         while (left_s := self._cached_until - self._clock()) > 0:
             self._print_progress(
                 f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s"

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Moves the active cluster of single-active services."""
+
+from aiohttp import web
+
+from gtm.api.handlers.changes import actor_of
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.switchover import advance_switchover, begin_switchover
+from gtm.model.ids import ServiceKey
+from gtm.switchover.messages import SwitchoverRequest, SwitchoverStep
+
+
+class SwitchoverHandlers:
+    """Handlers for `gtm switchover`. The client runs the operator's command; a manager never sees it."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._manager = manager
+
+    async def begin(self, request: web.Request) -> web.Response:
+        """Start, resume or abort the switchover of a service's group. With `dry_run`, only show the plan."""
+        body = await read_body(request, SwitchoverRequest)
+        actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
+        return json_response(await begin_switchover(self._manager, _service_of(request), body, actor))
+
+    async def advance(self, request: web.Request) -> web.Response:
+        """Take a switchover to its next stage. Repeat the request until `next` is `stop`."""
+        body = await read_body(request, SwitchoverStep)
+        actor = actor_of(request, "")
+        return json_response(await advance_switchover(self._manager, _service_of(request), body, actor))
+
+
+def _service_of(request: web.Request) -> ServiceKey:
+    return ServiceKey(request.match_info["namespace"], request.match_info["name"])

@@ -1,0 +1,116 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Writes the steps of a switchover. Each is one audited compare-and-swap on the records of a whole group."""
+
+import uuid
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from gtm.control.errors import NotFound, sanitize_input
+from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
+from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.ids import ServiceKey
+from gtm.model.single_active import ActiveRecord
+from gtm.model.world import World
+from gtm.store import codec, keys
+from gtm.store.protocol import Compare, Put
+from gtm.switchover import machine
+from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
+from gtm.switchover.observation import Group, observe_groups
+from gtm.switchover.preview import preview
+
+_LONG_POLL_S = 0.5
+
+
+async def begin_switchover(
+    manager: Manager, key: ServiceKey, request: SwitchoverRequest, actor: Actor | None
+) -> SwitchoverPlan:
+    """Start, resume or abort. Without an actor, only return the plan. Raises GuardRefused and StaleWrite."""
+    world = manager.world
+    group = _group_of(world, key)
+    _validate(world, group, request)
+    if machine.is_owned_by(record := group.record, request.run_id):
+        previous, target = (
+            (record.cluster, record.switchover.target) if record.switchover else ("", record.cluster)
+        )
+        return SwitchoverPlan(
+            services=group.services, previous=previous, target=target, revision=group.revision
+        )
+    plan = preview(group, request)
+    # The override lock must not keep a closed service closed.
+    obeys_lock = request.action == "start" and plan.previous not in ("", plan.target) and not request.force
+    if obeys_lock:
+        plan = replace(plan, refused=(*plan.refused, *await transactions.override_lock_errors(manager.store)))
+    if actor is None:
+        return plan
+    if plan.refused:
+        raise GuardRefused("\n".join(plan.refused))
+    record = machine.begin(group, request, actor.name, uuid.uuid4().hex)
+    await _write(manager, world, group, record, actor, request.action, request.fenced)
+    return plan
+
+
+async def advance_switchover(
+    manager: Manager, key: ServiceKey, step: SwitchoverStep, actor: Actor
+) -> SwitchoverProgress:
+    """Write the next stage, or else wait briefly for new evidence.
+
+    Nothing is written after the wait, because the client may have left by then.
+    """
+    world = manager.world
+    group = _group_of(world, key)
+    record, progress = machine.advance(group, step, uuid.uuid4().hex)
+    if record != group.record:
+        action = "stop" if step.event == "stopped" else "advance"
+        await _write(manager, world, group, record, actor, action, step.fenced)
+    elif progress.next == "advance":
+        await wait_for_state(manager, lambda latest: latest is not world, _LONG_POLL_S)
+    return progress
+
+
+def _group_of(world: World, key: ServiceKey) -> Group:
+    if group := next(observe_groups(world, key), None):
+        return group
+    if key not in world.global_services():
+        raise NotFound([f"{sanitize_input(str(key))}: there is no such service; see `gtm services`"])
+    raise ConfigError([f"{key} does not set routing.singleActive; use `gtm drain` to move its traffic"])
+
+
+def _validate(world: World, group: Group, request: SwitchoverRequest) -> None:
+    if bool(request.to) != (request.action == "start"):
+        raise ConfigError(["to: is required to start a switchover, and not allowed otherwise"])
+    if request.action == "abort" and request.has_command:
+        raise ConfigError(["has_command: an abort runs no command"])
+    record = group.record
+    known = {*world.cluster_names(), record.cluster, record.switchover.target if record.switchover else ""}
+    if unknown := sorted({request.to, *request.fenced} - known - {""}):
+        names = ", ".join(world.cluster_names())
+        raise NotFound(
+            [f"{sanitize_input(name)}: there is no such cluster (known: {names})" for name in unknown]
+        )
+
+
+async def _write(
+    manager: Manager,
+    world: World,
+    group: Group,
+    record: ActiveRecord,
+    actor: Actor,
+    action: str,
+    fenced: Sequence[str],
+) -> None:
+    puts = [Put(keys.active(ServiceKey.parse(name)), codec.encode(record)) for name in group.services]
+    compares = [Compare(put.key, world.revisions.get(put.key, 0)) for put in puts]
+    switchover = record.switchover or group.record.switchover
+    is_open = record.cluster and world.lineage.has_all_writes_of(record.lineage_id)
+    details = {
+        "switchover": switchover.id if switchover else record.change_id.partition(".")[0],
+        "services": group.services,
+        "previous_cluster": group.record.cluster,
+        "cluster": switchover.target if switchover else record.cluster,
+        "stage": record.switchover.stage if record.switchover else "open" if is_open else "unconfirmed",
+        "fenced": fenced,
+    }
+    await transactions.commit(manager.store, world, compares, puts, actor, f"{action}-switchover", details)

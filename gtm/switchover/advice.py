@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Describes a group's state, and the commands that change it. Each has only the `--fenced` that it needs."""
+
+from collections.abc import Sequence
+
+from gtm.model.single_active import Switchover, SwitchoverStage
+from gtm.switchover.machine import clusters_to_fence, may_have_run_command
+from gtm.switchover.messages import SingleActiveRow
+from gtm.switchover.observation import Group
+
+STAGE_DESCRIPTIONS = {
+    SwitchoverStage.CLOSING: "the previous cluster is closing",
+    SwitchoverStage.CLOSED: "all clusters are closed",
+    SwitchoverStage.COMMAND_STARTED: "the operator's command has started",
+    SwitchoverStage.COMMAND_FAILED: "the operator's command failed",
+    SwitchoverStage.AWAITING_HEALTH: "the target has not passed its health check yet",
+}
+
+
+def best_target(group: Group, excluded: str = "") -> str:
+    """Return the usable cluster to suggest, or "". It prefers a healthy one, and then the recorded one."""
+
+    def rank(name: str) -> tuple[bool, ...]:
+        state = group.cluster(name)
+        return bool(state.unhealthy), name != group.record.cluster, state.is_drained
+
+    usable = [name for name, state in group.clusters.items() if state.is_usable and name != excluded]
+    return min(usable, key=rank, default="")
+
+
+def advise_switchover(group: Group, target: str) -> str:
+    """Return a clause such as "run `gtm switchover shop/db --to us`"."""
+    return _advise(group, f"--to {target}", clusters_to_fence(group, target))
+
+
+def advise_unfinished(group: Group, switchover: Switchover) -> str:
+    """Return the sentences that say how to resume and how to abort."""
+    advice, name = _advise_resume_or_abort(group, switchover), group.record.cluster
+    is_awaited = switchover.stage is SwitchoverStage.CLOSING and name not in (
+        switchover.target,
+        *switchover.fenced,
+    )
+    state = group.cluster(name)
+    if is_awaited and not state.cannot_close and any(gate.unconfirmed for gate in state.gates):
+        advice += (
+            f" If a gateway of {name} never confirms, fence its database and resume with --fenced {name}."
+        )
+    return advice
+
+
+def _advise_resume_or_abort(group: Group, switchover: Switchover) -> str:
+    target, has_run = switchover.target, may_have_run_command(group, switchover)
+    resume = _advise(group, "--resume", clusters_to_fence(group, target))
+    abort = _advise(group, "--abort", [target] if abort_needs_fencing(group, switchover) else [])
+    if switchover.needs_command and not has_run:
+        return f"To cancel it, {abort}. To continue instead, use --resume with --run and the command."
+    if not group.cluster(target).is_usable:
+        return f"To cancel it, {abort}. To continue instead, repair {target} and use --resume."
+    if switchover.needs_command:
+        resume = f"complete the command's work by hand, then {resume} (add --run to run a command again)"
+    return f"To open {target}, {resume}. To cancel instead, {abort}."
+
+
+def abort_needs_fencing(group: Group, switchover: Switchover) -> bool:
+    return may_have_run_command(group, switchover) and switchover.target != group.record.cluster
+
+
+def _advise(group: Group, options: str, fenced: Sequence[str]) -> str:
+    command = " ".join(
+        ["gtm switchover", group.services[0], options, *(f"--fenced {name}" for name in fenced)]
+    )
+    if not fenced:
+        return f"run `{command}`"
+    names = " and ".join(fenced)
+    return f"make sure that the database in {names} takes no writes, also after a reboot, and run `{command}`"
+
+
+def status_row(group: Group, *, is_stale: bool = False) -> SingleActiveRow:
+    record = group.record
+    return SingleActiveRow(
+        services=group.services,
+        mode=group.mode,
+        active="" if record.switchover else record.cluster,
+        state=_describe_state(group) + (" (last known)" if is_stale else ""),
+        switchover=record.switchover,
+        next_step=advise_unfinished(group, record.switchover) if record.switchover else "",
+    )
+
+
+def _describe_state(group: Group) -> str:
+    record, state = group.record, group.cluster(group.record.cluster)
+    if switchover := record.switchover:
+        source = f" from {record.cluster}" if record.cluster else ""
+        return f"switchover{source} to {switchover.target} by {switchover.owner}, stage {switchover.stage}"
+    if not record.cluster:
+        return "closed: no active cluster is recorded"
+    if not group.is_current:
+        return "unconfirmed since a takeover or restore"
+    if problem := state.cannot_open or state.cannot_confirm or state.unhealthy:
+        return problem
+    if reasons := [gate.reason for gate in state.gates if not gate.is_open]:
+        return f"closed: {reasons[0]}" if reasons[0] else "opening"
+    return "open"

@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A single-active group has one incident for each problem, and none for a standby that responds."""
+
+import pytest
+
+from gtm.control.diagnostics.service_health import unhealthy_target_problems
+from gtm.incidents.compute import compute_activity, compute_incidents
+from gtm.model.override import Action
+from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
+from gtm.notify.conditions import FleetAlertConditions, track_conditions
+from gtm.routing.simulation.scenarios import settle_and_plan
+from gtm.store import keys
+from gtm.store.fold import restore_world
+from tests.support import targets
+from tests.support.single_active_fleet import failing, fleet, silent
+from tests.unit.routing import worlds
+
+
+def incidents(world):
+    world, result = settle_and_plan(None, world)
+    return {incident.kind: incident for incident in compute_incidents(world, result.plan)}
+
+
+@pytest.mark.parametrize("mode", ["manual", "healthCheck"])
+def test_a_replica_that_fails_the_leader_check_raises_nothing(mode):
+    assert not incidents(failing(fleet(mode=mode), "us", "ap"))
+    world = targets.fleet(
+        targets.service({"singleActive": mode, "order": ["fra"]}, targets=targets.TARGETS[:3])
+    )
+    world = restore_world(world, {keys.active(targets.WEB): ActiveRecord(cluster="fra", change_id="1")})
+    world, result = settle_and_plan(None, targets.voted(world, targets.results(targets.NYC)))
+    assert not incidents(world)
+    assert not unhealthy_target_problems(result.plan)
+    assert not track_conditions(FleetAlertConditions(plan_time=0), world, result.plan).active
+
+
+def test_a_failed_active_cluster_is_one_incident_even_if_it_is_forced_up():
+    (override,) = worlds.override(Action.FORCE_UP, "eu").values()
+    world = restore_world(failing(fleet(), "eu"), {keys.override("up"): override})
+    (incident,) = incidents(world).values()
+    assert (incident.kind, incident.severity) == ("active-down", "critical")
+    assert "`gtm switchover shop/db --to us`" in incident.next_step
+
+
+def test_the_advice_to_drain_names_the_services_that_would_stay():
+    assert "not apply to shop/db, shop/queue" in incidents(silent(fleet(), "eu"))["agent-silent"].next_step
+
+
+def test_a_switchover_is_activity_until_it_is_overdue():
+    switchover = Switchover(target="us", stage=SwitchoverStage.CLOSED, run_id="1", updated_at=worlds.NOW)
+    world = fleet(switchover=switchover)
+    assert (incidents(world), [entry.kind for entry in compute_activity(world)]) == ({}, ["switchover"])
+    world = world.evolve(clock=world.clock + 60)
+    assert (list(incidents(world)), compute_activity(world)) == (["switchover-unfinished"], [])
