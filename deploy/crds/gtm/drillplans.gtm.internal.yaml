@@ -242,6 +242,10 @@ spec:
                     description: Maximum time from the end of the fault to the steady state.
                     type: string
                     pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  pause:
+                    description: Maximum time for which a switchover keeps the service closed, including the operator's command.
+                    type: string
+                    pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
                   failedShare:
                     description: 'Error budget: the fraction of all requests that may fail.'
                     pattern: ^\s*\d+(\.\d+)?%\s*$

@@ -20,7 +20,7 @@ from gtm.control.writes.audit_log import check_chain
 from gtm.model.errors import GuardRefused
 from gtm.switchover.messages import SwitchoverRequest
 from tests.integration.manager.advice_cases import Case
-from tests.integration.manager.test_advice import catch_up, serving
+from tests.integration.manager.test_advice import serving
 from tests.support.pki import make_pki
 from tests.support.single_active_fleet import DB, QUEUE, fleet
 from tests.support.waiting import until
@@ -40,7 +40,8 @@ class Site:
         return result.output
 
     async def active(self):
-        await catch_up(self.manager)
+        revision = max(entry.mod_revision for entry in (await self.manager.store.list("active/")).entries)
+        await until(lambda: self.manager.world.position.revision >= revision)
         (cluster,) = {self.manager.plan.services[str(key)].active.cluster for key in (DB, QUEUE)}
         return cluster
 
