@@ -27,6 +27,7 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.resource import CLUSTER, LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
+from gtm.xds.resources.cluster.clusters import set_default_keepalive
 from gtm.xds.resources.listener import http_limits, internal
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import header_value_option
@@ -96,9 +97,11 @@ def exit_resources(service: ServiceKey, service_clusters: list[Cluster]) -> tupl
     cluster.connect_timeout.FromMilliseconds(
         max(source.connect_timeout.ToMilliseconds() for source in service_clusters)
     )
-    for field in ("upstream_connection_options", "upstream_bind_config"):
-        if sources := [source for source in service_clusters if source.HasField(field)]:
-            getattr(cluster, field).CopyFrom(getattr(sources[0], field))
+    # The short TCP timeouts of an HTTP/2 port would be too strict for the service's other ports.
+    source = min(service_clusters, key=lambda candidate: candidate.HasField("upstream_bind_config"))
+    for field in filter(source.HasField, ("upstream_connection_options", "upstream_bind_config")):
+        getattr(cluster, field).CopyFrom(getattr(source, field))
+    set_default_keepalive(cluster)
     return _tcp_listener(cluster.name), make_resource(CLUSTER, cluster.name, cluster)
 
 

@@ -3,6 +3,7 @@
 
 import ssl
 from contextlib import AsyncExitStack
+from pathlib import Path
 
 import aiohttp
 import grpc
@@ -69,7 +70,7 @@ def as_gateway(fleet, cluster):
     context.check_hostname = False
     context.load_cert_chain(directory / "svid.pem", directory / "key.pem")
     for bundle in fleet.pki.bundles().values():
-        context.load_verify_locations(cadata=bundle.pem())
+        context.load_verify_locations(cadata=bundle.pem().decode())
     return context
 
 
@@ -133,6 +134,8 @@ async def test_a_connection_to_a_removed_endpoint_of_a_changed_cluster_closes(fl
     replacement = await TcpBackend("replacement").start()
     stack.push_async_callback(replacement.close)
     await fleet.set_mode("manual", routing={"singleActive": "manual", "allDown": "noData"})
+    await fleet.record("eu")
+    await fleet.eu.reports(is_open=True)
     fleet.eu.write_services(port=replacement.port)
     await served_by("replacement", fleet.eu.address, fleet.db_port)
     assert await connection.echo("write")
@@ -204,6 +207,18 @@ async def test_a_passive_cluster_forwards_a_connection_once_and_applies_the_poli
     await served_by("", *passive, from_eu, sni)
     await served_by("", *active, from_eu, forwarded_tcp_name(sni))
     assert await answers(*passive, from_us, sni) == "eu"
+
+
+async def test_connections_between_clusters_use_tcp_keepalive(fleet, stack):
+    await connect(stack, fleet.us.address, fleet.db_port)
+    keepalive_timer = "02:"  # See proc_net_tcp in the kernel's documentation.
+
+    def has_keepalive():
+        sockets = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+        timers = [row[5] for row in sockets if row[2].endswith(f":{fleet.eu.ingress:04X}")]
+        return any(timer.startswith(keepalive_timer) for timer in timers)
+
+    await eventually(has_keepalive, "the connection has a keepalive timer")
 
 
 async def test_a_frozen_gateway_is_unconfirmed_and_callers_drop_their_connections(fleet, stack):

@@ -99,6 +99,8 @@ def _build_egress_cluster(
             _alpn_protocols(port, subset),
         )
         return make_resource(CLUSTER, name, cluster)
+    if port.protocol != "http":
+        set_default_keepalive(cluster)
     # An HTTP request names its service. Other protocols name it in the SNI.
     protocols = ("h2",) if _uses_http2(port, subset) else ()
     sni_override = "" if port.protocol == "http" else names.tcp_host(service.key, port.number, subset)
@@ -313,6 +315,15 @@ def _isolate_streams(
     # An external server is no gateway or sidecar, and each new connection to it costs several round trips.
     if not is_external_service and not (tcp is not None and tcp.max_connections):
         http_limits.cap_connection_requests(options)
+
+
+def set_default_keepalive(cluster: cluster_pb2.Cluster) -> None:
+    """Keep idle connections alive in NAT gateways and load balancers, and close them if the peer is gone."""
+    if not cluster.HasField("upstream_connection_options"):
+        keepalive = cluster.upstream_connection_options.tcp_keepalive
+        keepalive.keepalive_time.value = 30
+        keepalive.keepalive_interval.value = 10
+        keepalive.keepalive_probes.value = 6
 
 
 def _enable_tcp_keepalive(cluster: cluster_pb2.Cluster) -> None:

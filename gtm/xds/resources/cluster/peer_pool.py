@@ -13,7 +13,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from gtm.model.ids import ClusterName
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
-from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS
+from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, set_default_keepalive
 from gtm.xds.resources.listener import http_limits, internal
 from gtm.xds.resources.listener.pool_selection import pool_listener
 from gtm.xds.resources.proto import pack_into, proto_duration
@@ -92,6 +92,7 @@ def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Reso
         http_limits.cap_connection_requests(options)
         cluster.preconnect_policy.per_upstream_preconnect_ratio.value = _PRECONNECT_RATIO
     else:
+        set_default_keepalive(cluster)
         options.explicit_http_config.http_protocol_options.enable_trailers = True
     pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     return make_resource(CLUSTER, envoy_cluster_name, cluster)

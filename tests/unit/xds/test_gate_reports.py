@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which evidence makes an agent confirm that its cluster is closed."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.model.ids import ServiceKey
+from gtm.model.single_active import ActiveCluster
+from gtm.waiting import cancel_and_wait
+from gtm.xds.gates.control import GateCounters
+from gtm.xds.gates.gate import Gate
+from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints
+from gtm.xds.gateway.log_control import LOG_CONTROL
+from gtm.xds.protocol.client_status import ClientStatus
+from gtm.xds.resources.names import INTERNAL_LISTENERS, LOCAL_ZONE
+from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm.xds.snapshot import build_snapshot
+from gtm_agent.gateways.gate_controller import GateController
+from gtm_agent.gateways.replica_set import GatewayReplicas
+from gtm_agent.settings import AgentSettings, GatewaySettings
+from tests.support.gateway_world import Fleet, service_document
+from tests.support.waiting import until
+
+DB = ServiceKey("shop", "db")
+GATE = Gate(DB, LOCAL_ZONE).name
+
+
+def assignment(active_cluster):
+    service = service_document(str(DB), spec={"routing": {"singleActive": "manual"}})
+    fleet = Fleet(domains={"eu": "eu.test"}, services=(service,), exports={str(DB): ("eu",)})
+    plan, active = fleet.plan(), ActiveCluster(cluster=active_cluster, change_id=f"to {active_cluster}")
+    services = {str(DB): replace(plan.services[str(DB)], active=active)}
+    return build_snapshot(fleet.world(), replace(plan, services=services), "eu")
+
+
+class Agent:
+    def __init__(self, state_dir, *node_ids, pods=0, extensions=(INTERNAL_LISTENERS, LOG_CONTROL)):
+        gateways = (GatewaySettings.model_construct(name="gw", service="gtm/gateway"),)
+        settings = AgentSettings.model_construct(cluster="eu", state_dir=state_dir, gateways=gateways)
+        self.replicas = GatewayReplicas("gw", SnapshotCache(), lambda: None)
+        self.gates = GateController(settings, {"gw": self.replicas}, bool, lambda _: pods, list)
+        for node_id in node_ids:
+            self.replicas.set_extensions(node_id, frozenset(extensions))
+            self.replicas.record_status(node_id, ClientStatus(connected=True))
+
+    def activate(self, cluster):
+        self.gates.set_assignment(assignment(cluster))
+        self.replicas.set_target(assignment(cluster))
+
+    def count(self, *, is_open=False, connections=0, version=None):
+        for session in self.replicas.connected_sessions.values():
+            counters = GateCounters(version or session.gates.version, {GATE: is_open}, {GATE: connections})
+            session.record_gate_counters(counters)
+
+    async def unconfirmed(self):
+        self.gates.reports = {}
+        task = asyncio.create_task(self.gates.run())
+        await until(lambda: bool(self.gates.reports))
+        await cancel_and_wait(task)
+        return self.gates.reports[DB].unconfirmed
+
+
+@pytest.mark.parametrize("counters", [{"is_open": True}, {"connections": 1}, {"version": "earlier"}])
+async def test_only_current_counters_of_a_closed_and_idle_gate_confirm(tmp_path, counters):
+    agent = Agent(tmp_path, "gw")
+    agent.activate("")
+    agent.count(**counters)
+    assert await agent.unconfirmed() == ("gw",)
+    agent.count()
+    assert await agent.unconfirmed() == ()
+
+
+@pytest.mark.parametrize(
+    ("gateway", "unconfirmed"), [({"pods": 1}, ()), ({"pods": 2}, ("gw",)), ({"extensions": ()}, ("gw",))]
+)
+async def test_every_pod_must_be_connected_and_have_gates(tmp_path, gateway, unconfirmed):
+    agent = Agent(tmp_path, "gw.1", **gateway)
+    agent.activate("")
+    agent.count()
+    assert await agent.unconfirmed() == unconfirmed
+
+
+async def test_a_restarted_agent_misses_a_replica_until_another_cluster_opens(tmp_path):
+    agent = Agent(tmp_path, "gw.1", "gw.2")
+    agent.activate("eu")
+    await agent.unconfirmed()
+    saving = asyncio.create_task(agent.gates.open_replicas.run())
+    await until((tmp_path / "open-replicas.json").exists)
+    await cancel_and_wait(saving)
+
+    agent = Agent(tmp_path, "gw.1")
+    for cluster, unconfirmed in (("", ("gw",)), ("us", ())):
+        agent.activate(cluster)
+        agent.count()
+        assert await agent.unconfirmed() == unconfirmed
+
+
+def test_only_the_active_cluster_gets_its_endpoints():
+    endpoints, localized = {DB: (LocalEndpoint(address="127.0.0.9", port=80),)}, None
+    for cluster in ("eu", "", "eu", "us"):
+        localized = add_local_endpoints(assignment(cluster), endpoints, localized)
+        has_endpoint = {b"127.0.0.9" in resource.body for resource in localized.load_assignments.values()}
+        assert has_endpoint == {cluster == "eu"}
