@@ -89,6 +89,8 @@ PURE = (
         "gtm.xds.gateway.bootstrap",
         "gtm.xds.validation",
         "gtm.xds.gateway.localize",
+        "gtm.xds.gateway.local_endpoints",
+        "gtm.xds.gates",
         "gtm.xds.gateway.overload_manager",
         "gtm.xds.protocol.ordering",
     ),

@@ -65,6 +65,16 @@ async def connect(stack, *destination):
     return connection
 
 
+async def is_denied(*destination):
+    """Envoy applies a TCP policy when the client sends its first bytes."""
+    connection = await dial(*destination)
+    if connection is None:
+        return True
+    is_echoed = await connection.echo("write")
+    await connection.close()
+    return not is_echoed
+
+
 def as_gateway(fleet, cluster):
     context, directory = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), fleet.pki.gateway(cluster).directory
     context.check_hostname = False
@@ -204,9 +214,9 @@ async def test_a_passive_cluster_forwards_a_connection_once_and_applies_the_poli
     )
     await fleet.apply(policy)
     stack.push_async_callback(fleet.manager.store.commit, (), [Delete(keys.document(policy.key))])
-    await served_by("", *passive, from_eu, sni)
-    await served_by("", *active, from_eu, forwarded_tcp_name(sni))
-    assert await answers(*passive, from_us, sni) == "eu"
+    await eventually(lambda: is_denied(*passive, from_eu, sni), "the first gateway denies eu")
+    await eventually(lambda: is_denied(*active, from_eu, forwarded_tcp_name(sni)), "the second denies eu")
+    assert not await is_denied(*passive, from_us, sni)
 
 
 async def test_connections_between_clusters_use_tcp_keepalive(fleet, stack):
