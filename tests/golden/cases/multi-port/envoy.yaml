@@ -164,6 +164,11 @@ Cluster:
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer
     type: EDS
+    upstream_connection_options:
+      tcp_keepalive:
+        keepalive_interval: 10
+        keepalive_probes: 6
+        keepalive_time: 30
   shop/web@9090|egress:
     circuit_breakers:
       thresholds:
