@@ -108,7 +108,7 @@ class Fleet(Lab):
         """Write the agent's services file. The services that are no bystanders get `other_hosts`."""
         backend = self.backends[cluster]
         services = []
-        for service in (LOCAL, REMOTE, NOISY, SECURED, GOLDEN):
+        for service in (LOCAL, REMOTE, NOISY, SECURED, manifests.DATABASE, GOLDEN):
             if cluster in service.clusters:
                 hosts = other_hosts if service.namespace == manifests.OTHER else backend.hosts
                 services.append(manifests.static_service(service, backend, hosts))

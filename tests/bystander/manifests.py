@@ -51,6 +51,8 @@ NOISY = Service(OTHER, "noisy", ("eu", "us"))
 """The service of the clients that misbehave."""
 SECURED = Service(OTHER, "secured", ("eu", "us"))
 """The service that gets a RequestAuthentication."""
+DATABASE = Service(OTHER, "database", ("eu", "us"))
+"""The single-active service. It has the same endpoints as the bystanders."""
 GOLDEN = Service(OTHER, "web", ("eu", "us", "ap"))
 """The service that the golden cases configure."""
 GRPC_PORT, TCP_PORT = 9090, 7000

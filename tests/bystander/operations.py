@@ -1,17 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Disturbances by operators and other teams: manifests, endpoints, drains, restarts and certificates."""
 
+import asyncio
 import base64
 import json
 import re
+from contextlib import closing, suppress
+from functools import partial
 
 import yaml
 
 from gtm.federation.spiffe_id import AGENT, GATEWAY
 from gtm.xds.listener_changes import LISTENER_KINDS
-from tests.bystander.fleet import fetch, wait_until
-from tests.bystander.manifests import NOISY, REMOTE, SECURED, global_service, resource, resource_key
+from tests.bystander.fleet import DEADLINE_S, fetch, wait_until
+from tests.bystander.manifests import DATABASE, NOISY, REMOTE, SECURED, global_service, resource, resource_key
 from tests.bystander.scene import Scene
+from tests.support.ports import free_port
+from tests.upgrade.fleet import wait_until_empty
 
 THIRD_CLUSTER = "ap"
 
@@ -112,6 +117,33 @@ async def restart_after_drain(scene: Scene) -> None:
     async with scene.traffic.on([fleet.egress(THIRD_CLUSTER, REMOTE)]):
         await _restart(scene, [f"agent-{THIRD_CLUSTER}"])
         await scene.traffic.settle()
+
+
+async def switchovers(scene: Scene) -> None:
+    """Move a single-active service there and back. Only its own connections may close."""
+    fleet, port = scene.fleet, free_port()
+    manifest, path = global_service(DATABASE, port), fleet.egress("eu", DATABASE)
+    manifest["spec"]["routing"] = {"singleActive": "manual"}
+
+    async def switch_to(cluster: str) -> list[str]:
+        scene.announce(f"switch {DATABASE.name} over to {cluster}")
+        async with fleet.client() as api:
+            await api.switchover(f"{DATABASE.namespace}/{DATABASE.name}", cluster)
+        await fleet.wait_until_serving(path)
+        return []
+
+    await _apply(scene, manifest)
+    await wait_until_empty(partial(switch_to, "eu"))  # The endpoints may not be healthy yet.
+    for cluster in ("us", "eu"):
+        reader, writer = await asyncio.open_connection(path.address, port)
+        with closing(writer):
+            writer.write(b"row\n")
+            await reader.readexactly(4)
+            await switch_to(cluster)
+            with suppress(ConnectionResetError):
+                assert await asyncio.wait_for(reader.read(), DEADLINE_S) == b""
+        await scene.traffic.settle()
+    await _delete(scene, [manifest])
 
 
 async def link_cut(scene: Scene) -> None:

@@ -29,6 +29,7 @@ DISTURBANCES: Mapping[str, Disturbance] = {
     "endpoints": operations.endpoints,
     "drain": operations.drain,
     "restart-after-drain": operations.restart_after_drain,
+    "switchovers": operations.switchovers,
     "link-cut": operations.link_cut,
     "cluster-membership": operations.cluster_membership,
     "restart-agent": operations.restart_agent,

@@ -34,9 +34,7 @@ class DatabaseLab(Lab):
 
     def write_files(self):
         super().write_files()
-        manifest = deepcopy(guide.SERVICE)
-        manifest["spec"]["ports"][0]["gatewayPort"] = self.gateway_port
-        manifest["spec"]["routing"]["singleActive"] = self._mode
+        manifest = database_manifest(self.gateway_port, self._mode)
         (self.directory / "db.yaml").write_text(yaml.safe_dump(manifest))
         (self.directory / "promote.sh").write_text(guide.PROMOTION_SCRIPT)
         leader_check = guide.PATRONI_CHECK | {"port": self.patroni_port}
@@ -54,7 +52,14 @@ class DatabaseLab(Lab):
         return ran
 
 
-def export_database(lab, site, endpoint, health_check):
+def database_manifest(gateway_port, mode="manual"):
+    manifest = deepcopy(guide.SERVICE)
+    manifest["spec"]["ports"][0]["gatewayPort"] = gateway_port
+    manifest["spec"]["routing"]["singleActive"] = mode
+    return manifest
+
+
+def export_database(lab, site, endpoint, health_check=_CONNECT_CHECK):
     """Add shop/db to the services file of a site's agent."""
     file = lab.paths.services(site)
     database = {

@@ -4,6 +4,7 @@
 import os
 import shutil
 import signal
+import sys
 from dataclasses import replace
 
 import yaml
@@ -11,13 +12,17 @@ import yaml
 from gtm.lab.lab import Lab
 from gtm.lab.setup.config_files import FreePorts
 from gtm.lab.topology import make_topology
+from tests.database.fleet import DATABASE_ADDRESSES, database_manifest, export_database
+from tests.disaster import write_logger
 from tests.integration.dns_publish.servers import SECRET, ZONE
+from tests.support.ports import free_port
+from tests.upgrade.fleet import wait_until_empty
 
 GTM_ROLES = ("manager", "dns", "agent")
 
 
 class DisasterLab(Lab):
-    """shop/web goes to the nearest site, and shop/checkout fails over from eu to us."""
+    """shop/web goes to the nearest site, shop/checkout fails over from eu to us, and shop/db is manual."""
 
     def __init__(self, directory, layout, zone_server):
         super().__init__(
@@ -29,6 +34,7 @@ class DisasterLab(Lab):
         # Either of eu and us can be the only survivor, so each needs a DNS node.
         self.topology = replace(self.topology, dns_nodes=make_topology(FreePorts(), site_count=2).dns_nodes)
         self.zone_server = zone_server
+        self._database_port, self.gateway_port = free_port(), free_port()
         self._link_repairs = []
 
     def write_files(self):
@@ -41,6 +47,24 @@ class DisasterLab(Lab):
             if name == "checkout":
                 spec["routing"] |= {"strategy": "failover", "order": ["eu", "us"]}
         self.paths.documents.write_text(yaml.safe_dump_all([*resources, self._publication()]))
+        for site, address in DATABASE_ADDRESSES.items():
+            export_database(self, site, {"address": address, "port": self._database_port})
+
+    async def open_database(self):
+        """Start the backends of shop/db, and make eu active."""
+        async with self.client() as api:
+            text = yaml.safe_dump(database_manifest(self.gateway_port))
+            await api.post("documents", {"text": text, "reason": "test"})
+            for site, address in DATABASE_ADDRESSES.items():
+                arguments = (site, address, str(self._database_port), str(self.paths.root))
+                command = [sys.executable, write_logger.__file__, *arguments]
+                await self._launch(f"db-{site}", site, "backend", command)
+
+            async def try_to_open():
+                await api.switchover("shop/db", "eu")
+                return []
+
+            await wait_until_empty(try_to_open)
 
     def _publication(self):
         key_file = self.paths.root / "tsig.key"

@@ -42,10 +42,14 @@ class Operator:
                 process.kill()
             if (await finish(process)).code == 0:
                 return
+        ran = await self.attempt(command)
+        assert ran.code == 0, f"`{command}` exited with {ran.code}: {ran.err}"
+
+    async def attempt(self, command):
         self._log(f"$ {command}")
         ran = await finish(await self._start(command), timeout_s=_COMMAND_DEADLINE_S)
         self._log(ran.out + ran.err)
-        assert ran.code == 0, f"`{command}` exited with {ran.code}: {ran.err}"
+        return ran
 
     async def _start(self, command):
         return await asyncio.create_subprocess_exec(

@@ -12,6 +12,7 @@ from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.waiting import cancel_and_wait
 from tests.disaster.clients import Clients, resolve
+from tests.disaster.database import Database
 from tests.disaster.fleet import GTM_ROLES, DisasterLab
 from tests.disaster.on_call import Operator
 from tests.integration.dns_publish.servers import Primary
@@ -49,10 +50,20 @@ class _Disaster:
         self.scenario, self.lab, self.log = scenario, lab, log
         self.clients = Clients(lab)
         self.operator = Operator(lab, scenario.operator_site, log)
+        self.database = Database(lab)
+        self.active_sites = ["eu"]
         self.changes = []
         self.takeover_s = None
 
     async def run(self):
+        await self.lab.open_database()
+        async with self.database.writers():
+            await self.database.expect_writes(self.scenario.sites, "eu")
+            await self.lose_and_recover_sites()
+            await self.fail_back_database()
+        await self.expect_all_changes()
+
+    async def lose_and_recover_sites(self):
         await self.expect_usual_routing()
         await self.make_change("before")
         await self.lose_sites()
@@ -62,10 +73,36 @@ class _Disaster:
         else:
             await self.recover_by_itself()
         await self.expect_usual_routing()
-        await self.expect_all_changes()
+
+    async def fail_over_database(self):
+        """Fence the lost site only if gtm asks for that."""
+        scenario, site = self.scenario, self.scenario.operator_site
+        if site != "eu" or scenario.loses_quorum:
+            command = await self.advice(f"gtm switchover shop/db --to {site}")
+            if (await self.operator.attempt(f"gtm switchover shop/db --to {site} --yes")).code:
+                # A killed database restarts unfenced, because a site that reboots must stay closed by itself.
+                if scenario.failure != "kill":
+                    self.database.fence(scenario.lost[0])
+                await self.operator.run(f"{command} --yes")
+        await self.expect_writes(scenario.survivors, site)
+
+    async def fail_back_database(self):
+        scenario = self.scenario
+        await self.expect_writes(scenario.sites, scenario.operator_site)
+        self.database.unfence(scenario.lost[0])
+        await self.operator.run(f"gtm switchover shop/db --to {scenario.lost[0]} --yes")
+        await self.expect_writes(scenario.sites, scenario.lost[0])
+
+    async def expect_writes(self, caller_sites, site):
+        await self.database.expect_writes(caller_sites, site)
+        if site != self.active_sites[-1]:
+            self.active_sites.append(site)
+        self.database.require_one_writer(self.active_sites)
+        self.log(f"writers at {', '.join(caller_sites)} reach {site}")
 
     async def recover_by_itself(self):
         await self.expect(self.scenario.survivors, self.scenario.survivors)
+        await self.fail_over_database()
         await self.make_change("during")
         await self.return_sites()
         if self.scenario.loses_disks:
@@ -78,6 +115,7 @@ class _Disaster:
         await self.expect(survivors, survivors, ["web"], with_zone=with_zone)
         await self.take_over()
         await self.expect(survivors, survivors)
+        await self.fail_over_database()
         await self.make_change("during")
         if scenario.both_take_over:
             await self.take_over_on_the_other_side_too()
