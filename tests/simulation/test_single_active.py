@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A service follows its database's leader through incidents. A replica fails its check like a crash."""
+
+from itertools import groupby
+
+import pytest
+
+from tests.simulation.fleet import Fleet
+from tests.simulation.scenario import Incident, Scenario, Site
+from tests.simulation.truth import conditions_at
+
+SITES = (Site("c1", "eu"), Site("c2", "us"), Site("c3", "ap"))
+REPLICAS = (Incident("crash", 0, 60, "c2"), Incident("crash", 0, 999, "c3"))
+"""c2 is promoted at 60 s."""
+DEMOTION = Incident("crash", 55, 999, "c1")
+
+
+def destinations(mode, *incidents):
+    """Return the successive sets of clusters that any DNS answer or gateway leads to."""
+    scenario = Scenario(
+        sites=SITES, incidents=(*REPLICAS, *incidents), mode=mode, single_active="healthCheck"
+    )
+    fleet, history = Fleet(scenario), []
+    for now_s in range(130):
+        fleet.step(conditions_at(scenario, now_s))
+        shares = [answer.shares for answer in fleet.routes.answers.values()]
+        for (gateway, _), levels in fleet.routes.priorities.items():
+            shares += levels if gateway in fleet.processes else ()
+        history.append({cluster for level in shares for cluster, _ in level})
+    return [clusters for clusters, _ in groupby(history)]
+
+
+@pytest.mark.parametrize("mode", ["agents", "targets", "standalone"])
+@pytest.mark.parametrize("incident", [DEMOTION, Incident("dead", 55, 999, "c1")], ids=["demoted", "dead"])
+def test_traffic_follows_the_leader_in_one_step(mode, incident):
+    assert destinations(mode, incident) == [set(), {"c1"}, {"c2"}]
+
+
+@pytest.mark.parametrize(
+    ("mode", "incidents"),
+    [
+        ("agents", ()),
+        ("targets", ()),
+        ("agents", (Incident("agent-lost", 45, 999, "c1"),)),
+        ("agents", (DEMOTION, Incident("etcd-lost", 45, 999))),
+        ("targets", (DEMOTION, Incident("etcd-lost", 45, 999))),
+    ],
+)
+def test_the_active_cluster_stays_with_two_leaders_or_without_a_quorum(mode, incidents):
+    assert destinations(mode, *incidents) == [set(), {"c1"}]
