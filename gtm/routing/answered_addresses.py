@@ -3,8 +3,8 @@
 
 from collections.abc import Iterable
 
-from gtm.model.plan import Route, RoutingPlan, ServiceCluster, ServicePlan
-from gtm.model.reason import HEALTHY_FALLBACK_REASONS
+from gtm.model.plan import HostResolutionState, Route, RoutingPlan, ServiceCluster, ServicePlan
+from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Reason
 from gtm.model.syntax.ip_prefix import is_address
 
 
@@ -18,6 +18,18 @@ def answered_targets(service: ServicePlan) -> set[str]:
             if cluster.failed_addresses:
                 answered.update(_replacements(service, route, cluster))
     return answered
+
+
+def clusters_with_kept_addresses(service: ServicePlan, route: Route) -> list[str]:
+    """Return the clusters whose last known addresses DNS may return instead of following the route."""
+    state = service.resolution_of(route)
+    withheld = (Reason.FORCED_DOWN, Reason.PASSIVE)
+    closed = {entry.cluster for entry in route.excluded if entry.because.reason in withheld}
+    return sorted(
+        name
+        for name, cluster in service.clusters.items()
+        if state and name not in closed and (cluster.resolution or state is HostResolutionState.PENDING)
+    )
 
 
 def _replacements(

@@ -6,6 +6,7 @@ from ipaddress import ip_address
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from immutables import Map
 
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.answer_table.table import AnswerTable
@@ -19,6 +20,8 @@ from gtm.dns.supervisor.last_known import LastKnownRecords
 from gtm.dns.table import compile_table
 from gtm.dns.transfer.journal import ZoneJournals
 from gtm.model.document import DnsPublicationSpec
+from gtm.model.override import Action, Override
+from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
 from gtm.routing.compute import compute_plan
 from gtm.routing.simulation.scenarios import settle_ledgers
@@ -27,7 +30,7 @@ from gtm.store.fold import restore_world
 from tests.support.dns import ask
 from tests.support.dns_transfer import content, fresh, of_type, transfer_into, zone_of
 from tests.support.effort import tries
-from tests.support.targets import fleet, later, service, voted
+from tests.support.targets import WEB, fleet, later, service, voted
 
 HOSTS = [f"{label}.example.com" for label in "abcd"]
 HOST = HOSTS[0] + "."
@@ -86,10 +89,13 @@ class EndpointObjects:
 class Deployment:
     """Two sites, the active node, a secondary and the publications. `addresses` holds what each serves."""
 
-    def __init__(self, all_down, strategy="failover"):
+    def __init__(self, all_down, strategy="failover", active=""):
         self.routing = {"allDown": all_down, "strategy": strategy, "order": list(SITES)}
         if strategy == "weighted":
             self.routing |= {"order": [], "weights": dict.fromkeys(SITES, 1)}
+        if active:
+            self.routing["singleActive"] = True
+        self.active, self.forced_down = active, set()
         self.targets = {site: f"{site}.test" for site in SITES}
         self.healthy, self.resolver_state, self.secondary = set(SITES), "works", {}
         self.publications = {
@@ -117,6 +123,27 @@ class Deployment:
         """Switch to a node without saved state."""
         self.world, self.compiled, self.served = fleet(self.resource(), sites="a"), None, None
         self.votes, self.errors, self.last_known = {}, set(), LastKnownRecords()
+        self.store_intent()
+
+    def force(self, site):
+        """Set or clear a force-down."""
+        self.forced_down ^= {site}
+        self.store_intent()
+
+    def activate(self, site):
+        self.active = site
+        self.store_intent()
+
+    def store_intent(self):
+        records = {
+            keys.override(site): Override(
+                cluster=site, action=Action.FORCE_DOWN, owner="kim", reason="test", created_at=0
+            )
+            for site in self.forced_down
+        }
+        if self.active:
+            records[keys.active(WEB)] = ActiveRecord(cluster=self.active, change_id=self.active)
+        self.world = settle_ledgers(restore_world(self.world.evolve(overrides=Map()), records))
 
     def restart(self):
         self.compiled, self.last_known = None, LastKnownRecords()
@@ -238,6 +265,59 @@ def test_a_healthy_standby_replaces_a_primary_that_cannot_be_resolved():
 def test_a_failed_address_leaves_while_an_unknown_one_stays(all_down):
     deployment = Deployment(all_down, "weighted")
     deployment.run("resolver fails", "edit fra blue", "toggle nyc", "check fra")
+    deployment.assert_serves(FRA)
+
+
+UNRESOLVE = ("resolver fails", "edit fra blue", "edit nyc blue", "check fra", "check nyc")
+
+
+@settings(max_examples=tries(20))
+@given(
+    st.sampled_from(ALL_DOWN),
+    st.sampled_from([("failover", ""), ("weighted", ""), ("failover", "fra")]),
+    st.lists(st.sampled_from(STEPS) | st.sampled_from(list(SITES)), min_size=4, max_size=12),
+)
+@example("failOpen", ("weighted", ""), ["edit fra blue", "nyc"])
+@example("failOpen", ("failover", ""), [*UNRESOLVE, "takeover", "poll", "fra"])
+@example("failOpen", ("failover", "fra"), [*UNRESOLVE, "takeover", "poll", "nyc"])
+def test_no_output_leads_to_a_forced_down_or_passive_cluster(all_down, routing, steps):
+    deployment = Deployment(all_down, *routing)
+    command = "activate" if deployment.active else "force"
+    for step in steps:
+        deployment.run(f"{command} {step}" if step in SITES else step)
+        closed = SITES.keys() - {deployment.active} if deployment.active else deployment.forced_down
+        for kind, addresses in deployment.addresses.items():
+            if kind != "secondary" or not deployment.last_known.findings:  # transfers are paused
+                assert addresses.isdisjoint(SITES[site] for site in closed), (kind, step)
+
+
+@pytest.mark.parametrize("all_down", ALL_DOWN)
+@pytest.mark.parametrize("steps", [UNRESOLVE, UNRESOLVE[:3]], ids=["failed", "pending"])
+def test_a_force_down_withholds_kept_addresses_until_it_ends(all_down, steps):
+    deployment = Deployment(all_down, "weighted")
+    deployment.run(*steps, "force fra", "poll")
+    deployment.assert_serves(NYC)
+    deployment.run("force nyc", "restart", "poll")
+    deployment.assert_serves(*([SORRY] if isinstance(all_down, dict) else []))
+    deployment.run("force fra")
+    deployment.assert_serves(FRA)
+    deployment.run("force nyc")
+    deployment.assert_serves(FRA, NYC)
+
+
+def test_a_new_node_knows_the_clusters_of_published_addresses():
+    deployment = Deployment("failOpen", "weighted")
+    deployment.run(*UNRESOLVE, "takeover", "force fra")
+    assert all(deployment.addresses[kind] == {NYC} for kind in deployment.publications)
+
+
+def test_only_the_active_cluster_keeps_its_addresses():
+    deployment = Deployment("failOpen", active="fra")
+    deployment.run(*UNRESOLVE)
+    deployment.assert_serves(FRA)
+    deployment.run("activate nyc")
+    deployment.assert_serves()
+    deployment.run("activate fra")
     deployment.assert_serves(FRA)
 
 

@@ -29,6 +29,7 @@ from gtm.model.report import GatewayStatus, ServiceReport
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
 from gtm.routing.target_status import TargetStatus, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
@@ -170,7 +171,7 @@ def service_views(
     for name, service in sorted(plan.services.items()):
         if search_text not in " ".join((name, *service.hosts)).lower():
             continue
-        unresolved = sorted(cluster for cluster, planned in service.clusters.items() if planned.resolution)
+        is_unresolved = any(cluster.resolution for cluster in service.clusters.values())
         rows += [
             {
                 "service": name,
@@ -180,7 +181,7 @@ def service_views(
                 "fallbacks": [fallback.cluster for fallback in route.fallbacks],
                 "because": _route_reason(route),
                 "ttl_s": service.ttl_s,
-                "unresolved": unresolved if unresolved and service.resolution_of(route) else [],
+                "unresolved": clusters_with_kept_addresses(service, route) if is_unresolved else [],
             }
             for route in service.routes
             if source_kind in (None, route.source.kind)

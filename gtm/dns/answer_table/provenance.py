@@ -35,8 +35,11 @@ class ServiceSteeredSets(NamedTuple):
     encoded_sets: dict[RecordTypeCode, bytes]
     cnames: tuple[bytes, ...] = ()
     warnings: tuple[str, ...] = ()
-    unresolved_localities: tuple[tuple[int, HostResolutionState], ...] = ()
-    """The index of each locality whose answer depends on an unresolved host name."""
+    unresolved_localities: tuple[tuple[int, HostResolutionState | None], ...] = ()
+    """The index of each locality whose answer depends on an unresolved host name.
+
+    The state is None if the locality has no healthy cluster, and may not use the unresolved ones.
+    """
 
 
 @dataclass(frozen=True, slots=True)

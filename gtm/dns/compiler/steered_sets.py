@@ -177,18 +177,25 @@ def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
 
 def _unresolved_localities(
     service_plan: ServicePlan, routes: _RoutesByLocality
-) -> tuple[tuple[int, HostResolutionState], ...]:
+) -> tuple[tuple[int, HostResolutionState | None], ...]:
     if not any(cluster.resolution for cluster in service_plan.clusters.values()):
         return ()
-    states = (service_plan.resolution_of(route) if route else None for route in routes)
-    return tuple((locality, state) for locality, state in enumerate(states) if state)
+    return tuple(
+        (locality, state)
+        for locality, route in enumerate(routes)
+        if route and ((state := service_plan.resolution_of(route)) or route.outcome)
+    )
 
 
-def known_records(service: str, inputs: TableInputs) -> frozenset[bytes]:
-    """Return the addresses and CNAME targets of a service's fallback and clusters, in rotation or not."""
-    plan = inputs.plans[service]
-    records = [_cluster_records(name, plan, inputs.gateway_addresses) for name in (FALLBACK, *plan.clusters)]
-    for name in plan.clusters:
+def route_of_locality(service: str, inputs: TableInputs, locality: int) -> Route | None:
+    return _client_routes(inputs.plans[service], inputs.localities)[locality]
+
+
+def known_records(service: str, inputs: TableInputs, clusters: Iterable[str]) -> frozenset[bytes]:
+    """Return the addresses and CNAME targets of some of a service's clusters, in rotation or not."""
+    records = []
+    for name in clusters:
+        records.append(_cluster_records(name, inputs.plans[service], inputs.gateway_addresses))
         records += inputs.gateway_addresses.get(name, {}).values()
     return frozenset(rdata for by_type in records for rdatas in by_type.values() for rdata in rdatas)
 

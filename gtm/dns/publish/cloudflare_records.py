@@ -131,7 +131,8 @@ def with_valid_ttls(
         rrsets[rtype] = Records(
             _AUTOMATIC_TTL if proxied and rtype in _PROXIABLE else valid_ttl, records.rdatas
         )
-    return replace(desired, rrsets=rrsets)
+    history = tuple(share._replace(ttl=rrsets[share.rtype].ttl) for share in desired.history)
+    return replace(desired, rrsets=rrsets, history=history)
 
 
 def _is_proxied(name: bytes, registry_record_name: bytes, zone_records: CloudflareZoneRecords) -> bool:

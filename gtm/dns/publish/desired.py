@@ -15,6 +15,7 @@ import msgspec
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS, ServiceDns
 from gtm.dns.answer_table.steering import FALLBACK, SteeredSet, main_cname
 from gtm.dns.answer_table.table import AnswerTable, Node, Records
+from gtm.dns.compiler.record_history import ClusterRecords
 from gtm.dns.compiler.unresolved import UnresolvedName, unresolved_names
 from gtm.dns.protocol.edns import DegradedAnswerReason
 from gtm.dns.protocol.message import RRType
@@ -70,7 +71,7 @@ class DesiredName:
     means that the name's CNAME target cannot be published, so the published records stay.
 
     `unresolved_hosts` decides which published records stay in place of `rrsets`. `is_down` means that an
-    empty `rrsets` is intended, so the deletion needs no confirmation.
+    empty `rrsets` is intended, so the deletion needs no confirmation. `history` is stored beside the records.
     """
 
     rrsets: Mapping[RecordTypeCode, Records]
@@ -79,6 +80,7 @@ class DesiredName:
     is_unresolved: bool = False
     unresolved_hosts: UnresolvedName | None = None
     is_down: bool = False
+    history: tuple[ClusterRecords, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,8 +139,24 @@ def desired_records(
             is_unresolved=is_unresolved(table, node),
             unresolved_hosts=unresolved.get(name, {}).get(0),
             is_down=not rrsets and is_down(spec, inputs, service),
+            history=() if use_weighted_records else clusters_of_records(table, node, rrsets),
         )
     return DesiredRecords(names=names, findings=findings)
+
+
+def clusters_of_records(
+    table: AnswerTable, node: Node, rrsets: Mapping[int, Records]
+) -> tuple[ClusterRecords, ...]:
+    """Split a name's unweighted RRsets by cluster, if its service has targets, which can become unresolved."""
+    result = []
+    for rtype, records in sorted(rrsets.items()):
+        steered = table.steered(node, rtype)
+        plan = table.inputs.plans.get(steered.service) if steered and table.inputs else None
+        if steered and plan and any(entry.has_targets or entry.resolution for entry in plan.clusters.values()):
+            for index, _ in sorted(steered.shares_of(0) or ()):
+                if rdatas := tuple(rdata for rdata in records.rdatas if rdata in steered.addresses[index]):
+                    result.append(ClusterRecords(rtype, rdatas, steered.clusters[index], records.ttl))
+    return tuple(result)
 
 
 def publication_table(
@@ -187,7 +205,7 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
         steered is not None
         and bool(steered.service)
         and steered.caveat_of(0) is DegradedAnswerReason.UNRESOLVED
-        and not (table.inputs and table.inputs.steered_sets[steered.service].unresolved_localities)
+        and not (table.inputs and dict(table.inputs.steered_sets[steered.service].unresolved_localities).get(0))
     )
 
 
@@ -203,7 +221,7 @@ def is_down(spec: DnsPublicationSpec, inputs: PublicationInputs, service: str) -
         reasons |= {
             entry.because.reason for entry in entries if not spec.clusters or entry.cluster in spec.clusters
         }
-    if reasons & {Reason.FORCED_DOWN, Reason.DRAINED}:
+    if reasons & {Reason.FORCED_DOWN, Reason.DRAINED, Reason.PASSIVE, Reason.SWITCHOVER}:
         return True
     return bool(reasons & _FAILURES) and not inputs.services.get(service, DEFAULT_SERVICE_DNS).fails_open
 

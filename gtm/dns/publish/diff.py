@@ -10,14 +10,16 @@ operator.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from gtm.dns.answer_table.table import Records
+from gtm.dns.compiler.record_history import parse_history, rdatas_of, render_history
 from gtm.dns.compiler.unresolved import STEERED_TYPES
+from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of, shares_of
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
-from gtm.dns.publish.desired import DesiredName, WeightedClusterRecords, WeightedRecords
+from gtm.dns.publish.desired import DesiredName, WeightedRecords
 from gtm.dns.publish.txt_registry import (
     OwnerClaim,
     TxtRegistration,
@@ -30,6 +32,8 @@ from gtm.dns.rdata.parser import type_name
 from gtm.model.ids import RecordTypeCode
 
 MASS_DELETION_FRACTION, MASS_DELETION_COUNT = 0.3, 3
+_MAX_HISTORY_LENGTH = 400
+"""An RFC 2136 update holds the old and new owner records of 40 names in 64 KiB."""
 _BESIDE_CNAME = frozenset((int(RRType.CNAME), 46, 47))
 """CNAME, RRSIG and NSEC (RFC 4035 section 2.5)."""
 
@@ -91,6 +95,8 @@ class PublicationDiff:
     unconfirmed_deletions: tuple[NameChange, ...] = ()
     foreign_names: tuple[UnwritableName, ...] = ()
     owned_count: int = 0
+    service_by_name: Mapping[bytes, str] = field(default_factory=dict, compare=False)
+    """The service in each name's owner record."""
 
 
 def compare(
@@ -136,6 +142,7 @@ def compare(
         unconfirmed_deletions=tuple(pending_deletions),
         foreign_names=tuple(foreign),
         owned_count=len(owned_names),
+        service_by_name={name: entry.claim.service for name, entry in registered.items() if entry.claim},
     )
 
 
@@ -190,14 +197,17 @@ def _diff_name(
         return NameChange(kind=NameChangeKind.WITHDRAW, name=name, registry_name=registry,
                           expected_registry_rdatas=registry_rdatas, new_claim=None,
                       old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
-    if desired.is_unresolved:
+    old_history = claim.history if claim else ""
+    if desired.is_unresolved and not leads_to_closed_cluster(
+        desired.unresolved_hosts, shares_of(owned_rrsets), old_history
+    ):
         reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
         return (
             UnwritableName(name=name, reason=reason, has_leftover_owned_records=True)
             if owned_rrsets
             else None
         )
-    kept = _keep_last_known(name, desired, present, owned_types)
+    kept = _keep_last_known(name, desired, present, owned_types, old_history)
     if isinstance(kept, UnwritableName):
         return kept
     desired = kept
@@ -205,7 +215,9 @@ def _diff_name(
     if conflict:
         return UnwritableName(name=name, reason=conflict, has_leftover_owned_records=bool(owned_rrsets))
     existing = {rtype: present[rtype] for rtype in _exclusive_types(desired) if rtype in present}
-    if claim and claim.owned_types == desired.owned_types and _same_rrsets(existing, desired.rrsets):
+    history = _bounded_history(desired)
+    is_same_claim = claim and claim.owned_types == desired.owned_types and old_history == history
+    if is_same_claim and _same_rrsets(existing, desired.rrsets):
         return None
     return NameChange(
         kind=NameChangeKind.CHANGE if claim else NameChangeKind.CLAIM,
@@ -217,6 +229,7 @@ def _diff_name(
             owned_types=desired.owned_types,
             write_counter=claim.write_counter + 1 if claim else 1,
             service=desired.service,
+            history=history,
         ),
         old_rrsets={**owned_rrsets, **existing},
         new_rrsets=desired.rrsets,
@@ -226,39 +239,36 @@ def _diff_name(
     )
 
 
+def _bounded_history(desired: DesiredName) -> str:
+    """Drop the entries that do not fit. Their records then belong to an unknown cluster."""
+    text = render_history(desired.history)
+    return text if len(text) <= _MAX_HISTORY_LENGTH else text[:_MAX_HISTORY_LENGTH].rpartition("+")[0]
+
+
 def _keep_last_known(
-    name: bytes, desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...]
+    name: bytes, desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...], history: str
 ) -> DesiredName | UnwritableName:
-    """While host names are unresolved, only remove the published addresses that are known to be unusable."""
+    """While host names are unresolved, only remove the published addresses that must not be used."""
     unresolved = desired.unresolved_hosts
     if unresolved is None:
         return desired
-    published = {rtype: present[rtype] for rtype in STEERED_TYPES if rtype in present}
-    # A provider's alias record has no RDATA.
-    rdatas = {rdata for records in published.values() for rdata in records.rdatas or (b"",)}
-    kept = unresolved.records_to_keep(rdatas)
-    if not kept:
-        return desired
-    if kept == rdatas or b"" in kept or not published.keys() <= set(owned_types):
+    current = shares_of(present)
+    served, withheld = unresolved.records_to_keep(current, parse_history(history))
+    is_owned = all(share.rtype in owned_types for share in current)
+    if served:
+        is_unchanged = rdatas_of(served) == rdatas_of(current) or b"" in rdatas_of(served)
+        stays = is_unchanged or not (is_owned or withheld)
+    else:
+        stays = bool(withheld) and unresolved.is_pending and not is_owned  # adoption awaits the lookup
+    if stays:
         reason = "the host names of its targets are not resolved, so it is left as it is"
         return UnwritableName(name=name, reason=reason, has_leftover_owned_records=not unresolved.is_pending)
+    if not served:
+        return replace(desired, history=(*withheld, *desired.history))
     rrsets = {rtype: records for rtype, records in desired.rrsets.items() if rtype not in STEERED_TYPES}
-    rrsets |= {
-        rtype: _only(kept, records)
-        for rtype, records in published.items()
-        if kept.intersection(records.rdatas)
-    }
-    return replace(desired, rrsets=rrsets, owned_types=tuple(sorted({*owned_types, *rrsets})))
-
-
-def _only(kept: set[bytes], records: Records) -> Records:
-    if not isinstance(records, WeightedRecords):
-        return Records(records.ttl, tuple(sorted(kept.intersection(records.rdatas))))
-    sets = (
-        WeightedClusterRecords(share.cluster, share.weight, tuple(sorted(kept.intersection(share.rdatas))))
-        for share in records.sets
-    )
-    return WeightedRecords.of(records.ttl, (share for share in sets if share.rdatas))
+    rrsets |= rrsets_of(served)
+    types = rrsets.keys() if RRType.CNAME in rrsets else {*owned_types, *rrsets} - {RRType.CNAME}
+    return replace(desired, rrsets=rrsets, owned_types=tuple(sorted(types)), history=(*served, *withheld))
 
 
 def _exclusive_types(desired: DesiredName) -> Iterator[int]:

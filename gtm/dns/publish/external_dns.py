@@ -26,13 +26,17 @@ import yaml
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS
 from gtm.dns.answer_table.steering import FALLBACK
 from gtm.dns.answer_table.table import AnswerTable, Node
-from gtm.dns.compiler.unresolved import UnresolvedName, unresolved_names
+from gtm.dns.compiler.record_history import ClusterRecords, UNKNOWN_CLUSTER, parse_history, parse_target, render_history
+from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of
+from gtm.dns.compiler.unresolved import unresolved_names
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.publish.desired import (
     PublicationInputs,
     PublishedShare,
+    WeightedRecords,
     choose_addresses,
+    clusters_of_records,
     is_down,
     is_unresolved,
     publication_table,
@@ -47,6 +51,8 @@ from gtm.model.plan import RoutingPlan
 API_VERSION = "externaldns.k8s.io/v1alpha1"
 OWNER = "gtm.internal/owner"
 WITHDRAWN = "gtm.internal/withdrawn"
+SERVICE = "gtm.internal/service"
+HISTORY = "gtm.internal/record-clusters"
 _MAX_NAME_LENGTH = 253
 _NOT_IN_NAMES = re.compile(r"[^a-z0-9.-]")
 _IP_VERSIONS = {"A": 4, "AAAA": 6}
@@ -142,33 +148,30 @@ def endpoint_objects(
                 if (endpoint.weight is None) == (settings.weights == "none")
             ]
             service, endpoints = _endpoints(spec, settings, inputs.plan, table, node, previous_endpoints)
-            if is_unresolved(table, node):
+            hosts, history = unresolved.get(key, {}).get(0), annotation_of(previous, HISTORY)
+            current = _shares_of(endpoints_of(previous)) if hosts else []
+            served, closed = hosts.records_to_keep(current, parse_history(history)) if hosts else ((), ())
+            if is_unresolved(table, node) and not leads_to_closed_cluster(hosts, current, history):
                 endpoints = endpoints_of(previous)
-            elif key in unresolved and (kept := _last_known_endpoints(previous, unresolved[key][0])):
-                endpoints = kept
+            elif served:
+                endpoints = _last_known_endpoints(served, previous_endpoints)
+                history = render_history(sorted((*served, *closed), key=lambda share: share.cluster))
                 findings += (
                     f"{host}: the host names of its targets are not resolved, so its addresses stay",
                 )
-            elif partial_table is not table:
-                withheld = {endpoint.rtype for endpoint in previous_endpoints} - {
-                    endpoint.rtype for endpoint in endpoints
-                }
-                _, all_endpoints = _endpoints(
-                    spec,
-                    settings,
-                    inputs.plan,
-                    partial_table,
-                    partial_table.zones[origin].nodes[key],
-                    previous_endpoints,
-                )
-                retained = [endpoint for endpoint in all_endpoints if endpoint.rtype in withheld]
-                endpoints += retained
-                findings += tuple(
-                    _withheld_family_warning(host, rtype)
-                    for rtype in {endpoint.rtype for endpoint in retained}
-                )
+            else:
+                if partial_table is not table:
+                    partial_node = partial_table.zones[origin].nodes[key]
+                    _, all_endpoints = _endpoints(
+                        spec, settings, inputs.plan, partial_table, partial_node, previous_endpoints
+                    )
+                    retained = (_types_of(previous_endpoints) & _types_of(all_endpoints)) - _types_of(endpoints)
+                    endpoints += [endpoint for endpoint in all_endpoints if endpoint.rtype in retained]
+                    findings += tuple(_withheld_family_warning(host, rtype) for rtype in retained)
+                unweighted = rrsets_of(_shares_of(endpoints)) if settings.weights == "none" else {}
+                history = render_history((*closed, *clusters_of_records(table, node, unweighted)))
             endpoint_object = _endpoint_object(
-                publication_name, host, spec, settings, service, endpoints, previous_endpoints
+                publication_name, host, spec, settings, service, endpoints, previous_endpoints, history
             )
             objects[endpoint_object.object_name] = replace(
                 endpoint_object, is_down=not endpoints and is_down(spec, inputs, service)
@@ -176,26 +179,48 @@ def endpoint_objects(
     return objects, findings
 
 
+def _types_of(endpoints: Iterable[ExternalDnsEndpoint]) -> set[str]:
+    return {endpoint.rtype for endpoint in endpoints}
+
+
+def annotation_of(body: KubernetesObjectJson, key: str) -> str:
+    try:
+        return str(body["metadata"]["annotations"][key])
+    except (KeyError, TypeError):
+        return ""
+
+
+def _shares_of(endpoints: Iterable[ExternalDnsEndpoint]) -> list[ClusterRecords]:
+    shares = []
+    for endpoint in endpoints:
+        with suppress(ValueError):  # someone may have edited the object
+            rdatas = tuple(parse_target(endpoint.rtype, target) for target in endpoint.targets)
+            rtype, cluster = int(RRType[endpoint.rtype]), endpoint.cluster or UNKNOWN_CLUSTER
+            shares.append(ClusterRecords(rtype, rdatas, cluster, endpoint.ttl, endpoint.weight))
+    return [share for share in shares if share.weight != 0]
+
+
 def _last_known_endpoints(
-    published: KubernetesObjectJson, unresolved: UnresolvedName
+    shares: Sequence[ClusterRecords], previous_endpoints: Sequence[ExternalDnsEndpoint]
 ) -> list[ExternalDnsEndpoint]:
-    """Return the published endpoints that stay in effect. A cluster that leaves stays listed at weight 0."""
-    endpoints = endpoints_of(published)
-    rdatas = {}
-    for endpoint in endpoints:
-        for target in endpoint.targets if endpoint.weight != 0 else ():
-            with suppress(ValueError):  # someone may have edited the object
-                is_cname = endpoint.rtype == "CNAME"
-                rdatas[target] = name_from_text(target + ".") if is_cname else ip_address(target).packed
-    kept_rdatas = unresolved.records_to_keep(rdatas.values())
-    kept = []
-    for endpoint in endpoints:
-        if targets := tuple(target for target in endpoint.targets if rdatas.get(target) in kept_rdatas):
-            kept.append(replace(endpoint, targets=targets))
-        elif endpoint.weight is not None:
-            kept.append(replace(endpoint, weight=0))
-    served_types = {endpoint.rtype for endpoint in kept if endpoint.weight != 0}
-    return [endpoint for endpoint in kept if endpoint.rtype in served_types]
+    """Return the endpoints that serve these records. A cluster that leaves stays listed at weight 0."""
+    endpoints: list[ExternalDnsEndpoint] = []
+    for rdtype, records in rrsets_of(shares).items():
+        rtype = type_name(rdtype)
+        whole = ExternalDnsEndpoint(rtype=rtype, ttl=records.ttl, targets=_endpoint_targets(records.rdatas, rtype))
+        if not isinstance(records, WeightedRecords):
+            endpoints.append(whole)
+            continue
+        by_cluster = {
+            endpoint.cluster: replace(endpoint, weight=0)
+            for endpoint in previous_endpoints
+            if endpoint.rtype == rtype and endpoint.weight is not None
+        }
+        for share in records.sets:
+            targets = _endpoint_targets(share.rdatas, rtype)
+            by_cluster[share.cluster] = replace(whole, targets=targets, cluster=share.cluster, weight=share.weight)
+        endpoints += by_cluster.values()
+    return endpoints
 
 
 def _with_partial_families(
@@ -319,10 +344,13 @@ def _endpoint_object(
     service: str,
     endpoints: Sequence[ExternalDnsEndpoint],
     previous_endpoints: Sequence[ExternalDnsEndpoint],
+    history: str,
 ) -> DesiredDnsEndpoint:
     name = object_name(publication_name, host)
-    annotations = {OWNER: spec.owner, "gtm.internal/service": service}
-    served = {endpoint.rtype for endpoint in endpoints}
+    annotations = {OWNER: spec.owner, SERVICE: service}
+    if history:
+        annotations[HISTORY] = history
+    served = _types_of(endpoints)
     withdrawn = [endpoint for endpoint in previous_endpoints if endpoint.rtype not in served]
     if withdrawn:
         annotations[WITHDRAWN] = json.dumps(

@@ -15,6 +15,7 @@ import msgspec
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns import (
     API_VERSION,
+    HISTORY,
     OWNER,
     WITHDRAWN,
     KubernetesObjectJson,
@@ -210,7 +211,7 @@ def _merge_patch(
     present_metadata, desired_metadata = metadata_of(existing_object), metadata_of(desired_object)
     removable = {
         "labels": present_metadata["annotations"].get(LABEL_KEYS, "").split(","),
-        "annotations": [WITHDRAWN],
+        "annotations": [WITHDRAWN, HISTORY],
     }
     metadata = {field: dict.fromkeys(keys) | desired_metadata[field] for field, keys in removable.items()}
     if existing_object.get("spec") == desired_object["spec"] and all(

@@ -3,8 +3,10 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
+import msgspec
+
 from gtm.dns.publish.diff import is_mass_deletion
-from gtm.dns.publish.external_dns import DesiredDnsEndpoint, KubernetesObjectJson, endpoints_of
+from gtm.dns.publish.external_dns import SERVICE, annotation_of, DesiredDnsEndpoint, KubernetesObjectJson, endpoints_of
 from gtm.dns.publish.report import Line, Proposal
 
 LOST_LEADERSHIP = "another manager has taken over publishing"
@@ -40,7 +42,13 @@ def propose_changes(
     }
     if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
         pending_deletions = {}
+    services = {
+        line.name: service
+        for line in changes
+        if (service := annotation_of(owned_objects.get(line.name, {}), SERVICE))
+    }
     return Proposal(
+        services=services if services and not will_be_written else msgspec.UNSET,
         changes=tuple(line for line in changes if line.name not in pending_deletions),
         held=tuple(pending_deletions.values()),
         foreign=tuple(message for _, message in sorted(reason_by_foreign_name.items())),

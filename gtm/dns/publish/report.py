@@ -64,12 +64,18 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Names in `foreign` whose earlier records stay published and no longer follow the plan."""
     propagating: bool = False
     """Whether the provider has accepted a change that may not have reached all of its DNS servers yet."""
+    services: dict[DnsName, str] | msgspec.UnsetType = msgspec.UNSET
+    """In a dry run, the service that each published name in `changes`, `held` and `stale` belongs to."""
 
 
 def proposal_of(
     diff: PublicationDiff, findings: tuple[str, ...], *, was_written: bool, propagating: bool = False
 ) -> Proposal:
+    names = [change.name for change in (*diff.changes, *diff.unconfirmed_deletions)]
+    names += [foreign.name for foreign in diff.foreign_names if foreign.has_leftover_owned_records]
+    services = {name_to_text(name): diff.service_by_name[name] for name in names if name in diff.service_by_name}
     return Proposal(
+        services=services if services and not was_written else msgspec.UNSET,
         changes=tuple(map(_line, diff.changes)),
         held=tuple(map(_line, diff.unconfirmed_deletions)),
         foreign=tuple(map(str, diff.foreign_names)),

@@ -28,12 +28,14 @@ class OwnerClaim:
     """The content of a registry record: the owner of a name and the record types that it owns.
 
     `write_counter` increases with every write, so a prerequisite on this record covers the owned records too.
+    `history` is the text of `gtm.dns.compiler.record_history`.
     """
 
     owner_id: str
     owned_types: tuple[RecordTypeCode, ...]
     write_counter: int
     service: ServiceName = ""
+    history: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,6 +59,8 @@ def render_claim(claim: OwnerClaim) -> bytes:
     fields = [_HERITAGE, f"owner={claim.owner_id}", f"types={types}", f"version={claim.write_counter}"]
     if claim.service:
         fields.append(f"service={claim.service}")
+    if claim.history:
+        fields.append(f"clusters={claim.history}")
     return txt_rdata(",".join(fields).encode())
 
 
@@ -89,7 +93,7 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
         return None
     types = tuple(sorted({number for number in numbers if number is not None}))
     return OwnerClaim(
-        owner_id=owner, owned_types=types, write_counter=int(version), service=fields.get("service", "")
+        owner_id=owner, owned_types=types, write_counter=int(version), service=fields.get("service", ""), history=fields.get("clusters", "")
     )
 
 

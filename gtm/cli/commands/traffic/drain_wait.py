@@ -17,9 +17,9 @@ from gtm.api.client import ApiClient
 from gtm.api.publication_wait import wait_until_published
 from gtm.cli.output import emit, invalid_value, print_stderr
 from gtm.model.errors import GtmError
-from gtm.model.plan import Liveness, ServicePlan
+from gtm.model.plan import HostResolutionState, Liveness, ServicePlan
 from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
-from gtm.routing.answered_addresses import answered_targets
+from gtm.routing.answered_addresses import answered_targets, clusters_with_kept_addresses
 
 _Row = dict[str, Any]
 """A row of an API response."""
@@ -106,11 +106,15 @@ class ClusterDrainTracker:
         self._unknown_gateways: list[_Row] = []
         self._was_busy: dict[str, bool] = {}
         self._unresolved_services: list[str] = []
+        self._hosts_by_service: dict[str, list[str]] = {}
+        """The services that the drain affects. Empty if it may affect any."""
 
     async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
         polled_at = self._clock()
         rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
+        if self._service:
+            self._hosts_by_service = {row["service"]: row["hosts"] for row in rows}
         rows_with_share = [row for row in rows if row["targets"].get(self._cluster)]
         ttls = [row["ttl_s"] for row in rows_with_share if row["source"].startswith(_CLIENT_SOURCE_PREFIX)]
         unresolved = [row for row in rows if self._cluster in row.get("unresolved", ())]
@@ -125,10 +129,7 @@ class ClusterDrainTracker:
             if share:
                 self._print_progress(f"{self._cluster} still gets up to {share} % of a source's traffic")
             else:
-                self._print_progress(
-                    f"DNS may still return the last known addresses of {self._cluster}, because the targets "
-                    f"of {self._unresolved_services[0]} are unresolved"
-                )
+                self._print_unresolved()
             await asyncio.sleep(_POLL_S)
         sampled_at = self._clock() + _FIRST_SAMPLE_S
         await self._wait_until_answers_expire()
@@ -146,12 +147,18 @@ class ClusterDrainTracker:
             "no share left, but connections may remain" if self._unknown_gateways else "gone"
         )
 
+    def _print_unresolved(self) -> None:
+        self._print_progress(
+            f"DNS may still return the last known addresses of {self._cluster}, because the targets "
+            f"of {self._unresolved_services[0]} are unresolved"
+        )
+
     def _note_answers(self, answered_at: float, ttl_s: float) -> None:
         self._longest_ttl_s = max(self._longest_ttl_s, ttl_s)
         self._cached_until = max(self._cached_until, answered_at + ttl_s)
 
     async def _wait_until_answers_expire(self) -> None:
-        for min_ttl_s in await wait_until_published(self._client, self._print_progress):
+        for min_ttl_s in await wait_until_published(self._client, self._print_progress, self._hosts_by_service):
             self._note_answers(self._clock(), max(self._longest_ttl_s, min_ttl_s))
         while (left_s := self._cached_until - self._clock()) > 0:
             self._print_progress(
@@ -213,6 +220,15 @@ class ClusterDrainTracker:
         self._last_message = text
 
 
+def _may_be_kept(check: _Row, plan: ServicePlan) -> bool:
+    """Return whether DNS may keep a target. A resolved one stays only until the first lookups end."""
+    return any(
+        check["cluster"] in clusters_with_kept_addresses(plan, route)
+        for route in plan.client_routes()
+        if not check["address"] or plan.resolution_of(route) is HostResolutionState.PENDING
+    )
+
+
 class AddressDrainTracker(ClusterDrainTracker):
     """Tracks the drain of a target's address or host name. Only DNS sends traffic to a target."""
 
@@ -221,22 +237,29 @@ class AddressDrainTracker(ClusterDrainTracker):
         with invalid_value("ADDRESS"):
             address = canonical_ip_or_host_name(self._cluster)
         polled_at = self._clock()
-        addresses_by_service = dict[str, set[str]]()
+        rows_by_service: dict[str, list[_Row]] = {}
         for row in await self._client.get("checks", service=self._service, find=address):
             if row["service"] and address in (row["address"], address_in_target_key(row["target"])):
-                addresses_by_service.setdefault(row["service"], set()).add(row["address"])
-        count = 0
-        for service, drained in addresses_by_service.items():
+                rows_by_service.setdefault(row["service"], []).append(row)
+        count, self._unresolved_services = 0, []
+        for service, rows in rows_by_service.items():
             plan = msgspec.convert((await self._client.get(f"services/{service}"))["plan"], ServicePlan)
-            if drained & answered_targets(plan):
-                self._note_answers(polled_at, plan.ttl_s)
-                count += 1
+            self._hosts_by_service[service] = list(plan.hosts)
+            if any(_may_be_kept(row, plan) for row in rows):
+                self._unresolved_services.append(service)
+            elif answered_targets(plan).isdisjoint(row["address"] for row in rows):
+                continue
+            self._note_answers(polled_at, plan.ttl_s)
+            count += 1
         return count
 
     async def wait_until_drained(self) -> None:
         """Wait until no service answers with the address, and the cached answers have expired."""
         while await self.poll():
-            self._print_progress(f"DNS still returns {self._cluster}")
+            if self._unresolved_services:
+                self._print_unresolved()
+            else:
+                self._print_progress(f"DNS still returns {self._cluster}")
             await asyncio.sleep(_POLL_S)
         await self._wait_until_answers_expire()
         self._print_progress("gone")

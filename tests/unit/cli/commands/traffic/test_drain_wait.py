@@ -3,7 +3,14 @@
 
 import asyncio
 
+import msgspec
 import pytest
+from gtm.control.views.address_checks import CheckTable
+from gtm.dns.answer_table.table import Records
+from gtm.dns.protocol.name import name_from_text
+from gtm.dns.publish.desired import DesiredName
+from gtm.dns.publish.diff import apply, compare
+from gtm.dns.publish.report import proposal_of
 
 from gtm.cli.commands.traffic import drain_wait
 from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
@@ -122,10 +129,61 @@ class UnresolvedTargetsApi:
         world = fleet(service({"strategy": "failover", "order": ["eu", "us"]}, targets=targets), sites="a")
         before = TargetVotes(targets={}, errors=("eu.test", "us.test"))
         after = TargetVotes(targets={"us.test": {"192.0.2.2": AddressVote(True)}}, errors=("eu.test",))
-        self.rows = [service_views(compute_plan(voted(world, votes, "a"))[0]) for votes in (before, after)]
+        self.worlds = [voted(world, votes, "a") for votes in (before, after)]
+        self.plans = [compute_plan(world)[0] for world in self.worlds]
+        self.rows = [service_views(plan) for plan in self.plans]
+        self.checks, self.publications = CheckTable(), []
 
-    async def get(self, path):
-        return self.rows[now() > 100] if path == "services" else []
+    async def get(self, path, service="", find=""):
+        stage = now() > 100
+        self.checks.update(0, self.worlds[stage], self.plans[stage])
+        responses = {
+            "services": self.rows[stage],
+            "services/shop/web": {"plan": self.plans[stage].services["shop/web"]},
+            "checks": self.checks.rows(service, find),
+            "publications": self.publications,
+        }
+        return msgspec.to_builtins(responses.get(path, []))
+
+
+class StaleNameApi(UnresolvedTargetsApi):
+    """One name keeps its old records for 500 s. The publication of another zone always fails."""
+
+    def __init__(self, stale_service):
+        super().__init__()
+        self.publications = [{"name": zone, "zone": zone, "state": "held"} for zone in ("shop.test", "op.test")]
+        name, options = name_from_text("shop.test."), {"owner_id": "test", "registry_label": "_gtm"}
+        old = DesiredName(rrsets={1: Records(5, (bytes(4),))}, owned_types=(1,), service=stale_service)
+        contents = apply({}, compare({name: old}, {}, **options).changes)
+        stale = DesiredName(rrsets={}, owned_types=(1,), is_unresolved=True)
+        self.diffs = [compare({name: desired}, contents, **options) for desired in (stale, old)]
+
+    async def post(self, path, _body):
+        if path != "publications/shop.test":
+            raise GtmError("the server is down")
+        return msgspec.to_builtins(proposal_of(self.diffs[now() > 500], (), was_written=False))
+
+
+async def drained_at(tracker_class, api, name, service_filter):
+    tracker = tracker_class(api, name, service_filter, quiet=True, clock=now)
+    await asyncio.wait_for(tracker.wait_until_drained(), 1000)
+    return now()
+
+
+def test_the_drain_of_a_host_name_waits_while_dns_keeps_its_address():
+    api = UnresolvedTargetsApi()
+    ended_at = run_in_virtual_time(drained_at(drain_wait.AddressDrainTracker, api, "eu.test", ""))
+    assert ended_at > 99 + api.rows[0][0]["ttl_s"]
+
+
+@pytest.mark.parametrize("stale_service", ["shop/web", "shop/other"])
+@pytest.mark.parametrize(
+    ("tracker_class", "name", "service_filter"),
+    [(drain_wait.ClusterDrainTracker, "eu", "shop/web"), (drain_wait.AddressDrainTracker, "eu.test", "")],
+)
+def test_only_the_drained_services_records_are_awaited(stale_service, tracker_class, name, service_filter):
+    ended_at = run_in_virtual_time(drained_at(tracker_class, StaleNameApi(stale_service), name, service_filter))
+    assert (ended_at > 500) == (stale_service == "shop/web")
 
 
 def test_the_wait_lasts_while_dns_keeps_the_last_known_addresses():
