@@ -52,6 +52,7 @@ def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterato
     service, targets = plan.services[name], votes.target_destinations()
     routes = service.client_routes()
     failing: dict[str, list[str]] = {}
+    drains = []
     for cluster in sorted({cluster for route in routes for cluster in route.in_rotation}):
         planned = service.clusters[cluster]
         destinations = targets.get(cluster) or votes.gateway_destinations(
@@ -62,8 +63,13 @@ def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterato
             address = destination.address_or_cname
             if (not answered or address in answered) and _fails_without_quorum(destination, votes):
                 failing.setdefault(cluster, []).append(address)
+                drains.append(address if destinations.are_targets else cluster)
     if not failing:
         return
+    commands = ", ".join(
+        f'`gtm drain {subject} --service {name} --reason "failed health check"`'
+        for subject in dict.fromkeys(drains)
+    )
     has_traffic = any(cluster in failing for route in routes for cluster in route.weights)
     addresses = abbreviate_names([address for addresses in failing.values() for address in addresses])
     yield Incident(
@@ -75,8 +81,8 @@ def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterato
         clusters=tuple(failing),
         effect="Requests that go there probably fail." if has_traffic else "A failover would probably fail.",
         reaction="DNS answers do not change, because routing.withoutQuorum is hold.",
-        next_step=f"Run `gtm explain {name}`. If the failure is real, drain the address or "
-        + ("switch over." if service.active else "its cluster."),
+        next_step=f"Run `gtm explain {name}`. If the failure is real, "
+        + ("drain the address with --service, or switch over." if service.active else f"run {commands}."),
     )
 
 

@@ -6,6 +6,7 @@ logged.
 """
 
 import hashlib
+import re
 import secrets
 from datetime import UTC, date, datetime, time
 from pathlib import Path
@@ -23,10 +24,18 @@ _log = structlog.get_logger()
 PREFIX = "gtm_"
 """The prefix of every token, so that secret scanners can find leaks."""
 
+_TOKEN_WITH_EXPIRY = re.compile(rf"{PREFIX}[\w-]{{43}}_(\d{{1,11}})")
 
-def new_token() -> tuple[str, str]:
-    """Return a new token and its hash for the access file."""
+
+def new_token(expires: datetime | None = None) -> tuple[str, str]:
+    """Return a new token and its hash for the access file.
+
+    The token carries the time of its expiry, which the hash protects. Its entry in the access file then needs
+    only the date, because 0.3.0 rejects a file with a time.
+    """
     token = PREFIX + secrets.token_urlsafe(32)
+    if expires is not None:
+        token += f"_{int(expires.timestamp())}"
     return token, _hash(token)
 
 
@@ -58,7 +67,7 @@ class AccessFileWatcher:
         if grant is None:
             return None
         name, role, expires = grant
-        if expires is not None and _as_instant(today) > _as_instant(expires):
+        if expires is not None and _as_instant(today) > _expiry_of(token, expires):
             return None
         return Caller(name=name, role=role, auth_method=AuthMethod.BEARER)
 
@@ -84,6 +93,15 @@ class AccessFileWatcher:
         else:
             self._load_error = ""
             _log.info("access_file_read", path=str(self._path), tokens=len(self._grant_by_hash))
+
+
+def _expiry_of(token: str, stored_expiry: date) -> datetime:
+    """The token's own time applies unless an operator has changed the access file's expiry."""
+    if match := _TOKEN_WITH_EXPIRY.fullmatch(token):
+        exact = datetime.fromtimestamp(int(match[1]), UTC)
+        if exact.date() == stored_expiry:
+            return exact
+    return _as_instant(stored_expiry)
 
 
 def _as_instant(day_or_time: date) -> datetime:

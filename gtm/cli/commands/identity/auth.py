@@ -66,11 +66,14 @@ def new(
             ]
         )
     try:
-        expires = datetime.now(UTC) + timedelta(seconds=parse_duration(lifetime))
+        lifetime_s = parse_duration(lifetime)
+        expires = datetime.now(UTC) + timedelta(seconds=lifetime_s)
     except (ValueError, OverflowError) as error:
         raise ConfigError([f"--for: {error}"]) from error
+    if lifetime_s < 1:
+        raise ConfigError(["--for: must be at least 1s, or the token would have expired already"])
     if out.exists():
         raise ConfigError([f"--out: {out}: already exists; overwriting it could lose a token that is in use"])
-    token, digest = new_token()
+    token, digest = new_token(expires)
     replace_file(out, f"{token}\n".encode(), 0o600)
-    emit(f'  {name}: {{role: {role.value}, sha256: "{digest}", expires: "{expires:%Y-%m-%dT%H:%M:%SZ}"}}\n')
+    emit(f'  {name}: {{role: {role.value}, sha256: "{digest}", expires: {expires.date()}}}\n')
