@@ -21,6 +21,7 @@ from gtm.installer.plan import (
     changed_etcd_services,
     check_helm_ownership,
     desired_values,
+    moved_etcd_members,
     plan_changes,
 )
 from gtm.installer.preflight import check_clusters
@@ -39,7 +40,7 @@ from gtm.installer.tie_breaker.record import (
     recorded_machine,
 )
 from gtm.installer.uninstall_checks import injected_pod_warnings
-from gtm.installer.workloads import wait_for_workloads
+from gtm.installer.workloads import component_selector, wait_for_workloads
 from gtm.model.errors import ConfigError
 
 
@@ -88,6 +89,8 @@ class Installation:
     """The tie-breaker's VM."""
     machine_has_vote: bool = False
     """Whether this run has seen the VM's member among etcd's voters."""
+    must_await_control_plane: bool = False
+    """Whether the control plane is upgraded one site at a time despite `--no-wait`."""
 
     @property
     def clusters(self) -> list[ClusterClient]:
@@ -211,13 +214,11 @@ async def plan_installation(
         or plan.clusters_rejoining_etcd
     ):
         raise ConfigError(["--no-wait: removing a cluster or adding an etcd member requires waiting"])
-    if (
-        plan.is_fleet_live
-        and options.changes_workloads
+    must_await_control_plane = (
+        options.changes_workloads
         and not options.wait_for_ready
-        and len(changed_etcd_services(fleet, state_by_cluster)) > 1
-    ):
-        raise ConfigError(["--no-wait: changing etcd's Service in several clusters requires waiting"])
+        and await _may_lose_etcd_addresses(fleet, state_by_cluster)
+    )
     await check_identities(fleet, clusters, ca_import_dir=options.ca_import_dir)
     # An added cluster may take over the traffic, so the drain is then checked only when it starts.
     if plan.is_fleet_live and not plan.clusters_not_yet_installed and not options.force:
@@ -233,13 +234,29 @@ async def plan_installation(
         pending_removals=list(plan.removed_clusters),
         state_by_removed_cluster=removed_states,
         machine=recorded_machine(state_by_cluster),
+        must_await_control_plane=must_await_control_plane,
     )
+
+
+async def _may_lose_etcd_addresses(fleet: FleetFile, state_by_cluster: FleetState) -> bool:
+    """Return whether the run could leave several members of a running etcd without their addresses."""
+    changed = changed_etcd_services(fleet, state_by_cluster)
+    if not changed or len({*changed, *moved_etcd_members(fleet, state_by_cluster)}) < 2:
+        return False
+    selector = f"--selector={component_selector('etcd')}"
+    pods = await in_parallel(cluster_clients(fleet), lambda cluster: cluster.list_objects("pods", selector))
+    return any(pods.values())
 
 
 async def plan_warnings(installation: Installation) -> list[str]:
     """Return the risks to traffic that the operator must see before the first change."""
     warnings = []
-    if (
+    if installation.must_await_control_plane:
+        warnings.append(
+            "etcd's Service changes, so the control plane is upgraded one cluster at a time despite "
+            "--no-wait. Agents and gateways restart in all clusters at once, and requests can fail."
+        )
+    elif (
         installation.plan.is_fleet_live
         and installation.options.changes_workloads
         and not installation.options.wait_for_ready

@@ -2,6 +2,7 @@
 """The stages of `gtm fleet apply`. Each starts from the clusters' state, so a run can stop at any point."""
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 from gtm.installer import etcd_users
 from gtm.installer.addresses import wait_for_addresses
@@ -79,6 +80,16 @@ async def _issue_identities(installation: Installation) -> None:
 
 
 async def _install_control_plane(installation: Installation) -> None:
+    options = installation.options
+    if installation.must_await_control_plane:
+        installation.options = replace(options, wait_for_ready=True)
+    try:
+        await _install_sites(installation)
+    finally:
+        installation.options = options
+
+
+async def _install_sites(installation: Installation) -> None:
     plan = installation.plan
     sites = [cluster for cluster in installation.clusters if cluster.spec.control_plane]
     new_sites = [

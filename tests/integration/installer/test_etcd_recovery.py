@@ -40,11 +40,9 @@ _INTERNAL = {"manager": {"etcd": {"member": {"service": {"annotations": {"intern
 
 async def test_an_upgrade_stops_at_each_replaced_load_balancer_and_the_next_run_repairs_it(test_fleet):
     async with _installed(test_fleet, ["eu", "us"]) as fleet:
-        with pytest.raises(ConfigError, match="changing etcd's Service"):
-            await fleet.apply(values=_INTERNAL, wait_for_ready=False)
         us_address = fleet.nodes["us"].address
         with pytest.raises(InstallError, match="cluster eu: Service gtm-etcd lost the address"):
-            await fleet.apply(values=_INTERNAL)
+            await fleet.apply(values=_INTERNAL, wait_for_ready=False)
         assert fleet.nodes["us"].address == us_address
         with pytest.raises(InstallError, match="cluster us: Service gtm-etcd lost the address"):
             await fleet.apply(values=_INTERNAL)
