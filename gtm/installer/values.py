@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator
 
+from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
 from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition, merge_values
@@ -56,12 +57,24 @@ def manager_values(fleet: FleetFile, spec: FleetCluster, addresses: FleetAddress
             "state": "new",
             "identitySecret": "" if provider == "cert-manager" else "gtm-etcd-identity",
             "service": {"type": "LoadBalancer"},
+            "peerName": _shared_peer_name(fleet),
         }
-        member_overrides = (overrides.get("etcd") or {}).get("member") or {}
-        if provider == "cert-manager" and not member_overrides.get("identitySecret"):
-            # The members' Certificates of every release have this name, so an upgrade awaits no reissue.
-            values["etcd"]["member"]["peerName"] = f"{MANAGER.name}-etcd.{fleet.namespace}.svc"
     return merge_values(values, overrides)
+
+
+def _shared_peer_name(fleet: FleetFile) -> str:
+    """Return a DNS name that all members' certificates have before any member restarts, or else `*`."""
+    names = set()
+    for spec in fleet.etcd_clusters:
+        overrides = _manager_overrides(fleet, spec)
+        if ((overrides.get("etcd") or {}).get("member") or {}).get("identitySecret"):
+            names.add("")  # The chart inspects the user's Secret.
+        elif _identity_provider(overrides) == "cert-manager":
+            # The members' Certificates of every release have this name, so an upgrade awaits no reissue.
+            names.add(f"{MANAGER.name}-etcd.{fleet.namespace}.svc")
+        else:
+            names.add(ETCD_MEMBER_NAME)
+    return names.pop() if len(names) == 1 else "*"
 
 
 def _manager_overrides(fleet: FleetFile, spec: FleetCluster) -> HelmValues:

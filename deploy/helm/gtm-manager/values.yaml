@@ -55,7 +55,7 @@ etcd:
     # -- Secret with tls.crt, tls.key, ca.crt (DNS name `etcd.gtm.internal`). If empty, `identity.certManager` issues it.
     identitySecret: ""
     # -- DNS name that a certificate needs on the peer port. All members must have it, and no other identity may.
-    # If empty, the chart chooses a name that members have already (docs/operations/security.md). `*` turns the check off.
+    # If empty, the chart requires a name only if it knows that all members have it (docs/operations/security.md). `*` turns the check off.
     peerName: ""
     service:
       # -- Use ClusterIP for evaluation, and LoadBalancer if members run in several clusters.

@@ -2,6 +2,7 @@
 """`GET doctor`: gathers the input for the rules in `gtm.control.diagnostics.doctor`. It changes nothing."""
 
 import asyncio
+import os
 import time
 
 from aiohttp import web
@@ -88,5 +89,6 @@ class Doctor:
         if not isinstance(store, EtcdStore):
             return None
         return EtcdExposure(
-            bool(await is_auth_disabled(store.pool)), await members_with_open_peer_port(store.pool)
+            bool(await is_auth_disabled(store.pool)), await members_with_open_peer_port(store.pool),
+            os.environ.get("ETCD_PEER_CERT_ALLOWED_HOSTNAME", ""),
         )

@@ -10,7 +10,7 @@ from pathlib import Path
 import yaml
 
 from gtm import __version__, bundled
-from gtm.federation.spiffe_id import DNS, ETCD
+from gtm.federation.spiffe_id import DNS, ETCD, ETCD_MEMBER_NAME
 from gtm.files.atomic import replace_file
 from gtm.installer.addresses import host_port
 from gtm.installer.cluster import InstallError
@@ -43,7 +43,7 @@ def identity_files(
     files: dict[str, bytes] = {}
     for kind, directory in IDENTITY_DIRS.items():
         hosts = [machine.address]
-        if kind == ETCD and peer_name not in ("", "*"):
+        if kind == ETCD and peer_name not in ("", "*", ETCD_MEMBER_NAME):
             hosts.append(peer_name)
         identity = IdentitySecret.issue(
             ca,

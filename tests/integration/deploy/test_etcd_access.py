@@ -3,7 +3,9 @@
 
 from contextlib import AsyncExitStack
 
+import asyncio
 import pytest
+from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.identity.svid_files import IdentityFiles
@@ -47,6 +49,8 @@ async def chart_arguments(directory, places, site, provider):
         "etcd": {"member": {"enabled": True, "address": address, "members": places.addresses}},
         "identity": {"provider": provider, "trustDomain": "control.test"},
     }
+    if provider == "secret":
+        values["etcd"]["member"]["peerName"] = "etcd.gtm.internal"
     (container,) = pod(await render("gtm-manager", values, site), "StatefulSet", f"{site}-etcd")["containers"]
     name = "etcd.gtm.internal" if provider == "secret" else f"{site}-etcd.gtm.svc"
     secret, data = member_secret(directory, site, address, [name, "localhost"]), directory / f"{site}-data"
@@ -102,6 +106,42 @@ async def test_cert_manager_gives_the_required_names_only_to_members():
     for name in ("etcd.gtm.internal", "gtm-etcd.gtm.svc", "localhost"):
         holders = [item["metadata"]["name"] for item in certificates if name in item["spec"]["dnsNames"]]
         assert holders == ["gtm-etcd"]
+
+
+THREE_MEMBERS = {"enabled": True, "address": "eu.test", "members": {site: f"{site}.test" for site in SITES}}
+
+
+async def test_the_chart_requires_no_name_of_certificates_that_it_cannot_read():
+    assert FLAG not in str(await render("gtm-manager", {"site": "eu", "etcd": {"member": THREE_MEMBERS}}))
+
+
+@pytest.mark.parametrize("peer_name", ["", "etcd.gtm.internal"])
+async def test_doctor_asks_for_a_peer_name_while_the_chart_requires_localhost(peer_name):
+    values = {
+        "site": "eu",
+        "etcd": {"member": THREE_MEMBERS | {"peerName": peer_name}},
+        "identity": {"provider": "cert-manager", "trustDomain": "control.test"},
+    }
+    (manager,) = pod(await render("gtm-manager", values), "StatefulSet", "gtm-manager")["containers"]
+    variables = {variable["name"]: variable.get("value") for variable in manager["env"]}
+    risks = EtcdExposure(False, (), variables.get("ETCD_PEER_CERT_ALLOWED_HOSTNAME", "")).risks()
+    assert any("etcd.member.peerName=etcd.gtm.internal" in fix for _, fix in risks) == (not peer_name)
+
+
+@needs("kube-apiserver", "kubectl")
+async def test_one_certificate_from_another_ca_does_not_close_the_port(plane, tmp_path):
+    openssl = await asyncio.create_subprocess_exec(
+        *("openssl", "req", "-x509", "-newkey=ed25519", "-nodes", "-subj=/CN=Example"),
+        *("-addext=subjectAltName=DNS:etcd.gtm.internal", "-keyout=tls.key", "-out=tls.crt"),
+        cwd=tmp_path,
+    )
+    assert await openssl.wait() == 0
+    await plane.kubectl("--namespace=gtm", "create", "secret", "generic", "own-ca", f"--from-file={tmp_path}")
+    values = {"site": "eu", "etcd": {"member": THREE_MEMBERS | {"identitySecret": "own-ca"}}}
+    flags = ("--dry-run=server", "--namespace=gtm", f"--kubeconfig={plane.kubeconfig()}")
+    output = await helm("install", "peers", str(CHARTS / "gtm-manager"), *flags, values=values)
+    assert FLAG not in output
+    assert "peer port admits every certificate" in output
 
 
 @needs("kube-apiserver", "kubectl")

@@ -6,6 +6,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from tests.unit.installer.test_plan import fleet_of
 import yaml
 from cryptography import x509
 
@@ -94,6 +95,22 @@ def test_a_member_without_the_peer_name_gets_a_new_certificate(domains):
     leaf = new_leaf(build_subject(""), other_names, ca.signer(now), now, now + timedelta(days=30))
     stored[ETCD] = IdentitySecret((leaf.certificate,), leaf.key, ca.bundle_pem).to_data()
     assert peer_name in names(install(stored))
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ({}, "etcd.gtm.internal"),
+        ({"etcd": {"member": {"identitySecret": "own"}}}, "*"),
+        ({"identity": {"provider": "cert-manager"}}, "*"),
+    ],
+)
+def test_a_member_requires_only_a_name_that_the_other_sites_have(values, expected):
+    fleet = fleet_of("eu us ap")
+    *others, last = fleet.clusters
+    last = last.model_copy(update={"values": last.values.model_copy(update={"manager": values})})
+    fleet = fleet.model_copy(update={"clusters": (*others, last)})
+    assert manager_values(fleet, others[0], {})["etcd"]["member"]["peerName"] == expected
 
 
 def test_with_cert_manager_the_peer_name_is_the_name_of_the_service():

@@ -63,7 +63,8 @@ priorityClassName: {{ . }}
 {{/*
 The DNS name that etcd requires in its peers' certificates, or nothing. Sites upgrade one at a time, so the default
 must be a name that the other members have already. Before 0.4, the only name that all of this chart's etcd
-Certificates shared was localhost. None of its other Certificates has that name.
+Certificates shared was localhost. None of its other Certificates has that name. gtm's CA gives every member
+etcd.gtm.internal. A certificate from another CA says nothing about the other sites, and `helm template` sees none.
 */}}
 {{- define "gtm.etcdPeerName" -}}
 {{- $member := .Values.etcd.member }}
@@ -74,8 +75,10 @@ localhost
 {{- else }}
 {{- $chain := lookup "v1" "Secret" .Release.Namespace (include "gtm.etcdSecret" .) | dig "data" "tls.crt" "" | b64dec }}
 {{- $leaf := regexFind "BEGIN CERTIFICATE-----[^-]+" $chain | trimPrefix "BEGIN CERTIFICATE-----" | nospace | b64dec }}
-{{- /* Another CA may have omitted the name. In DER, a DNS name follows the tag 0x82 and its length. */}}
-{{- if or (not $leaf) (contains "\x82\x11etcd.gtm.internal" $leaf) }}etcd.gtm.internal{{ end }}
+{{- /* In DER, a DNS name follows the tag 0x82 and its length. */}}
+{{- $isFromGtm := and (regexMatch "gtm (root|intermediate) [0-9a-f]{8}" $leaf) (contains "\x82\x11etcd.gtm.internal" $leaf) }}
+{{- $hasNoPeers := not (or $member.address $member.members) }}
+{{- if or $isFromGtm (and $hasNoPeers (not $leaf)) }}etcd.gtm.internal{{ end }}
 {{- end }}
 {{- end }}
 
@@ -220,6 +223,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: GTM_NAME
               value: {{ $values.site }}-{{ if $values.tieBreaker }}{{ .root.Release.Name }}-witness{{ else }}$(POD_NAME){{ end }}
+            {{- if and $values.etcd.member.enabled (eq (include "gtm.etcdPeerName" .root) "localhost") }}
+            # For `gtm doctor`, because etcd does not reveal this setting.
+            - name: ETCD_PEER_CERT_ALLOWED_HOSTNAME
+              value: localhost
+            {{- end }}
           ports:
             {{- range .ports }}
             - {{ toJson . }}
