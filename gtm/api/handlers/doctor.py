@@ -89,6 +89,7 @@ class Doctor:
         if not isinstance(store, EtcdStore):
             return None
         return EtcdExposure(
-            bool(await is_auth_disabled(store.pool)), await members_with_open_peer_port(store.pool),
+            bool(await is_auth_disabled(store.pool)),
+            await members_with_open_peer_port(store.pool),
             os.environ.get("ETCD_PEER_CERT_ALLOWED_HOSTNAME", ""),
         )

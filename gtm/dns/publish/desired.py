@@ -147,12 +147,16 @@ def desired_records(
 def clusters_of_records(
     table: AnswerTable, node: Node, rrsets: Mapping[int, Records]
 ) -> tuple[ClusterRecords, ...]:
-    """Split a name's unweighted RRsets by cluster, if its service has targets, which can become unresolved."""
+    """Split a name's unweighted RRsets by cluster, if its service has targets that may not resolve."""
     result = []
     for rtype, records in sorted(rrsets.items()):
         steered = table.steered(node, rtype)
         plan = table.inputs.plans.get(steered.service) if steered and table.inputs else None
-        if steered and plan and any(entry.has_targets or entry.resolution for entry in plan.clusters.values()):
+        if (
+            steered
+            and plan
+            and any(entry.has_targets or entry.resolution for entry in plan.clusters.values())
+        ):
             for index, _ in sorted(steered.shares_of(0) or ()):
                 if rdatas := tuple(rdata for rdata in records.rdatas if rdata in steered.addresses[index]):
                     result.append(ClusterRecords(rtype, rdatas, steered.clusters[index], records.ttl))
@@ -205,7 +209,9 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
         steered is not None
         and bool(steered.service)
         and steered.caveat_of(0) is DegradedAnswerReason.UNRESOLVED
-        and not (table.inputs and dict(table.inputs.steered_sets[steered.service].unresolved_localities).get(0))
+        and not (
+            table.inputs and dict(table.inputs.steered_sets[steered.service].unresolved_localities).get(0)
+        )
     )
 
 

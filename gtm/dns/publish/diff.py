@@ -16,10 +16,10 @@ from enum import StrEnum
 from gtm.dns.answer_table.table import Records
 from gtm.dns.compiler.record_history import parse_history, rdatas_of, render_history
 from gtm.dns.compiler.unresolved import STEERED_TYPES
-from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of, shares_of
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.publish.desired import DesiredName, WeightedRecords
+from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of, shares_of
 from gtm.dns.publish.txt_registry import (
     OwnerClaim,
     TxtRegistration,
@@ -246,7 +246,11 @@ def _bounded_history(desired: DesiredName) -> str:
 
 
 def _keep_last_known(
-    name: bytes, desired: DesiredName, present: Mapping[int, Records], owned_types: tuple[int, ...], history: str
+    name: bytes,
+    desired: DesiredName,
+    present: Mapping[int, Records],
+    owned_types: tuple[int, ...],
+    history: str,
 ) -> DesiredName | UnwritableName:
     """While host names are unresolved, only remove the published addresses that must not be used."""
     unresolved = desired.unresolved_hosts

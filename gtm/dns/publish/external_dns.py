@@ -26,8 +26,13 @@ import yaml
 from gtm.dns.answer_table.service_inputs import DEFAULT_SERVICE_DNS
 from gtm.dns.answer_table.steering import FALLBACK
 from gtm.dns.answer_table.table import AnswerTable, Node
-from gtm.dns.compiler.record_history import ClusterRecords, UNKNOWN_CLUSTER, parse_history, parse_target, render_history
-from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of
+from gtm.dns.compiler.record_history import (
+    UNKNOWN_CLUSTER,
+    ClusterRecords,
+    parse_history,
+    parse_target,
+    render_history,
+)
 from gtm.dns.compiler.unresolved import unresolved_names
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
@@ -42,6 +47,7 @@ from gtm.dns.publish.desired import (
     publication_table,
     steered_shares,
 )
+from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of
 from gtm.dns.publish.weights import RecordTargets, percentages, set_identifier, with_departed_clusters
 from gtm.dns.rdata.parser import type_name
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
@@ -165,7 +171,9 @@ def endpoint_objects(
                     _, all_endpoints = _endpoints(
                         spec, settings, inputs.plan, partial_table, partial_node, previous_endpoints
                     )
-                    retained = (_types_of(previous_endpoints) & _types_of(all_endpoints)) - _types_of(endpoints)
+                    retained = (_types_of(previous_endpoints) & _types_of(all_endpoints)) - _types_of(
+                        endpoints
+                    )
                     endpoints += [endpoint for endpoint in all_endpoints if endpoint.rtype in retained]
                     findings += tuple(_withheld_family_warning(host, rtype) for rtype in retained)
                 unweighted = rrsets_of(_shares_of(endpoints)) if settings.weights == "none" else {}
@@ -207,7 +215,9 @@ def _last_known_endpoints(
     endpoints: list[ExternalDnsEndpoint] = []
     for rdtype, records in rrsets_of(shares).items():
         rtype = type_name(rdtype)
-        whole = ExternalDnsEndpoint(rtype=rtype, ttl=records.ttl, targets=_endpoint_targets(records.rdatas, rtype))
+        whole = ExternalDnsEndpoint(
+            rtype=rtype, ttl=records.ttl, targets=_endpoint_targets(records.rdatas, rtype)
+        )
         if not isinstance(records, WeightedRecords):
             endpoints.append(whole)
             continue
@@ -218,7 +228,9 @@ def _last_known_endpoints(
         }
         for share in records.sets:
             targets = _endpoint_targets(share.rdatas, rtype)
-            by_cluster[share.cluster] = replace(whole, targets=targets, cluster=share.cluster, weight=share.weight)
+            by_cluster[share.cluster] = replace(
+                whole, targets=targets, cluster=share.cluster, weight=share.weight
+            )
         endpoints += by_cluster.values()
     return endpoints
 

@@ -6,7 +6,13 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from gtm.dns.publish.diff import is_mass_deletion
-from gtm.dns.publish.external_dns import SERVICE, annotation_of, DesiredDnsEndpoint, KubernetesObjectJson, endpoints_of
+from gtm.dns.publish.external_dns import (
+    SERVICE,
+    DesiredDnsEndpoint,
+    KubernetesObjectJson,
+    annotation_of,
+    endpoints_of,
+)
 from gtm.dns.publish.report import Line, Proposal
 
 LOST_LEADERSHIP = "another manager has taken over publishing"

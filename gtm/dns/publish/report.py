@@ -73,7 +73,9 @@ def proposal_of(
 ) -> Proposal:
     names = [change.name for change in (*diff.changes, *diff.unconfirmed_deletions)]
     names += [foreign.name for foreign in diff.foreign_names if foreign.has_leftover_owned_records]
-    services = {name_to_text(name): diff.service_by_name[name] for name in names if name in diff.service_by_name}
+    services = {
+        name_to_text(name): diff.service_by_name[name] for name in names if name in diff.service_by_name
+    }
     return Proposal(
         services=services if services and not was_written else msgspec.UNSET,
         changes=tuple(map(_line, diff.changes)),

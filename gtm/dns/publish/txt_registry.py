@@ -93,7 +93,11 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
         return None
     types = tuple(sorted({number for number in numbers if number is not None}))
     return OwnerClaim(
-        owner_id=owner, owned_types=types, write_counter=int(version), service=fields.get("service", ""), history=fields.get("clusters", "")
+        owner_id=owner,
+        owned_types=types,
+        write_counter=int(version),
+        service=fields.get("service", ""),
+        history=fields.get("clusters", ""),
     )
 
 

@@ -30,7 +30,7 @@ _KEPT_CNAME = " (last-known)"
 class _SetWithHistory(SteeredSet, frozen=True, array_like=True):
     """An A set that saves withheld records across restarts. Workers skip the extra field."""
 
-    history: dict[str, tuple[ClusterRecords, ...]] = {}
+    history: dict[str, tuple[ClusterRecords, ...]] = msgspec.field(default_factory=dict)
     """By locality. It includes the served records, whose weights are relative to the withheld ones."""
 
 
@@ -75,7 +75,12 @@ class LastKnownRecords:
                 locality_name = table.localities.names[locality]
                 current = _served_shares(served, name, locality_name)
                 kept = unresolved.records_to_keep(current, old_history.get(locality_name, ()))
-                if not any(kept) and unresolved.state and zone.transfer and zone.transfer.locality == locality:
+                if (
+                    not any(kept)
+                    and unresolved.state
+                    and zone.transfer
+                    and zone.transfer.locality == locality
+                ):
                     if learned := self._kept_from_secondary(name, unresolved):
                         kept = learned
                     else:
@@ -127,7 +132,9 @@ def _served_shares(served: AnswerTable | None, name: bytes, locality: str) -> li
     for rtype, steered, weights in steered_families(served, node, locality_index):
         for index, weight in weights:
             rdatas, cluster = steered.addresses[index], steered.clusters[index].removesuffix(_KEPT_CNAME)
-            shares.append(ClusterRecords(rtype, rdatas, cluster, steered.ttl, weight, steered.weights_of(index)))
+            shares.append(
+                ClusterRecords(rtype, rdatas, cluster, steered.ttl, weight, steered.weights_of(index))
+            )
     return shares
 
 

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The chart closes etcd's peer port without losing the quorum, and gtm reports an etcd that is too open."""
 
+import asyncio
 from contextlib import AsyncExitStack
 
-import asyncio
 import pytest
-from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 
+from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId

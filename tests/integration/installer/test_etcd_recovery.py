@@ -18,7 +18,7 @@ from gtm.installer.fleet_file import FleetCluster, load_fleet_file
 from gtm.installer.installation import FleetApplyOptions, FleetApplyStage, plan_installation
 from gtm.installer.resources import cluster_resource
 from gtm.installer.stages import run_stages
-from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.model.errors import StoreUnavailable
 from gtm.policy.load import load_documents
 from gtm.recovery.member_state import open_client, world_of
 from gtm.recovery.seed import read_snapshot

@@ -6,7 +6,6 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from tests.unit.installer.test_plan import fleet_of
 import yaml
 from cryptography import x509
 
@@ -28,6 +27,7 @@ from gtm.installer.values import manager_values
 from gtm.model.errors import ConfigError
 from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.fleet_secrets import MemorySecrets
+from tests.unit.installer.test_plan import fleet_of
 from tests.unit.renewal.fleet import verify
 
 EXAMPLES = Path(__file__).parents[3] / "deploy" / "examples"

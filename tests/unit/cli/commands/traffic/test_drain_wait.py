@@ -5,16 +5,16 @@ import asyncio
 
 import msgspec
 import pytest
+
+from gtm.cli.commands.traffic import drain_wait
+from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
 from gtm.control.views.address_checks import CheckTable
+from gtm.control.views.fleet import service_views
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import apply, compare
 from gtm.dns.publish.report import proposal_of
-
-from gtm.cli.commands.traffic import drain_wait
-from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
-from gtm.control.views.fleet import service_views
 from gtm.model.errors import GtmError
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.routing.compute import compute_plan
@@ -151,7 +151,9 @@ class StaleNameApi(UnresolvedTargetsApi):
 
     def __init__(self, stale_service):
         super().__init__()
-        self.publications = [{"name": zone, "zone": zone, "state": "held"} for zone in ("shop.test", "op.test")]
+        self.publications = [
+            {"name": zone, "zone": zone, "state": "held"} for zone in ("shop.test", "op.test")
+        ]
         name, options = name_from_text("shop.test."), {"owner_id": "test", "registry_label": "_gtm"}
         old = DesiredName(rrsets={1: Records(5, (bytes(4),))}, owned_types=(1,), service=stale_service)
         contents = apply({}, compare({name: old}, {}, **options).changes)
@@ -182,7 +184,9 @@ def test_the_drain_of_a_host_name_waits_while_dns_keeps_its_address():
     [(drain_wait.ClusterDrainTracker, "eu", "shop/web"), (drain_wait.AddressDrainTracker, "eu.test", "")],
 )
 def test_only_the_drained_services_records_are_awaited(stale_service, tracker_class, name, service_filter):
-    ended_at = run_in_virtual_time(drained_at(tracker_class, StaleNameApi(stale_service), name, service_filter))
+    ended_at = run_in_virtual_time(
+        drained_at(tracker_class, StaleNameApi(stale_service), name, service_filter)
+    )
     assert (ended_at > 500) == (stale_service == "shop/web")
 
 
