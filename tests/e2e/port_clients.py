@@ -15,7 +15,6 @@ from etcd3 import etcdrpc
 
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER
-from tests.integration.dns.test_proxied import header as proxy_header
 from tests.support.xds_client import RawStream, ads_pb2_grpc, node
 
 TIMEOUT_S = 60

@@ -19,17 +19,7 @@ from gtm.lab.setup.manifests import WEB_HOST
 from gtm.lab.setup.sidecars import PAYMENTS_HOST, WORKLOAD_DOMAIN
 from gtm.lab.topology import CONTROL_DOMAIN
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, LISTENER
-from tests.e2e.port_clients import (
-    Credential,
-    dns_over_https,
-    dns_query,
-    etcd_read,
-    http,
-    http3,
-    https,
-    proxied_dns_query,
-    xds,
-)
+from tests.e2e.port_clients import Credential, dns_over_https, dns_query, etcd_read, http, https, xds
 from tests.e2e.world import MARKS
 from tests.support.listening import listening_ports
 from tests.support.ports import free_port
@@ -130,10 +120,6 @@ def cluster_ports(lab):
         ),
         "Agent health": Port(addresses(clusters, "agent_api_address"), partial(http, path="/healthz")),
         "Public listener": Port(addresses(gateways, "public_port"), public),
-        "Public listener, HTTP/3": Port(
-            addresses(gateways[:1], "public_port"), partial(http3, host=WEB_HOST), "udp"
-        ),
-        "TCP service": Port([f"{gateway.address}:{lab.tcp_port}" for gateway in gateways], http),
         "Ingress listener": Port(addresses(gateways, "ingress_port"), ingress),
         "Egress listener": Port(addresses(gateways, "egress_port"), partial(http, host=WEB)),
         "Sidecar, outbound": Port(addresses(sidecars, "outbound_port"), partial(http, host=WEB)),

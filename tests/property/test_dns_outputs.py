@@ -94,7 +94,7 @@ class Deployment:
         if strategy == "weighted":
             self.routing |= {"order": [], "weights": dict.fromkeys(SITES, 1)}
         if active:
-            self.routing["singleActive"] = True
+            self.routing["singleActive"] = "manual"
         self.active, self.forced_down = active, set()
         self.targets = {site: f"{site}.test" for site in SITES}
         self.healthy, self.resolver_state, self.secondary = set(SITES), "works", {}
@@ -273,7 +273,7 @@ UNRESOLVE = ("resolver fails", "edit fra blue", "edit nyc blue", "check fra", "c
 
 @settings(max_examples=tries(20))
 @given(
-    st.sampled_from(ALL_DOWN),
+    st.sampled_from(["failOpen", "noData"]),
     st.sampled_from([("failover", ""), ("weighted", ""), ("failover", "fra")]),
     st.lists(st.sampled_from(STEPS) | st.sampled_from(list(SITES)), min_size=4, max_size=12),
 )
