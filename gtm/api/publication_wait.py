@@ -2,7 +2,7 @@
 """Waits until the servers of all DnsPublications have the current plan."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -24,6 +24,7 @@ class PublicationApi(Protocol):
 class _Publication(msgspec.Struct):
     name: str
     state: str
+    zone: str = ""
     min_ttl_s: float = 0.0
 
 
@@ -37,20 +38,33 @@ class _Proposal(msgspec.Struct):
     held: list[_Change]
     stale: tuple[str, ...] = ()
     propagating: object = False
+    services: dict[str, str] = {}
 
 
-async def wait_until_published(client: PublicationApi, on_progress: Callable[[str], None]) -> list[float]:
-    """Return each provider's minimum TTL. A server can be down, or another node can write it."""
+async def wait_until_published(
+    client: PublicationApi,
+    on_progress: Callable[[str], None],
+    hosts_by_service: Mapping[str, Sequence[str]] | None = None,
+) -> list[float]:
+    """Return each provider's minimum TTL. A server can be down, or another node can write it.
+
+    With `hosts_by_service`, only the records of those services are awaited.
+    """
     publications = msgspec.convert(await client.get("publications"), list[_Publication])
     accepted = [publication for publication in publications if publication.state != "refused"]
+    if hosts_by_service:
+        names = [f".{host}" for hosts in hosts_by_service.values() for host in hosts]
+        accepted = [entry for entry in accepted if any(name.endswith(f".{entry.zone}") for name in names)]
     for publication in accepted:
-        while reason := await _unpublished_reason(client, publication.name):
+        while reason := await _unpublished_reason(client, publication.name, hosts_by_service or ()):
             on_progress(f"waiting for DnsPublication {publication.name}: {reason}")
             await asyncio.sleep(_POLL_S)
     return [publication.min_ttl_s for publication in accepted]
 
 
-async def _unpublished_reason(client: PublicationApi, publication_name: str) -> str:
+async def _unpublished_reason(
+    client: PublicationApi, publication_name: str, services: Collection[str]
+) -> str:
     """Return why a publication's server may not have the plan, or an empty string."""
     try:
         response = await client.post(f"publications/{publication_name}", {"dry_run": True})
@@ -59,6 +73,9 @@ async def _unpublished_reason(client: PublicationApi, publication_name: str) -> 
     proposal = msgspec.convert(response, _Proposal)
     names = [change.name for change in (*proposal.changes, *proposal.held) if change.before]
     names += proposal.stale
+    if services:
+        unrelated = {name for name, service in proposal.services.items() if service not in services}
+        names = [name for name in names if name not in unrelated]
     if names:
         return f"{names[0]} still has its old records"
     return "the provider is still propagating a change" if proposal.propagating else ""

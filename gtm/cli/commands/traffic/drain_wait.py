@@ -158,7 +158,9 @@ class ClusterDrainTracker:
         self._cached_until = max(self._cached_until, answered_at + ttl_s)
 
     async def _wait_until_answers_expire(self) -> None:
-        for min_ttl_s in await wait_until_published(self._client, self._print_progress, self._hosts_by_service):
+        for min_ttl_s in await wait_until_published(
+            self._client, self._print_progress, self._hosts_by_service
+        ):
             self._note_answers(self._clock(), max(self._longest_ttl_s, min_ttl_s))
         while (left_s := self._cached_until - self._clock()) > 0:
             self._print_progress(
