@@ -67,6 +67,7 @@ class Leader:
         heartbeat.unserved_since_s = no_manager_since_s
         heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]
         heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
+        heartbeat.network_policy_conflicts = local_cluster.network_policy_conflicts
         heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
         self._reporter = ClusterReporter(

@@ -10,6 +10,7 @@ from functools import partial
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
+from gtm.model.vote import NetworkPolicyConflict
 from gtm.supervision import Task
 from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
 from gtm.xds.resource import CLUSTER, XdsSnapshot
@@ -35,6 +36,9 @@ from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.reporting.updates import ReportUpdates
 from gtm_agent.settings import AgentSettings
+from gtm_agent.sidecars.network_policy.network import ClusterNetwork
+from gtm_agent.sidecars.network_policy.watch import NetworkWatch
+from gtm_agent.sidecars.reporter import InterceptionReporter
 from gtm_agent.sidecars.server import SidecarXdsServer
 from gtm_agent.sources.kubernetes.source import KubernetesSource
 from gtm_agent.sources.static import StaticSource
@@ -106,9 +110,8 @@ class AgentLocalComponents:
             egress,
             registry,
             get_exported_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
+            get_network=lambda: self._network.current() if self._network else ClusterNetwork(),
         )
-        self._webhook: InjectionWebhook | None = None
-        self._missed_pods: MissedPodScanner | None = None
         self._set_up_injection(identities)
         self._subset_clusters: object = None
         if self.merger.assignment is not None:  # loaded from disk
@@ -134,6 +137,10 @@ class AgentLocalComponents:
         self.report_updates.gateways_changed()
 
     def _set_up_injection(self, identities: AgentIdentityFiles) -> None:
+        self._webhook: InjectionWebhook | None = None
+        self._missed_pods: MissedPodScanner | None = None
+        self._network: NetworkWatch | None = None
+        self._interception: InterceptionReporter | None = None
         sidecars = self._settings.sidecars
         if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
             self.source.require_labels()
@@ -145,6 +152,9 @@ class AgentLocalComponents:
                 self.kubernetes,
             )
             self._missed_pods = MissedPodScanner(self.kubernetes, sidecars.injection.namespace)
+            egress = partial(egress_addresses, self._settings.gateways, self.source.addresses)
+            self._network = NetworkWatch(self.kubernetes, egress)
+            self._interception = InterceptionReporter(self.kubernetes, self.source, self._network)
 
     def tasks(self) -> Iterator[Task]:
         merger, updates = self.merger, self.report_updates
@@ -171,6 +181,12 @@ class AgentLocalComponents:
             yield Task("sidecar injection", self._webhook.run)
         if self._missed_pods:
             yield Task("pods without sidecars", self._missed_pods.run)
+        if self._network and self._interception:
+            yield Task("network policies", self._network.run)
+            yield Task("interception events", partial(self._interception.run, lambda: merger.assignment))
+
+    def network_policy_conflicts(self) -> tuple[NetworkPolicyConflict, ...]:
+        return self._interception.conflicts if self._interception else ()
 
     def pods_without_sidecar(self) -> tuple[str, ...]:
         return self._missed_pods.pod_names if self._missed_pods else ()

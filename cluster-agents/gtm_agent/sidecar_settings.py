@@ -62,6 +62,10 @@ class SidecarSettings(SettingsPart):
     """Workloads with static tokens. With a Kubernetes source, the agent also accepts service account tokens
     for the audience `gtm-sidecar`.
     """
+    rewrite_host: bool = False
+    """Whether servers see `NAME.NAMESPACE.global` as the Host of an intercepted call, instead of the Host
+    that the caller sent. A Service's annotation `gtm.internal/rewrite-host` overrides it.
+    """
     injection: InjectionSettings | None = None
     """Adds the sidecar to labelled pods. It needs a Kubernetes source, and is disabled by default."""
 

@@ -11,12 +11,22 @@ SIDECAR_UID = 1337
 OUTBOUND_CAPTURE_PORT = 15002
 INBOUND_CAPTURE_PORT = 15006
 
+PROXIED_PORTS_NETWORK = "127.251.0.0/16"
+"""A sidecar asks for an inbound port's connections by dialling the address with that index."""
+PROTECTED_PORTS_NETWORK = "127.252.0.0/16"
+"""The same for a port with policies, whose direct connections must end."""
+SIDECAR_ALIVE_ADDRESS = "127.253.0.1"
+"""Other inbound ports bypass the sidecar only while it keeps dialling this address."""
+ANNOUNCE_INTERVAL_S = 2
+
 INJECTED_LABEL = "gtm.internal/injected"
 """The pod label whose value `true` marks a pod with an injected sidecar."""
 EXCLUDE_INBOUND_PORTS = "gtm.internal/exclude-inbound-ports"
 """The pod annotation that lists the ports that bypass the sidecar, separated by commas."""
 INTERCEPT = "gtm.internal/intercept"
 """The Service annotation whose value `false` keeps calls to its cluster IPs local."""
+REWRITE_HOST = "gtm.internal/rewrite-host"
+"""The Service annotation that overrides the agent's `sidecars.rewrite_host` with `true` or `false`."""
 
 ServiceAndContainerPort = tuple[int, int | str]
 """A Service port, and the number or name of its container port."""
@@ -45,6 +55,14 @@ class ExportedKubernetesService:
     """Each Service port with the number or name of its container port. The export's first port is first."""
     http_ports: frozenset[int] = frozenset()
     """The Service ports whose name or `appProtocol` declares HTTP or gRPC."""
+    opted_out_ips: tuple[str, ...] = ()
+    """The cluster IPs of a Service that opts out."""
+    rewrites_host: bool | None = None
+    """Whether the server sees the service's global name as the Host. None means the agent's default."""
+    kube_proxy_settings: tuple[str, ...] = ()
+    """The Service's settings that only a direct call honours, as `field: value`."""
+    blocked_ports: frozenset[int] = frozenset()
+    """The Service ports that a NetworkPolicy closes to the gateways."""
 
 
 def is_port_intercepted(endpoint_labels: Mapping[str, str], port: int) -> bool:

@@ -35,6 +35,15 @@ class DroppedDnsAddresses(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
 
 
+class NetworkPolicyConflict(msgspec.Struct, frozen=True, kw_only=True):
+    """A NetworkPolicy that blocks calls through the gateways, or that such calls bypass."""
+
+    problem: Sentence
+    fix: Sentence
+    manifests: str = ""
+    """The suggested policies, as YAML documents."""
+
+
 class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """`witnesses/<w>/heartbeat`, written every few seconds under the witness's lease."""
 
@@ -70,6 +79,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """A DNS node's alert for each failing secondary, by address."""
     pods_without_sidecar: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 20 pods in an agent's cluster that are labelled for injection but have no sidecar."""
+    network_policy_conflicts: tuple[NetworkPolicyConflict, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The first few conflicts in an agent's cluster."""
     task_alerts: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 50 background tasks that failed in the last minute or have unusable input."""
     empty_signals: dict[ServiceName, Sentence] | msgspec.UnsetType = msgspec.UNSET

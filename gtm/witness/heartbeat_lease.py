@@ -18,7 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm import __version__
 from gtm.model import single_active
 from gtm.model.errors import FatalError, StaleWrite
-from gtm.model.vote import DroppedDnsAddresses, WitnessHeartbeat
+from gtm.model.vote import DroppedDnsAddresses, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
 from gtm.store.protocol import Committed, Compare, Put, Store, WriteOperation
@@ -64,6 +64,8 @@ class HeartbeatLease:
         """Returns why an agent's signal queries keep giving no data, by service."""
         self.pods_without_sidecar: Callable[[], tuple[str, ...]] = tuple
         """Returns the pods that injection missed in an agent's cluster."""
+        self.network_policy_conflicts: Callable[[], tuple[NetworkPolicyConflict, ...]] = tuple
+        """Returns the conflicts between NetworkPolicies and the gateways in an agent's cluster."""
         self.pending_deletions: Callable[[], Mapping[str, int]] = dict
         """Returns the deleted keys that stay in effect in this process."""
         self.check_error = ""
@@ -186,6 +188,7 @@ class HeartbeatLease:
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,
             pods_without_sidecar=self.pods_without_sidecar() or UNSET,
+            network_policy_conflicts=self.network_policy_conflicts() or UNSET,
             pending_deletions=dict(heapq.nsmallest(_MAX_LISTED, pending_deletions.items())) or UNSET,
             pending_deletion_count=len(pending_deletions) or UNSET,
             check_error=self.check_error or UNSET,

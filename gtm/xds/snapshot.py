@@ -306,8 +306,10 @@ def _resources_without_endpoints(
             ),
         }
         route_configs = [workload_identity.forward_caller(routes, cluster) for routes in route_configs]
+        restores_hosts = not catalog.inputs.has_external_ingress
         all_listeners = [
-            workload_identity.identify_callers(listener, cluster, domain) for listener in all_listeners
+            workload_identity.identify_callers(listener, cluster, domain, restores_hosts=restores_hosts)
+            for listener in all_listeners
         ]
     sidecar_resources = _sidecar_resources(catalog, cluster, memo)
     patches, plugins = catalog.shared_patches, catalog.plugins
@@ -388,6 +390,8 @@ def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> di
 
 def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) -> SidecarGatewayRequirement:
     key = parts.service.key
+    if key in catalog.routing_settings and catalog.routing_settings[key].single_active:
+        return SidecarGatewayRequirement.SINGLE_ACTIVE
     policy = catalog.routing_settings[key].policy if key in catalog.routing_settings else None
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):

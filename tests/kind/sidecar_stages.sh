@@ -50,12 +50,23 @@ stage_sidecar_failover() {
     prints '"failed": 0, "eu": [0-9]+, "(us|ap)"' cat "$work/calls-0"
 }
 
+# A NetworkPolicy that admits only the namespace's pods breaks no call, and gtm reports it.
+check_network_policy() {
+    shop 0 apply -f "$root/tests/kind/sidecar_network_policy.yaml"
+    wait_for "gtm doctor to print the policies" prints 'kind: NetworkPolicy' fleet 0 doctor
+    wait_for "the Service's event" prints 'blocks the gateways' shop 0 describe service web
+    prints '^200$' http_status deployment/caller "$service_url"
+    shop 0 delete networkpolicy web
+    wait_for_local_traffic 0
+}
+
 stage_sidecar_policy() {
     local pod_url
     create_workload orders
     shop 0 wait pod/orders --for condition=Ready --timeout "${GTM_WAIT_SECONDS:-600}s"
     pod_url=http://$(shop 0 get pods --selector app=web -o 'jsonpath={.items[0].status.podIP}'):8080/
     prints '^200$' http_status deployment/caller "$pod_url"
+    check_network_policy
     fleet 0 apply -f "$root/tests/kind/sidecar_policy.yaml" --reason test
     wait_for "the policy to reject the caller" prints '^403$' http_status deployment/caller "$service_url"
     wait_for "the policy to reject it at the pod's IP" prints '^403$' http_status deployment/caller "$pod_url"

@@ -22,7 +22,7 @@ class KubeEventSubject:
 
 
 def warning_event(
-    subject: KubeEventSubject, errors: tuple[str, ...], now_timestamp: str
+    subject: KubeEventSubject, errors: tuple[str, ...], now_timestamp: str, reason: str = _REASON
 ) -> dict[str, object]:
     """Return a Warning Event for the object. `now_timestamp` is an RFC 3339 timestamp."""
     message = "; ".join(errors)[:_MAX_MESSAGE]
@@ -40,7 +40,7 @@ def warning_event(
             "uid": subject.uid,
         },
         "type": "Warning",
-        "reason": _REASON,
+        "reason": reason,
         "message": message,
         "source": {"component": "gtm-agent"},
         "firstTimestamp": now_timestamp,

@@ -2,6 +2,10 @@
 """Installs the nftables rules that redirect a pod's TCP connections to its sidecar, for IPv4 and IPv6.
 
 The rules replace their own table in one transaction, so the init container can run again.
+
+The sidecar has no privilege to change the rules. Instead, it announces the inbound ports that it needs by
+dialling reserved loopback addresses, which the rules record in sets. Without announcements, all ports are
+captured, so a stopped sidecar never opens a port that has a policy.
 """
 
 import socket
@@ -10,9 +14,28 @@ from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
 from gtm.model.errors import ConfigError
-from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, SIDECAR_UID, CaptureRules
+from gtm.model.interception import (
+    ANNOUNCE_INTERVAL_S,
+    INBOUND_CAPTURE_PORT,
+    OUTBOUND_CAPTURE_PORT,
+    PROTECTED_PORTS_NETWORK,
+    PROXIED_PORTS_NETWORK,
+    SIDECAR_ALIVE_ADDRESS,
+    SIDECAR_UID,
+    CaptureRules,
+)
 
 _MAX_PORT = 65535
+_ALIVE_S = 5 * ANNOUNCE_INTERVAL_S
+_PORT_S = _ALIVE_S + 3 * ANNOUNCE_INTERVAL_S
+"""Ports must expire after the sidecar's sign of life."""
+_DESTINATION_PORT, _ADDRESS_INDEX = "@th,16,16", "@nh,144,16"
+"""The TCP destination port, and the IPv4 destination's last 16 bits. As raw fields, they have one type."""
+_SETS = {
+    "proxied": (_DESTINATION_PORT, _PORT_S),
+    "protected": (_DESTINATION_PORT, _PORT_S),
+    "alive": ("meta l4proto", _ALIVE_S),
+}
 
 
 def install_nftables_rules(rules: CaptureRules) -> None:
@@ -41,6 +64,7 @@ def render_nftables_rules(rules: CaptureRules) -> str:
     """Return the script for `nft -f`. Raises ConfigError for an invalid port or network."""
     redirect = f"meta l4proto tcp redirect to :{OUTBOUND_CAPTURE_PORT}"
     capture_ports = f"{OUTBOUND_CAPTURE_PORT}, {INBOUND_CAPTURE_PORT}"
+    from_sidecar = f"tcp dport {OUTBOUND_CAPTURE_PORT} meta skuid {SIDECAR_UID} ip daddr"
     chains = {
         "outbound": [
             "type nat hook output priority -100",
@@ -54,7 +78,23 @@ def render_nftables_rules(rules: CaptureRules) -> str:
             "type nat hook prerouting priority -100",
             "fib daddr type != local return",
             *_skip_ports(rules.excluded_inbound_ports),
+            f"meta l4proto @alive {_DESTINATION_PORT} != @proxied return",
             f"meta l4proto tcp redirect to :{INBOUND_CAPTURE_PORT}",
+        ],
+        "announcements": [
+            "type filter hook output priority 0",
+            f"{from_sidecar} {PROXIED_PORTS_NETWORK} update @proxied {{ {_ADDRESS_INDEX} }}",
+            f"{from_sidecar} {PROTECTED_PORTS_NETWORK} update @protected {{ {_ADDRESS_INDEX} }}",
+            f"{from_sidecar} {SIDECAR_ALIVE_ADDRESS} update @alive {{ meta l4proto }}",
+        ],
+        # A connection that began before its port had a policy would otherwise bypass the policy.
+        "unchecked": [
+            "type filter hook input priority 0",
+            "iif lo return",
+            "ct status dnat return",
+            "ct direction reply return",
+            *_skip_ports(rules.excluded_inbound_ports),
+            f"ct state new,established meta l4proto tcp {_DESTINATION_PORT} @protected reject with tcp reset",
         ],
         # The sidecar would forward a connection that is addressed to a capture port to itself, without end.
         "loops": [
@@ -64,6 +104,10 @@ def render_nftables_rules(rules: CaptureRules) -> str:
         ],
     }
     lines = ["add table inet gtm", "delete table inet gtm", "table inet gtm {"]
+    for name, (key, timeout_s) in _SETS.items():
+        lines.append(
+            f"  set {name} {{ typeof {key}; size 4096; flags dynamic,timeout; timeout {timeout_s}s; }}"
+        )
     for name, statements in chains.items():
         lines += [f"  chain {name} {{", *(f"    {statement};" for statement in statements), "  }"]
     return "\n".join([*lines, "}", ""])

@@ -10,7 +10,7 @@ import json
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -34,6 +34,7 @@ from gtm.xds.sidecar.sidecar_snapshot import SidecarClusterSettings, build_sidec
 from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.sidecar_settings import SidecarSettings
+from gtm_agent.sidecars.network_policy.network import ClusterNetwork
 from gtm_agent.sidecars.tokens import TokenVerifier, WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid
 
@@ -79,7 +80,9 @@ class SidecarXdsServer:
         registry: CollectorRegistry,
         *,
         get_exported_services: Callable[[], Iterable[ExportedKubernetesService]] = tuple,
+        get_network: Callable[[], ClusterNetwork | None] = ClusterNetwork,
     ) -> None:
+        self._network = get_network
         self._cluster_services = get_exported_services
         self._intercepted = InterceptedServices()
         self._settings = settings
@@ -133,8 +136,9 @@ class SidecarXdsServer:
             while True:
                 self._changed.clear()
                 self._forget_disconnected()
-                if (current := current_assignment()) is not None:
-                    await self._publish(current)
+                assignment, network = current_assignment(), self._network()
+                if assignment is not None and network is not None:
+                    await self._publish(assignment, network)
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_POLL_S):
                         await self._changed.wait()
@@ -168,7 +172,18 @@ class SidecarXdsServer:
             workload: self._certificates.get(workload) or _SidecarCertificateState() for workload in workloads
         }
 
-    async def _publish(self, assignment: XdsSnapshot) -> None:
+    def _exported_services(self, network: ClusterNetwork) -> list[ExportedKubernetesService]:
+        default = self._settings.rewrite_host
+        return [
+            replace(
+                service,
+                rewrites_host=default if service.rewrites_host is None else service.rewrites_host,
+                blocked_ports=network.blocked_ports(service),
+            )
+            for service in self._cluster_services()
+        ]
+
+    async def _publish(self, assignment: XdsSnapshot, network: ClusterNetwork) -> None:
         for workload, certificate in self._certificates.items():
             if certificate.renew_at_s <= time.time():
                 await self._renew(workload, certificate)
@@ -180,13 +195,16 @@ class SidecarXdsServer:
             egress_addresses=tuple(sorted(self._egress_addresses())),
         )
         if any(view.options.intercept for view in self._groups_by_view.values()):
-            current = intercepted_services(assignment, self._cluster_services())
+            current = intercepted_services(assignment, self._exported_services(network))
+            current = replace(current, egress_addresses=local.egress_addresses)
             if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
                 self._intercepted = current
         for name, group in self._groups_by_view.items():
             secret = self._certificates.get(group.workload, _SidecarCertificateState()).sds_secret
             inbound = inbound_resources(assignment, group.workload.namespace, group.options.service)
             intercepted = self._intercepted if group.options.intercept else None
+            if intercepted and network.blocks_caller(group.workload.namespace, group.options.pod_labels):
+                intercepted = replace(intercepted, are_gateways_blocked=True)
             inputs = (local, secret, inbound, intercepted)
             if secret is None or group.last_snapshot_inputs == inputs:
                 continue

@@ -62,6 +62,13 @@ def test_headless_and_opted_out_services_keep_only_their_inbound_ports(cluster_i
     assert (service.key, service.selector, service.target_ports) == (WEB, {("app", "web")}, ((80, "web"),))
 
 
+@pytest.mark.parametrize(("value", "expected"), [("true", True), ("False", False), ("yes", None)])
+def test_the_rewrite_host_annotation_must_be_a_boolean(value, expected):
+    inventory = inventory_with_service(["10.96.0.1"], {"gtm.internal/rewrite-host": value})
+    assert inventory.cluster_services()[0].rewrites_host is expected
+    assert ("must be true or false" in str(inventory.errors)) == (expected is None)
+
+
 def test_gateways_expect_no_sidecar_on_an_excluded_port():
     inventory = inventory_with_service(["10.96.0.1"], {})
     endpoints = [{"addresses": ["10.0.0.1"], "targetRef": {"kind": "Pod", "name": "web"}}]

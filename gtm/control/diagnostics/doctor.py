@@ -417,8 +417,10 @@ def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def sidecars(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """Every pod that is labelled for injection has the sidecar."""
+    """Every pod that is labelled for injection has the sidecar, and NetworkPolicies suit the gateways."""
     for cluster, heartbeat in sorted(fleet.world.heartbeats.items()):
+        for conflict in heartbeat.network_policy_conflicts or ():
+            yield f"in {cluster}, {conflict.problem}", f"{conflict.fix}\n{conflict.manifests}".strip()
         if heartbeat.pods_without_sidecar:
             pods = ", ".join(heartbeat.pods_without_sidecar)
             yield (

@@ -23,8 +23,9 @@ from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
-from gtm.xds.resources.names import CALLER_METADATA, WORKLOAD_HEADER, WORKLOAD_KEY
+from gtm.xds.resources.names import CALLER_METADATA, SERVICE_HEADER, WORKLOAD_HEADER, WORKLOAD_KEY
 from gtm.xds.resources.proto import pack, proto_duration
+from gtm.xds.resources.route.original_host import HOST_HEADER
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.sidecar import authorization, http, tls
 from gtm.xds.sidecar.authorization import SidecarTrustedIdentities
@@ -164,7 +165,7 @@ def build_routes(
         (direct, authorization.for_direct_requests(port, trust)),
     ):
         jwt_authn_rbac.apply_security(route, security)
-        route.request_headers_to_remove.append(PEER_HEADER)
+        route.request_headers_to_remove.extend((PEER_HEADER, SERVICE_HEADER, HOST_HEADER))
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
     rejections = policy_bypass.rejection_routes() if port.security.has_any_policy else []
     return http.route_configuration(route_config_name, [*rejections, proxied, direct])

@@ -27,6 +27,10 @@ GATEWAYS_THEN_DIRECT = "gateways-then-direct"
 """The Envoy cluster that tries the gateways, and the original destination on the last attempt."""
 POLICY_METADATA = "gtm.has_policies"
 """The metadata namespace that marks a listener with security policies."""
+ALLOW_RULES_METADATA = "gtm.has_allow_rules"
+"""The metadata namespace that marks a listener that admits only the callers that a policy allows."""
+SINGLE_ACTIVE_METADATA = "gtm.single_active"
+"""The metadata namespace that marks a single-active service's listener. Its `port` is the gateway port."""
 UNLISTED_PREFIX = "unlisted|"
 """The start of the name of a listener for a port that the GlobalService omits."""
 
@@ -39,6 +43,8 @@ class SidecarGatewayRequirement(Enum):
     REQUIRED = auto()
     NEVER = auto()
     """The gateways do not offer the service to local callers."""
+    SINGLE_ACTIVE = auto()
+    """Calls of every protocol need a gateway, because the local endpoints may be passive."""
 
 
 def injected_resource_name(service: ServiceKey) -> str:
@@ -66,7 +72,10 @@ def build_injected_service(
         policy = policy_by_port.pop(port.number, None)
         if policy is None:
             continue
-        resources.extend(_inbound_resources(service.key, port, policy, trust))
+        *routes, listener = _inbound_resources(service.key, port, policy, trust)
+        if gateway_use is SidecarGatewayRequirement.SINGLE_ACTIVE:
+            listener = _mark_single_active(listener, port)
+        resources += [*routes, listener]
         if port.protocol == "http" and gateway_use is not SidecarGatewayRequirement.NEVER:
             has_policies = _has_gateway_policies(service, port, policy)
             may_call_directly = gateway_use is SidecarGatewayRequirement.PREFERRED and not has_policies
@@ -77,6 +86,14 @@ def build_injected_service(
             name = unlisted_name(service.key, number, is_http=is_http)
             resources.extend(_listener_resources(name, inbound_port, trust, gateways_use_mutual_tls=False))
     return inbound.pack_resources(injected_resource_name(service.key), resources)
+
+
+def _mark_single_active(resource: Resource, port: ServicePortConfig) -> Resource:
+    listener = listener_pb2.Listener.FromString(resource.body)
+    metadata = listener.metadata.filter_metadata.get_or_create(SINGLE_ACTIVE_METADATA)
+    if port.protocol == "tls" or (port.protocol == "tcp" and port.gateway_port):
+        metadata["port"] = port.gateway_port
+    return make_resource(LISTENER, resource.name, listener)
 
 
 def _tls_modes(port: ServicePortConfig) -> set[str]:
@@ -130,6 +147,8 @@ def _listener_resources(
     listener.traffic_direction = base_pb2.INBOUND
     if inbound_port.has_policies:
         listener.metadata.filter_metadata.get_or_create(POLICY_METADATA)
+    if inbound_port.security.allow is not None:
+        listener.metadata.filter_metadata.get_or_create(ALLOW_RULES_METADATA)
     yield make_resource(LISTENER, name, listener)
 
 

@@ -31,6 +31,7 @@ from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.names import WORKLOAD_TRUST, gateway_id
 from gtm.xds.resources.proto import ads_config_source, proto_duration
+from gtm.xds.resources.route.original_host import ORIGINAL_HEADER
 from gtm.xds.resources.tls.secrets import validator
 from gtm.xds.sidecar import http, tls
 from gtm.xds.sidecar.inbound import unpack_resources
@@ -100,6 +101,7 @@ def _outbound_listener(address: str, port: int) -> Resource:
 def _gateway_resources(local_cluster: SidecarClusterSettings) -> tuple[Resource, ...]:
     """Build the route, cluster, endpoints and validator that lead to the gateways."""
     route = http.route_to_gateways()
+    route.request_headers_to_remove.append(ORIGINAL_HEADER)
     endpoints = endpoint_pb2.ClusterLoadAssignment(cluster_name=http.GATEWAYS)
     group = endpoints.endpoints.add()
     for address, port in local_cluster.egress_addresses:

@@ -2,7 +2,7 @@
 """A cluster in network namespaces: a node with the gateway and the agent, and three injected pods.
 
 `web` is the server. `orders` calls over IPv4, and `catalog` has only IPv6. The node translates cluster IPs to
-the server's addresses, as kube-proxy does.
+the server's addresses, as kube-proxy does. A second cluster has a server without a sidecar.
 """
 
 import asyncio
@@ -22,6 +22,7 @@ from gtm.model.interception import INJECTED_LABEL, CaptureRules, ExportedKuberne
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.sidecar_settings import SidecarSettings
+from gtm_agent.sidecars.network_policy.network import ClusterNetwork
 from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families
 from gtm_agent.sidecars.server import SidecarXdsServer
 from tests.integration.gateways.mesh import apply, running_mesh
@@ -43,7 +44,7 @@ WEB = ExportedKubernetesService(
     selector=frozenset({("app", "web")}),
     target_ports=((80, "http"), *((port, port) for port in _ADDITIONAL_PORTS)),
 )
-_RULES = CaptureRules(
+RULES = CaptureRules(
     excluded_inbound_ports=(ADMIN_PORT, EXCLUDED_PORT),
     excluded_outbound_ports=(EXCLUDED_PORT,),
     excluded_outbound_networks=(EXCLUDED_ADDRESS, "fd00:7::/32"),
@@ -71,6 +72,9 @@ class InjectedCluster:
     async def start(self):
         server = self.pods["web"]
         _set_up_node(server)
+        remote, remote_backend = self.mesh.sites["us"], await Backend("us").start()
+        remote.bind_address = remote.address
+        remote.backends["shop/web"].append(remote_backend)
         with server.network():
             for address in (server.ipv4, server.ipv6):
                 self._stack.push_async_callback((await Backend("web").start(address, WEB_PORT)).close)
@@ -86,8 +90,9 @@ class InjectedCluster:
             await sidecar.wait_listening("outbound-capture")
         await self.wait_until_meshed()
 
-    async def configure(self, manifests="", service=WEB):
+    async def configure(self, manifests="", service=WEB, network=None):
         """Restore the gateway's address, and replace the Service and the policies."""
+        self.network = network or ClusterNetwork()
         self.services, self.gateways = [service], {(NODE, self.site.ports["egress"])}
         await apply(
             self.mesh, _IDENTITY.replace("BUNDLE", json.dumps(self._ca.bundle().pem().decode())) + manifests
@@ -116,6 +121,7 @@ class InjectedCluster:
             lambda: self.gateways,
             CollectorRegistry(),
             get_exported_services=lambda: self.services,
+            get_network=lambda: self.network,
         )
         discovered.set()
         task = asyncio.create_task(server.run(lambda: self.assignment, discovered))
@@ -126,7 +132,7 @@ class InjectedCluster:
         pod = self.pods[name]
         with pod.network():
             install_nftables_rules(CaptureRules())  # The second run must replace these rules.
-            install_nftables_rules(_RULES)
+            install_nftables_rules(RULES)
             self.sidecars[name] = await start_injected_sidecar(
                 self._directory / name,
                 SidecarNodeMetadata(
@@ -142,15 +148,20 @@ class InjectedCluster:
 
     async def call(self, caller, address=None, port=80, method="GET"):
         """Return the status, or 0 without a response, and the service account that the server saw."""
+        status, headers = await self.request(caller, address, port, method)
+        return status, headers.get("x-gtm-caller", "").rpartition("/")[2]
+
+    async def request(self, caller, address=None, port=80, method="GET", host="web"):
+        """Return the status, or 0 without a response, and the headers that the server saw."""
         address = address or CLUSTER_IP_OF[caller]
         url = f"http://[{address}]:{port}" if ":" in address else f"http://{address}:{port}"
         with self.pods[caller].network():
             try:
-                async with aiohttp.request(method, url, headers={"Host": "web"}) as response:
+                async with aiohttp.request(method, url, headers={"Host": host}) as response:
                     headers = (await response.json())["headers"] if response.status == 200 else {}
             except aiohttp.ClientError:
-                return 0, ""
-        return response.status, headers.get("x-gtm-caller", "").rpartition("/")[2]
+                return 0, {}
+        return response.status, headers
 
     async def wait_for(self, expected, *call_arguments):
         async def is_expected():
@@ -189,7 +200,7 @@ async def injected_cluster(directory, pki):
     async with AsyncExitStack() as stack:
         stack.enter_context(own_network())
         mesh = await stack.enter_async_context(
-            running_mesh(directory, pki, ["eu"], services, routes, backends=0, bind_address="::")
+            running_mesh(directory, pki, ["eu", "us"], services, routes, backends=0, bind_address="::")
         )
         cluster = InjectedCluster(directory, pki, mesh, stack)
         await cluster.start()

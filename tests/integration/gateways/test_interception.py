@@ -2,18 +2,25 @@
 """Unmodified clients and servers in injected pods, with real packet rules, sidecars and a gateway."""
 
 import asyncio
+import os
 import shutil
+import signal
 import sys
 import tempfile
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
+import msgspec
 import pytest
 import pytest_asyncio
+from immutables import Map
 
 from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT
+from gtm.model.report import ClusterProfile
+from gtm.xds.snapshot import build_snapshot
+from gtm_agent.sidecars.packet_rules import install_nftables_rules
 from tests.integration.gateways.injected_cluster import (
     CLUSTER_IP_OF,
     CLUSTER_IPV4,
@@ -21,14 +28,19 @@ from tests.integration.gateways.injected_cluster import (
     EXCLUDED_PORT,
     GRPC_PORT,
     NODE,
+    RULES,
     SMTP_PORT,
     WEB,
     WEB_PORT,
     WEBSOCKET_PORT,
     injected_cluster,
 )
+from tests.integration.gateways.mesh import ask
 from tests.support.envoy import Backend, eventually
+from tests.support.gateway_world import Fleet, route, service_document
+from tests.support.network_policies import ONLY_FROM_ORDERS, ONLY_TO_WEB, network_with
 from tests.support.pods import SKIP_REASON, as_user
+from tests.support.waiting import until_answered
 
 pytestmark = [
     pytest.mark.integration,
@@ -69,7 +81,9 @@ async def shared_cluster(tmp_path_factory, pki):
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def cluster(shared_cluster):
+    fleet = shared_cluster.mesh.fleet
     yield shared_cluster
+    shared_cluster.mesh.fleet = fleet
     await shared_cluster.configure()
     await shared_cluster.wait_until_meshed()
 
@@ -106,6 +120,202 @@ async def greet_and_echo(reader, writer):
     with closing(writer):
         writer.write(b"220 ready\n")
         writer.write(await reader.read())
+
+
+async def report_peer(reader, writer):
+    with closing(writer), suppress(ConnectionError):
+        if await reader.readline():
+            writer.write(f"{writer.get_extra_info('peername')[0]}\n".encode())
+
+
+async def peer_seen_by_server(cluster, caller, port):
+    """Return the address that `report_peer` sees, or '' if the connection is closed."""
+    with cluster.pods[caller].network():
+        reader, writer = await asyncio.open_connection(CLUSTER_IP_OF[caller], port)
+    with closing(writer), suppress(ConnectionError):
+        writer.write(b"\n")
+        return (await reader.readline()).decode().strip()
+    return ""
+
+
+async def wait_for_peer(cluster, caller, port, expected):
+    async def is_expected():
+        return await peer_seen_by_server(cluster, caller, port) == expected
+
+    await eventually(is_expected, f"the server to see {expected!r}")
+
+
+async def wait_for_host(cluster, sent, expected):
+    async def is_expected():
+        return (await cluster.request("orders", host=sent))[1].get("host") == expected
+
+    await eventually(is_expected, f"the server to see the host {expected}")
+
+
+@pytest.mark.parametrize("port", [SMTP_PORT, 2525], ids=["exported", "unknown"])
+async def test_a_tcp_server_without_policies_sees_its_caller(cluster, port):
+    with cluster.pods["web"].network():
+        server = await asyncio.start_server(report_peer, port=port)
+    with closing(server):
+        await wait_for_peer(cluster, "orders", port, cluster.pods["orders"].ipv4)
+        await wait_for_peer(cluster, "catalog", port, cluster.pods["catalog"].ipv6)
+
+
+async def test_tcp_calls_to_a_single_active_service_need_a_gateway(cluster):
+    spec = {"routing": {"singleActive": "manual"}}
+    database = service_document("shop/web", protocol="TCP", port=SMTP_PORT, request=None, spec=spec)
+    fleet = replace(cluster.mesh.fleet, services=(database,))
+    with cluster.pods["web"].network():
+        server = await asyncio.start_server(report_peer, port=SMTP_PORT)
+    with closing(server):
+        cluster.assignment = build_snapshot(fleet.world(), fleet.plan(), "eu")
+        await wait_for_peer(cluster, "orders", SMTP_PORT, "192.168.1.1")  # the node, which has the gateway
+
+        cluster.gateways = set()
+        await wait_for_peer(cluster, "orders", SMTP_PORT, "")
+
+
+async def test_a_later_policy_closes_a_direct_tcp_port_and_its_connections(cluster):
+    accepted = []
+
+    async def serve(reader, writer):
+        accepted.append(writer)
+        await report_peer(reader, writer)
+
+    with cluster.pods["web"].network():
+        server = await asyncio.start_server(serve, port=2526)
+    await wait_for_peer(cluster, "orders", 2526, cluster.pods["orders"].ipv4)
+    reader, writer = await asyncio.open_connection(cluster.pods["web"].ipv4, 2526)
+    with closing(server), closing(writer):
+        await cluster.configure(ONLY_ORDERS, replace(WEB, target_ports=((80, "http"), (SMTP_PORT, 2526))))
+
+        for caller in CLUSTER_IP_OF:
+            await wait_for_peer(cluster, caller, 2526, "")
+        writer.write(b"\n")
+        with pytest.raises(ConnectionResetError):
+            await reader.readline()
+    for connection in accepted:
+        connection.close()
+
+
+async def test_a_pod_whose_rules_capture_every_port_keeps_working(cluster):
+    """Such rules ignore announcements, and stay until the pod is recreated."""
+    pod = cluster.pods["web"]
+    with pod.network():
+        server = await asyncio.start_server(report_peer, port=2525)
+    await output_of(pod, "/usr/sbin/nft", "flush chain inet gtm announcements; flush set inet gtm alive")
+    with closing(server):
+        await wait_for_peer(cluster, "orders", 2525, pod.ipv4)
+        assert await cluster.call("orders") == (200, "orders")
+
+        with pod.network():
+            install_nftables_rules(RULES)
+        await wait_for_peer(cluster, "orders", 2525, cluster.pods["orders"].ipv4)
+    await until_answered(lambda: has_announced_ports(pod))
+
+
+async def has_announced_ports(pod):
+    return "expires" in await output_of(pod, "/usr/sbin/nft", "list set inet gtm proxied")
+
+
+async def test_a_frozen_sidecar_opens_no_port(cluster):
+    server, pid = cluster.pods["web"], cluster.sidecars["web"].pid
+
+    async def announcements_expired():
+        return not await has_announced_ports(server)
+
+    await cluster.configure(ONLY_ORDERS)
+    await cluster.wait_for((403, ""), "catalog")
+    assert not await announcements_expired()
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        await until_answered(announcements_expired, pause_s=0.5)
+        reader, writer = await asyncio.open_connection(server.ipv4, WEB_PORT)
+        writer.write(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n")
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    with closing(writer):
+        assert b" 403 " in await reader.readline()
+
+
+@pytest.mark.parametrize("path", ["local", "remote", "no-gateway"])
+async def test_the_server_sees_the_host_that_the_caller_sent(cluster, path):
+    await wait_for_host(cluster, "web", "web")
+    if path == "remote":
+        cluster.mesh.route("shop/web", route("eu", {"us": 100}))
+        await cluster.mesh.settle()
+    elif path == "no-gateway":
+        cluster.gateways = {DEAD_GATEWAY}
+        await cluster.wait_for((200, ""), "orders")
+    (remote,) = cluster.mesh.sites["us"].backends["shop/web"]
+    remote.reset()
+
+    for host in (
+        "web",
+        "Web.shop.svc:80",
+        "[fd00:96::10]",
+        "other.shop.global",
+        f"web.shop.global:{GRPC_PORT}",
+    ):
+        status, headers = await cluster.request("orders", host=host)
+        assert (status, headers["host"]) == (200, host)
+        assert not headers.keys() & {"x-gtm-original", "x-gtm-service", "x-gtm-host"}
+    assert bool(remote.requests) == (path == "remote")
+
+    cluster.services = [replace(WEB, rewrites_host=True)]
+    await wait_for_host(cluster, "web", "web.shop.global")
+
+
+async def test_a_host_cannot_avoid_an_access_rule(cluster):
+    deny = (
+        ONLY_ORDERS.partition("spec:")[0]
+        + "spec: {action: DENY, rules: [{to: [{operation: {hosts: [%s]}}]}]}"
+    )
+
+    await wait_for_host(cluster, "admin.test", "admin.test")
+    await cluster.configure(deny % "admin.test")
+    await wait_for_host(cluster, "admin.test", "web.shop.global")
+
+    await cluster.configure(deny % "web.shop.global")
+    await cluster.wait_for((403, ""), "orders")
+
+
+async def test_an_external_gateway_gets_the_host_that_it_routes_by(cluster):
+    await wait_for_host(cluster, "web", "web")
+    external = msgspec.structs.replace(cluster.mesh.sites["us"].gateway, external_ingress=True)
+
+    class FleetWithProfile(Fleet):
+        def world(self):
+            return super().world().evolve(profiles=Map(us=ClusterProfile(gateways=(external,))))
+
+    cluster.site.publish(FleetWithProfile(**vars(cluster.mesh.fleet)))
+
+    await wait_for_host(cluster, "web", "web.shop.global")
+
+
+async def test_a_caller_without_a_sidecar_cannot_replace_the_host(cluster):
+    async with aiohttp.ClientSession() as session:
+        _, _, echo = await ask(
+            session,
+            cluster.site,
+            headers={"x-gtm-original": "10.96.0.10:80/admin.test", "x-gtm-host": "admin.test"},
+        )
+    assert echo["host"] == "web.shop.global"
+    assert "x-gtm-original" not in echo["headers"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "policies"),
+    [(("sessionAffinity: ClientIP",), []), ((), [ONLY_FROM_ORDERS]), ((), [ONLY_TO_WEB])],
+    ids=["affinity", "ingress-policy", "egress-policy"],
+)
+async def test_kubernetes_settings_keep_calls_direct_unless_a_policy_forbids_it(cluster, settings, policies):
+    service = replace(WEB, kube_proxy_settings=settings)
+    cluster.services, cluster.network = [service], network_with(*policies)
+    await cluster.wait_for((200, ""), "orders")
+
+    await cluster.configure(ONLY_ORDERS, service, cluster.network)
+    await cluster.wait_for((200, "orders"), "orders")
 
 
 async def test_only_the_allowed_workload_passes_and_the_pod_ip_is_no_bypass(cluster):

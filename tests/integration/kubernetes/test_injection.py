@@ -4,6 +4,7 @@
 import asyncio
 import json
 import os
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -19,11 +20,15 @@ from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.settings import AgentSettings
+from gtm_agent.sidecars.network_policy.watch import NetworkWatch
+from gtm_agent.sidecars.reporter import InterceptionReporter
+from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE
 from tests.support.command import Command
 from tests.support.helm import find, render
 from tests.support.injection import init_container_names, make_pod
 from tests.support.kubernetes import needs, tool
+from tests.support.network_policies import network_policy, sidecar_assignment
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
@@ -137,3 +142,57 @@ async def test_a_pod_is_created_during_an_outage_and_reported(cluster, webhook):
         scanner = MissedPodScanner(api, "gtm")
         await scanner.scan()
     assert scanner.pod_names == ("default/labelled", "meshed/missed")
+
+
+@asynccontextmanager
+async def interception_reporter(plane, directory):
+    """Yield a function that waits until the agent reports a conflict with some text, and returns it."""
+    assignment = sidecar_assignment(make_pki(directory / "fleet", ["eu"]), "shop/cart")
+    async with KubernetesApi(plane.kubeconfig(AGENT)) as api:
+        source = KubernetesSource(api, CollectorRegistry())
+        network = NetworkWatch(api, lambda: frozenset({("10.244.9.1", 15001)}))
+        reporter = InterceptionReporter(api, source, network)
+
+        async def wait_for_conflict(text):
+            async def is_reported():
+                await reporter.update(assignment)
+                return any(text in conflict.problem for conflict in reporter.conflicts)
+
+            await until_answered(is_reported)
+            await reporter.write_events()
+            return reporter.conflicts[0]
+
+        tasks = [asyncio.create_task(source.run(lambda _: None)), asyncio.create_task(network.run())]
+        try:
+            yield wait_for_conflict
+        finally:
+            for task in tasks:
+                await cancel_and_wait(task)
+
+
+async def test_a_missing_permission_for_network_policies_is_reported(cluster, tmp_path):
+    async with interception_reporter(cluster.plane, tmp_path) as wait_for_conflict:
+        assert "networkpolicies" in (await wait_for_conflict("cannot read")).fix
+
+
+async def test_events_explain_direct_calls_and_the_suggested_policy_applies(cluster, webhook, tmp_path):
+    plane, service_path = cluster.plane, "/api/v1/namespaces/shop/services/cart"
+    await cluster.service("cart", **{"gtm.internal/export": "true"})
+    await cluster.patch(
+        service_path, {"spec": {"sessionAffinity": "ClientIP", "internalTrafficPolicy": "Local"}}
+    )
+    await cluster.pod("gateway-9", "10.244.9.1", app="gateway-9")
+    await plane.apply(network_policy("cart", "Ingress", "[]"))
+    try:
+        async with interception_reporter(plane, tmp_path) as wait_for_conflict:
+            conflict = await wait_for_conflict("blocks the gateways from shop/cart:80")
+            assert "app: gateway-9" in conflict.manifests
+            await plane.apply(list(yaml.safe_load_all(conflict.manifests))[-1])
+            await wait_for_conflict("can bypass")
+        events = await plane.kubectl("describe", "service", "-n", "shop", "cart")
+        assert "to honour sessionAffinity: ClientIP and internalTrafficPolicy: Local" in events
+        assert "NetworkPolicy shop/cart blocks the gateways" in events
+    finally:
+        await cluster.delete(service_path)
+        await cluster.end("gateway-9")
+        await plane.kubectl("delete", "networkpolicies,events", "-n", "shop", "--all")

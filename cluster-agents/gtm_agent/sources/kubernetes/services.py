@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INTERCEPT, ExportedKubernetesService
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS, ExportedKubernetesService
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Export, ExportConflict, ExportedPort
 from gtm.model.report import ServicePort
@@ -41,6 +41,7 @@ from gtm_agent.sources.kubernetes.annotations import (
     published_addresses,
     read_export_options,
 )
+from gtm_agent.sources.kubernetes.interception import exported_service, interception_errors
 from gtm_agent.sources.kubernetes.route_index import EXPORT, GlobalServiceHosts, RouteIndex
 from gtm_agent.sources.kubernetes.route_parser import BackendServiceRef
 
@@ -87,7 +88,7 @@ class KubernetesInventory:
     def cluster_services(self) -> list[ExportedKubernetesService]:
         """Return the exported Services as injected sidecars need them."""
         return [
-            _cluster_service(self._services[key], options)
+            exported_service(self._services[key], options)
             for key, options in self._export_options.items()
             if key in self._services
         ]
@@ -314,7 +315,15 @@ class KubernetesInventory:
         metadata = exported_metadata(export)
         _set_or_remove(self._export_options, key, options)
         _set_or_remove(
-            self.errors, key, (*errors, *metadata.validation_errors, *self._address_errors(service)) or None
+            self.errors,
+            key,
+            (
+                *errors,
+                *metadata.validation_errors,
+                *self._address_errors(service),
+                *interception_errors(service),
+            )
+            or None,
         )
         if options is None:
             return None
@@ -354,25 +363,6 @@ class KubernetesInventory:
         if has_address_annotation(service) and not self._publishes_addresses:
             return (f"annotation {ADDRESS}: is ignored; add `service` to `hosts` in the agent's settings",)
         return address_errors(service)
-
-
-def _cluster_service(service: KubeService, options: ExportOptions) -> ExportedKubernetesService:
-    spec = service.spec
-    opts_out = (service.metadata.annotations or _NO_LABELS).get(INTERCEPT, "").strip().lower() == "false"
-    others = [
-        port for port in spec.ports if port.protocol == "TCP" and port.port != options.primary_port.port
-    ]
-    return ExportedKubernetesService(
-        key=service.metadata.key,
-        intercepted_cluster_ips=() if opts_out or spec.cluster_ip == _HEADLESS else spec.cluster_ips,
-        selector=frozenset((spec.selector or _NO_LABELS).items()),
-        target_ports=tuple(
-            (port.port, port.target_port or port.port) for port in (options.primary_port, *others)
-        ),
-        http_ports=frozenset(
-            port.port for port in spec.ports if protocol_of(port) in {"HTTP", "HTTP2", "GRPC"}
-        ),
-    )
 
 
 def _load_balancers(service: KubeService, port: int) -> tuple[LoadBalancerAddress, ...] | None:

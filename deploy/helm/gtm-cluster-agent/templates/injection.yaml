@@ -47,10 +47,13 @@ rules:
     resources: [mutatingwebhookconfigurations]
     resourceNames: [{{ include "gtm.webhookName" . }}]
     verbs: [get, update]
-  # To find the pods that lack their sidecar.
+  # To find the pods that lack their sidecar, and the NetworkPolicies that conflict with the gateways.
   - apiGroups: [""]
     resources: [namespaces, pods]
-    verbs: [list]
+    verbs: [list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

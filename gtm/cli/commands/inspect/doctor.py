@@ -18,8 +18,9 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
 
     The checks cover losses that would leave a service unserved or go undetected; gateways, managers and DNS
     nodes without redundancy; etcd members that share a host; etcd's space, authentication and peer ports;
-    expiring certificates and trust bundles; clock and version skew; pending deletions; and pods that lack
-    their sidecar. For current failures, use `gtm status`.
+    expiring certificates and trust bundles; clock and version skew; pending deletions; pods that lack
+    their sidecar; and NetworkPolicies that conflict with the gateways. For current failures, use
+    `gtm status`.
 
     Examples:
 
@@ -32,9 +33,10 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
 
     def print_table(console: Console) -> None:
         for risk in diagnosis["risks"]:
-            console.print(
-                make_grid((Text("!", style="red"), risk["what"]), ("", Text(risk["remedy"], "dim")))
-            )
+            remedy, _, manifests = risk["remedy"].partition("\n")
+            console.print(make_grid((Text("!", style="red"), risk["what"]), ("", Text(remedy, "dim"))))
+            if manifests:
+                console.print(Text(manifests), soft_wrap=True)  # Wrapping would break the YAML.
         if not diagnosis["risks"]:
             console.print(f"nothing found ({', '.join(diagnosis['checked'])})")
         print_etcd_size(diagnosis, console)

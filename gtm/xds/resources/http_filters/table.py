@@ -25,7 +25,7 @@ from gtm.xds.resources.http_filters import (
 )
 from gtm.xds.resources.http_filters.feature import HostContext, RouteHook, SharedChainContext
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route import session_affinity
+from gtm.xds.resources.route import original_host, session_affinity
 
 HTTP_FEATURES = (
     drill_partition.FEATURE,  # first, so that a partition also fails the readiness check
@@ -39,6 +39,7 @@ HTTP_FEATURES = (
     local_ratelimit.FEATURE,
     wildcard_hosts.FEATURE,
     telemetry.FEATURE,
+    original_host.FEATURE,
     session_affinity.FEATURE,  # copies routes, so it follows every feature that changes them
     router.FEATURE,  # Envoy requires the router to be last
 )

@@ -29,11 +29,20 @@ from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
 from gtm.xds.resources.names import CALLER_METADATA, SOURCE_HEADER, WORKLOAD_HEADER, ListenerName
 from gtm.xds.resources.proto import pack, proto_duration
+from gtm.xds.resources.route.original_host import (
+    AUTHORITY_KEY,
+    HOST_HEADER,
+    HOST_KEY,
+    HOST_PATTERN,
+    ORIGINAL_HEADER,
+)
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.resources.tls import transport_socket
 
 PEER_HEADER = "x-gtm-peer"
 """Lets a sidecar's routes match the TLS peer: `peer=` and its SPIFFE ID. It is always overwritten."""
+ADDRESS_KEY = "address"
+"""The metadata key of the address and port that an intercepted caller dialled."""
 
 _Rule: TypeAlias = header_to_metadata_pb2.Config.Rule
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
@@ -55,7 +64,9 @@ _ONE_WORKLOAD_ID = All(
 
 
 @lru_cache(maxsize=1 << 8)
-def identify_callers(listener: Resource, cluster: ClusterName, trust_domain: str | None) -> Resource:
+def identify_callers(
+    listener: Resource, cluster: ClusterName, trust_domain: str | None, *, restores_hosts: bool = True
+) -> Resource:
     """Make the egress or ingress listener record the calling workload. Other listeners are unchanged.
 
     A cluster that has not published a trust bundle has no `trust_domain`, and its callers stay anonymous.
@@ -73,13 +84,17 @@ def identify_callers(listener: Resource, cluster: ClusterName, trust_domain: str
             _read_source_header(manager)
         chain.filters[-1].typed_config.CopyFrom(pack(manager))
         if listener.name == ListenerName.EGRESS:
+            if restores_hosts:
+                record_original_call(manager)
             message.filter_chains.append(_mutual_tls_chain(chain.filters[-1].name, manager))
     return make_resource(LISTENER, listener.name, message)
 
 
 def forward_caller(route_config: Resource, cluster: ClusterName) -> Resource:
     """Make a route configuration send the recorded caller. Envoy applies this after the routes' changes."""
-    header_config = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER])
+    header_config = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER, ORIGINAL_HEADER])
+    if route_config.name == ListenerName.INGRESS:
+        header_config.request_headers_to_remove.append(HOST_HEADER)
     if route_config.name != ListenerName.PUBLIC:
         header_config.request_headers_to_add.append(_from_metadata(WORKLOAD_HEADER, names.WORKLOAD_KEY))
     if route_config.name == ListenerName.EGRESS:
@@ -108,6 +123,28 @@ def _mutual_tls_chain(
     chain.filters.add(name="gtm.rbac", typed_config=pack(access))
     chain.filters.add(name=hcm_filter_name, typed_config=pack(connection_manager))
     return chain
+
+
+def record_original_call(connection_manager: hcm_pb2.HttpConnectionManager) -> None:
+    """Record an intercepted call's address and Host, and the authority if the Host will replace it."""
+    mutation = early_pb2.HeaderMutation()
+    mutation.mutations.add().append.CopyFrom(
+        header_value_option(ORIGINAL_HEADER, f"%REQ(:AUTHORITY)% %REQ({ORIGINAL_HEADER})%")
+    )
+    connection_manager.early_header_mutation_extensions.add(
+        name="envoy.http.early_header_mutation.header_mutation", typed_config=pack(mutation)
+    )
+    with_host = rf"^(?:(\S+) [^/]+/({HOST_PATTERN})|{_REST})$"
+    rules = [
+        _metadata_rule(AUTHORITY_KEY, with_host, r"\1", ORIGINAL_HEADER),
+        _metadata_rule(HOST_KEY, with_host, r"\2", ORIGINAL_HEADER),
+        _metadata_rule(ADDRESS_KEY, rf"^(?:\S+ ([^/]+)/)?{_REST}$", r"\1", ORIGINAL_HEADER),
+    ]
+    rules[-1].remove = True
+    config = header_to_metadata_pb2.Config(request_rules=rules)
+    connection_manager.http_filters.insert(
+        0, hcm_pb2.HttpFilter(name=f"{CALLER_METADATA}.original", typed_config=pack(config))
+    )
 
 
 def _read_certificate(

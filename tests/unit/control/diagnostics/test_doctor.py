@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks
 from gtm.model.document import DnsZone
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
-from gtm.model.vote import GatewayReachability, Vantage
+from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
 from gtm.model.world import World
 from gtm.store.protocol import Member
 from tests.simulation.scripted import ScriptedFleet
@@ -176,6 +176,13 @@ def test_what_ends_soon_and_what_differs(world: World) -> None:
 def test_deletions_that_are_held(world: World) -> None:
     held = world.evolve(held=Map({"config/cluster/eu": 7}), rejected=Map({"config/cluster/us": "no JSON"}))
     assert [rule for rule, _ in told(held)] == ["records", "records"]
+
+
+def test_a_network_policy_conflict_comes_with_its_manifests(world):
+    conflict = NetworkPolicyConflict(problem="blocked", fix="apply this", manifests="kind: NetworkPolicy\n")
+    heartbeat = replace(world.heartbeats["eu"], network_policy_conflicts=(conflict,))
+    (risk,) = risks(world.evolve(heartbeats=world.heartbeats.set("eu", heartbeat)))
+    assert (risk.what, risk.remedy) == ("in eu, blocked", "apply this\nkind: NetworkPolicy")
 
 
 def test_pods_without_their_sidecar_are_listed(world):

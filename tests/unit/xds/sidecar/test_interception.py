@@ -146,6 +146,29 @@ def test_a_second_service_without_policies_does_not_open_a_port(build):
     assert b"inbound|shop/web|80" in resources["inbound|8080"].body
 
 
+def test_a_host_cannot_select_a_protected_service_on_the_same_server(build):
+    services = [replace(WEB, key=ServiceKey("shop", "alias")), WEB]
+    same_policy = manifest("security", "AuthorizationPolicy", "{}")
+    assert b"AUTHORITY" not in build(DENY_ALL, services=services)["outbound|shop/alias|80"].body
+    assert b"AUTHORITY" in build(same_policy, services=services)["outbound|shop/alias|80"].body
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"kube_proxy_settings": ("internalTrafficPolicy: Local",)},
+        {"blocked_ports": frozenset({80})},
+        {"intercepted_cluster_ips": (), "opted_out_ips": ("10.96.0.1",)},
+    ],
+)
+def test_calls_to_a_single_active_service_are_never_direct(build, changes):
+    services = [replace(WEB, **changes)]
+    assert "outbound|shop/web|80" not in build(services=services)
+    resources = build(services=services, spec={"routing": {"singleActive": "manual"}})
+    routes = RouteConfiguration.FromString(resources["outbound|shop/web|80"].body)
+    assert routes.virtual_hosts[0].routes[0].route.cluster == "gateways"
+
+
 def test_a_new_authorization_policy_replaces_no_listener(build):
     before, after = (
         [resource for resource in build(manifests).values() if resource.type_url == LISTENER]
