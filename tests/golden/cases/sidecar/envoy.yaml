@@ -211,12 +211,50 @@ Listener:
                     header:
                       key: x-gtm-caller
                       value: spiffe://eu.cluster.gtm.internal;%DOWNSTREAM_PEER_URI_SAN%
+            - name: envoy.http.early_header_mutation.header_mutation
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                mutations:
+                - append:
+                    append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                    header:
+                      key: x-gtm-original
+                      value: '%REQ(:AUTHORITY)% %REQ(x-gtm-original)%'
             http1_safe_max_connection_duration: true
             http2_protocol_options:
               allow_connect: true
               initial_connection_window_size: 1073741824
               initial_stream_window_size: 131072
             http_filters:
+            - name: gtm.caller.original
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_to_metadata.v3.Config
+                request_rules:
+                - header: x-gtm-original
+                  on_header_present:
+                    key: authority
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:(\S+) [^/]+/([\w.:~%\[\]-]+)|\C*)$
+                      substitution: \1
+                - header: x-gtm-original
+                  on_header_present:
+                    key: host
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:(\S+) [^/]+/([\w.:~%\[\]-]+)|\C*)$
+                      substitution: \2
+                - header: x-gtm-original
+                  on_header_present:
+                    key: address
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:\S+ ([^/]+)/)?\C*$
+                      substitution: \1
+                  remove: true
             - name: gtm.caller
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.header_to_metadata.v3.Config
@@ -487,6 +525,7 @@ RouteConfiguration:
           value: eu%DYNAMIC_METADATA(gtm.caller:vouched)%
     request_headers_to_remove:
     - x-gtm-caller
+    - x-gtm-original
     virtual_hosts:
       shop/web:
         routes:
@@ -496,6 +535,22 @@ RouteConfiguration:
           - lowercase-method
           - idempotent
           - other
+          idempotent:
+            request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-host
+                value: '%DYNAMIC_METADATA(gtm.caller:host)%'
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-service
+                value: '%DYNAMIC_METADATA(gtm.caller:authority)%'
+            request_headers_to_remove:
+            - x-gtm-service
+            - x-gtm-subset
+            - x-gtm-host
+            route:
+              host_rewrite_header: x-gtm-host
           loop:
             typed_per_filter_config:
               gtm.access:
@@ -518,6 +573,22 @@ RouteConfiguration:
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
+          other:
+            request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-host
+                value: '%DYNAMIC_METADATA(gtm.caller:host)%'
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-service
+                value: '%DYNAMIC_METADATA(gtm.caller:authority)%'
+            request_headers_to_remove:
+            - x-gtm-service
+            - x-gtm-subset
+            - x-gtm-host
+            route:
+              host_rewrite_header: x-gtm-host
           tunnel:
             direct_response:
               status: 403
@@ -552,6 +623,8 @@ RouteConfiguration:
     request_headers_to_remove:
     - x-envoy-downstream-service-cluster
     - x-gtm-caller
+    - x-gtm-original
+    - x-gtm-host
     virtual_hosts:
       shop/web:
         routes:
@@ -635,6 +708,7 @@ RouteConfiguration:
     request_headers_to_remove:
     - x-gtm-clients
     - x-gtm-caller
+    - x-gtm-original
     virtual_hosts:
       shop/web:
         typed_per_filter_config:
@@ -1003,6 +1077,7 @@ Sidecar injected:shop/web:
       listener_filters_timeout: 15s
       metadata:
         filter_metadata:
+          gtm.has_allow_rules: {}
           gtm.has_policies: {}
       name: inbound|shop/web|80
       per_connection_buffer_limit_bytes: 65536
@@ -1302,6 +1377,7 @@ Sidecar injected:shop/web:
       listener_filters_timeout: 15s
       metadata:
         filter_metadata:
+          gtm.has_allow_rules: {}
           gtm.has_policies: {}
       name: unlisted|shop/web|0|http
       per_connection_buffer_limit_bytes: 65536
@@ -1337,6 +1413,7 @@ Sidecar injected:shop/web:
       listener_filters_timeout: 1s
       metadata:
         filter_metadata:
+          gtm.has_allow_rules: {}
           gtm.has_policies: {}
       name: unlisted|shop/web|0|tcp
       per_connection_buffer_limit_bytes: 65536
@@ -1387,6 +1464,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
@@ -1436,6 +1515,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
@@ -1543,6 +1624,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
@@ -1592,6 +1675,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
@@ -2126,6 +2211,8 @@ Sidecar shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: inbound|9080
             timeout: 0s
@@ -2175,6 +2262,8 @@ Sidecar shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: inbound|9080
             timeout: 0s

@@ -277,12 +277,50 @@ Listener:
                     header:
                       key: x-gtm-caller
                       value: spiffe://eu.cluster.gtm.internal;%DOWNSTREAM_PEER_URI_SAN%
+            - name: envoy.http.early_header_mutation.header_mutation
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                mutations:
+                - append:
+                    append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                    header:
+                      key: x-gtm-original
+                      value: '%REQ(:AUTHORITY)% %REQ(x-gtm-original)%'
             http1_safe_max_connection_duration: true
             http2_protocol_options:
               allow_connect: true
               initial_connection_window_size: 1073741824
               initial_stream_window_size: 131072
             http_filters:
+            - name: gtm.caller.original
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_to_metadata.v3.Config
+                request_rules:
+                - header: x-gtm-original
+                  on_header_present:
+                    key: authority
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:(\S+) [^/]+/([\w.:~%\[\]-]+)|\C*)$
+                      substitution: \1
+                - header: x-gtm-original
+                  on_header_present:
+                    key: host
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:(\S+) [^/]+/([\w.:~%\[\]-]+)|\C*)$
+                      substitution: \2
+                - header: x-gtm-original
+                  on_header_present:
+                    key: address
+                    metadata_namespace: gtm.caller
+                    regex_value_rewrite:
+                      pattern:
+                        regex: ^(?:\S+ ([^/]+)/)?\C*$
+                      substitution: \1
+                  remove: true
             - name: gtm.caller
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.header_to_metadata.v3.Config
@@ -575,6 +613,7 @@ RouteConfiguration:
           value: eu%DYNAMIC_METADATA(gtm.caller:vouched)%
     request_headers_to_remove:
     - x-gtm-caller
+    - x-gtm-original
     virtual_hosts:
       (order):
       - shop/db
@@ -599,6 +638,40 @@ RouteConfiguration:
           name: needed
           route:
             cluster: shop/db|egress
+      shop/web:
+        routes:
+          idempotent:
+            request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-host
+                value: '%DYNAMIC_METADATA(gtm.caller:host)%'
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-service
+                value: '%DYNAMIC_METADATA(gtm.caller:authority)%'
+            request_headers_to_remove:
+            - x-gtm-service
+            - x-gtm-subset
+            - x-gtm-host
+            route:
+              host_rewrite_header: x-gtm-host
+          other:
+            request_headers_to_add:
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-host
+                value: '%DYNAMIC_METADATA(gtm.caller:host)%'
+            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+              header:
+                key: x-gtm-service
+                value: '%DYNAMIC_METADATA(gtm.caller:authority)%'
+            request_headers_to_remove:
+            - x-gtm-service
+            - x-gtm-subset
+            - x-gtm-host
+            route:
+              host_rewrite_header: x-gtm-host
   ingress:
     request_headers_to_add:
     - append_action: OVERWRITE_IF_EXISTS_OR_ADD
@@ -608,10 +681,13 @@ RouteConfiguration:
     request_headers_to_remove:
     - x-envoy-downstream-service-cluster
     - x-gtm-caller
+    - x-gtm-original
+    - x-gtm-host
   public:
     request_headers_to_remove:
     - x-gtm-clients
     - x-gtm-caller
+    - x-gtm-original
 Secret:
   trust:workloads:local:
     name: trust:workloads:local
@@ -989,6 +1065,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
@@ -1001,6 +1079,8 @@ Sidecar injected:shop/web:
               value: '%DYNAMIC_METADATA(gtm.caller:workload)%'
           request_headers_to_remove:
           - x-gtm-peer
+          - x-gtm-service
+          - x-gtm-host
           route:
             cluster: original-destination
             timeout: 0s
