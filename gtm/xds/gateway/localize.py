@@ -120,10 +120,7 @@ def add_local_endpoints(
     Services that are not in the assignment are ignored, because no virtual host routes to them yet.
     """
     intercepts = _enables_interception(assignment)
-    if (
-        previous_result is not None
-        and _enables_interception(previous_result.manager_assignment) != intercepts
-    ):
+    if previous_result and _enables_interception(previous_result.manager_assignment) != intercepts:
         previous_result = None
     old = previous_result.manager_assignment.of(ENDPOINT) if previous_result else {}
     new = assignment.of(ENDPOINT)
