@@ -4,7 +4,7 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from typing import Protocol
 from urllib.parse import quote
@@ -24,7 +24,7 @@ from gtm.switchover.messages import (
 )
 
 SwitchoverCommand = Callable[[SwitchoverPlan], Awaitable[None]]
-"""Promotes the plan's target. It raises an exception if it fails."""
+"""Promotes the plan's target. It raises GtmError if it fails; any other exception stops the run too."""
 _REQUEST_TIMEOUT_S = 10.0
 _STOP_TIMEOUT_S = 3.0
 _MIN_POLL_S = 0.02
@@ -59,18 +59,14 @@ class SwitchoverRun:
         Raises GuardRefused if nothing was changed, and SwitchoverUnfinished for a later failure.
         """
         started_at = time.monotonic()
-        try:
+        async with AsyncExitStack() as on_failure:
+            on_failure.push_async_callback(self._report_stop)
             await self._post(self._path, replace(self.request, revision=plan.revision))
-        except asyncio.CancelledError:
-            await self._report_stop()
-            raise
-        try:
-            await self._drive(plan)
-        except (Exception, asyncio.CancelledError) as error:
-            await self._report_stop()
-            if isinstance(error, GtmError | OSError):
+            try:
+                await self._drive(plan)
+            except (GtmError, OSError) as error:
                 raise SwitchoverUnfinished(str(error)) from error
-            raise
+            on_failure.pop_all()
         return time.monotonic() - started_at
 
     @property
@@ -86,7 +82,7 @@ class SwitchoverRun:
             self.on_progress("running the command")
             try:
                 await self.command(plan)
-            except Exception:
+            except (GtmError, OSError):
                 with suppress(GtmError):
                     await self._wait("command-failed", self.timeout_s)
                 raise
