@@ -67,11 +67,13 @@ class ActiveCluster(msgspec.Struct, frozen=True, kw_only=True):
     cluster: ClusterName = ""
     """The only cluster that may deliver to its endpoints. Empty if all clusters are closed."""
     change_id: str = ""
+    """The ID of the last change of the record."""
     previous: ClusterName = ""
     """During a switchover, the cluster that was active. DNS keeps answering with its addresses."""
     is_confirmed: bool = True
     """False if the record may be old. The cluster then stays open if it is open, but does not open."""
     grace_s: float = 0.0
+    """How long requests in flight may continue during a switchover."""
 
 
 class GateReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,6 +82,7 @@ class GateReport(msgspec.Struct, frozen=True, kw_only=True):
     change_id: str = ""
     """The change that the agent enforces."""
     is_open: bool = False
+    """Whether the gateways deliver to the endpoints."""
     unconfirmed: tuple[GatewayName, ...] = ()
     """The gateways that have not yet opened, or have not yet shown that no request or connection is left."""
     reason: str = ""
