@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from statistics import median_low
 
+from msgspec.structs import replace
+
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.impairment import ImpairmentEvidence, ShiftBlocker, Symptom
-from gtm.model.signals import Signal, add_signals, count_slower
+from gtm.model.signals import UNANSWERED_BUCKET, Signal, WaitCause, add_signals, count_slower
 
 QUANTILE = 0.9
 STRICT_Z = 3.0
@@ -143,6 +145,10 @@ class GrayFailureDetector:
         peers_upper_bound = wilson_interval(peer_signal.errors, peer_signal.attempts, STRICT_Z)[1]
         if lower_bound > max(self.error_limit(peer_signal.error_ratio), peers_upper_bound):
             return Symptom.ERRORS
+        # Clusters differ in their share of long polls, and in how long their open polls have waited so far.
+        peers_poll = peer_signal.may_be_polling and peer_signal.hung > (1 - QUANTILE) * peer_signal.attempts
+        if signal.wait_cause is WaitCause.LONG_POLLS or (signal.may_be_polling and peers_poll):
+            signal = replace(signal, latency=signal.latency[:UNANSWERED_BUCKET])
         limit = self.latency_limit_ms(peer_signal.latency_ms(QUANTILE))
         lower_bound = _slow_fraction_interval(signal, limit, STRICT_Z)[0]
         # The second term keeps a slow mode that all clusters have from counting when it is near a tenth.

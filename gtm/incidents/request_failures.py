@@ -293,7 +293,7 @@ def _failed_attempt_count(
     hung = signal.hung if has_any_failure_incident or signal.window_s >= HANG_WINDOW_S else 0
     if has_service_errors_incident:  # a short or slow sample is no sign of a recovery
         hung = signal.unanswered - signal.answered_late
-    failures = max(signal.errors, hung)
+    failures = signal.errors if signal.may_be_polling else max(signal.errors, hung)
     for subset in signal.subsets.values():
         in_subset = _failed_attempt_count(
             subset,

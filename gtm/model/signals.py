@@ -45,6 +45,17 @@ class CallerClass(StrEnum):
     PUBLIC = "public"
 
 
+class WaitCause(StrEnum):
+    """Why attempts wait for their responses, as far as one cluster's traffic shows."""
+
+    LONG_POLLS = "long-polls"
+    """The prompt responses continue beside them."""
+    UNKNOWN = "unknown"
+    """They count as latency, which a comparison with other clusters can find too high."""
+    HANG = "hang"
+    """They have replaced prompt responses, or keep ending without a response."""
+
+
 class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=True):
     """The attempts at one service's or subset's endpoints in one cluster, within a window of `window_s`.
 
@@ -61,6 +72,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     attempts that then succeeded. Prometheus and agents of 0.2.0 lack `by_outcome`.
 
     `usual_latency_ms` is the 90th percentile that the agent has seen over a longer time, if it is known.
+    `wait_cause` explains the `unanswered` attempts. Older agents omit it.
     """
 
     attempts: int
@@ -75,6 +87,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     statuses: dict[HttpStatus, RequestCount] = {}
     answered_late: RequestCount = 0
     usual_latency_ms: float | None = None
+    wait_cause: WaitCause | None = None
 
     @property
     def requests_per_second(self) -> float:
@@ -105,6 +118,11 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     def hung(self) -> int:
         """The number of unanswered attempts, or 0 if such attempts do get their responses in the end."""
         return self.unanswered if 4 * self.answered_late < self.unanswered else 0
+
+    @property
+    def may_be_polling(self) -> bool:
+        """Whether attempts wait, but no response is known to be missing."""
+        return self.wait_cause in {WaitCause.LONG_POLLS, WaitCause.UNKNOWN}
 
     def without_failed_latency(self) -> "Signal":
         """Remove the errors from a histogram that may include them. They are assumed to be the fastest."""
@@ -145,6 +163,7 @@ def add_signals(signals: Iterable[Signal]) -> Signal:
         by_outcome=all(sample.by_outcome for sample in samples),
         statuses=dict(statuses),
         answered_late=sum(sample.answered_late for sample in samples),
+        wait_cause=max(samples, key=lambda sample: sample.unanswered).wait_cause,
     )
 
 

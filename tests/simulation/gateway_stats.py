@@ -79,6 +79,9 @@ class GatewayStats:
             series, count = (attempts.subset, attempts.caller), int(self._rng.poisson(mean))
             if count and attempts.outcome == "hung":
                 self._wait(series, count, self._timeout_s)
+                self._events[self._reports + round(self._timeout_s / INTERVAL_S)][series, "abandoned"] += (
+                    count
+                )
                 if self._timeout_s < _WAITS_S[-1]:
                     self._schedule(series, ["errors", "late errors"], count, self._timeout_s)
             elif count:
@@ -104,6 +107,7 @@ class GatewayStats:
                 success_latency_buckets=latency[series].tolist(),
                 prompt_failed_or_4xx_count=due[series, "failed"],
                 slow_error_count=due[series, "late errors"],
+                abandoned_count=due[series, "abandoned"],
                 slow_success_count=due[series, "late"],
                 entries_per_waiting_bucket=[due[series, wait_s] for wait_s in _WAITS_S],
                 error_counts_by_http_status={

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal
-from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
+from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad, LocalAttemptCounts
+from gtm_agent.signals.hangs import HangDetector
 from gtm_agent.signals.window import AttemptSample, SignalWindow
 
 STALE_S = 3 * INTERVAL_S
@@ -25,6 +26,7 @@ class GatewaySignals:
         self.signals: Mapping[ServiceKey, Signal] = {}
         """Replaced by a new object at the end of each interval."""
         self._windows: dict[tuple[ServiceKey, str], SignalWindow] = {}
+        self._hang_detectors = defaultdict[ServiceKey, HangDetector](HangDetector)
         self._load_by_node: dict[str, GatewayLoad] = {}
         self._expected_nodes: frozenset[str] = frozenset()
         self._last_report_at_s = -math.inf
@@ -54,22 +56,31 @@ class GatewaySignals:
         if self._load_by_node or self._expected_nodes:
             self.signals = {}
             self._windows = {}
+            self._hang_detectors.clear()
             self._load_by_node = {}
             self._expected_nodes = frozenset()
 
     def _end_interval(self) -> None:
         samples = defaultdict[tuple[ServiceKey, str], AttemptSample](AttemptSample)
+        reports = defaultdict[ServiceKey, list[LocalAttemptCounts]](list)
         for load in self._load_by_node.values():
             for counts in load.attempts:
+                reports[counts.service].append(counts)
                 for subset in {"", counts.subset}:
                     samples[counts.service, subset].add_counts(counts)
         interval_s = max(load.attempts_interval_s for load in self._load_by_node.values()) or INTERVAL_S
         self._expected_nodes = frozenset(self._load_by_node)
         self._load_by_node = {}
         self._add_to_windows(samples, interval_s)
+        for service in reports.keys() | self._hang_detectors.keys():
+            self._hang_detectors[service].add(reports[service])
+            if self._hang_detectors[service].is_idle:
+                del self._hang_detectors[service]
         by_service = defaultdict[ServiceKey, dict[str, Signal]](dict)
         for series in sorted(self._windows):
             if signal := self._windows[series].signal():
+                if signal.unanswered:
+                    signal = replace(signal, wait_cause=self._hang_detectors[series[0]].cause)
                 by_service[series[0]][series[1]] = signal
             else:
                 del self._windows[series]

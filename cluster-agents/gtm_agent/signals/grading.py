@@ -82,6 +82,7 @@ def _grade(stored: Signal | None, current: Signal | None) -> ChangeUrgency:
         or _errors_halved(stored, current)
         or _recovery_progressed(stored, current)
         or _hang_became_clear(stored, current)
+        or _wait_cause_changed(stored, current)
         or stored.by_outcome != current.by_outcome
         # A few attempts from gateways lack a latency whenever all of them got a 4xx.
         or (bool(stored.latency) != bool(current.latency) and (_is_busy(current) or not current.by_outcome))
@@ -157,6 +158,12 @@ def _hang_became_clear(stored: Signal, current: Signal) -> bool:
     if not is_failing(current.unanswered, current.attempts) or current.window_s < HANG_WINDOW_S:
         return False
     return stored.window_s < HANG_WINDOW_S or bool(stored.hung) != bool(current.hung)
+
+
+def _wait_cause_changed(stored: Signal, current: Signal) -> bool:
+    return stored.wait_cause != current.wait_cause and all(
+        is_failing(signal.unanswered, signal.attempts) for signal in (stored, current)
+    )
 
 
 def _is_busy(signal: Signal) -> bool:

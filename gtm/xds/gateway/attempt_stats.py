@@ -35,6 +35,7 @@ from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, WAITED_MS, ListenerName
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
+from gtm.xds.server.waiting_attempts import BUCKET_STARTS_MS, SAMPLE_MS
 
 _LOGGER, _CEL = "envoy.access_loggers.stats", "envoy.access_loggers.extension_filters.cel"
 _CALLERS: dict[str, CallerClass] = {
@@ -88,7 +89,7 @@ def with_attempt_stats(resource: Resource) -> Resource:
         if manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router):
             caller = _CALLERS[manager.stat_prefix]
             router.upstream_log.extend(_attempt_loggers(caller))
-            router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(WAITED_MS[0])
+            router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
             manager.http_filters[-1].typed_config.CopyFrom(pack(router))
             # Only the request's own log shows a route timeout. Its attempt looks cancelled.
             timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
@@ -137,7 +138,7 @@ def _count_streams(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) 
     router.upstream_log.append(_event_logger(caller, is_open, names.OPEN_STREAM))
     if manager.stat_prefix in _OUTSIDE_CALLERS:
         router.upstream_log.append(_event_logger(caller, ended, names.ENDED))
-    router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(WAITED_MS[0])
+    router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
     manager.http_filters[-1].typed_config.CopyFrom(pack(router))
 
 
@@ -153,7 +154,7 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
     ended, in_flight = _log_type_filter(UpstreamEnd), _log_type_filter(UpstreamPeriodic)
     responded, no_response = _status_filter(ComparisonFilter.GE, 1), _status_filter(ComparisonFilter.EQ, 0)
     reset = _all(_flags(*_RESET_FLAGS), cel_filter("!has(response.code) || response.code != 101"))
-    waited = _duration_filter(ComparisonFilter.GE, WAITED_MS[0] + 1)
+    waited = _duration_filter(ComparisonFilter.GE, BUCKET_STARTS_MS[0])
     error = _any(
         _status_filter(ComparisonFilter.GE, 500),
         reset,
@@ -176,9 +177,9 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
             _histogram_config(caller, names.FAILED_LATENCY_STAT, "%DURATION%"),
         ),
     ]
-    for age_ms in WAITED_MS:
-        # Timers fire a little early or late. These bounds admit exactly one run of the log.
-        earliest, latest = age_ms - WAITED_MS[0] // 2, age_ms + WAITED_MS[0] // 2 - 1
+    for age_ms, earliest in zip(WAITED_MS, BUCKET_STARTS_MS, strict=True):
+        # These bounds admit one run of the log, and none while the attempt can still end in a lower bucket.
+        latest = earliest + SAMPLE_MS * 3 // 4
         is_due = (
             _duration_filter(ComparisonFilter.GE, earliest),
             _duration_filter(ComparisonFilter.LE, latest),

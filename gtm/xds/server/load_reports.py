@@ -39,6 +39,7 @@ from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resources import names
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
+from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts
 
 _log = structlog.get_logger()
 
@@ -110,6 +111,7 @@ class LocalAttemptCounts(NamedTuple):
     counts those that failed or got a 4xx. Both omit attempts that waited longer than `UNANSWERED_MS`. Those
     count as waiting each time that they enter a latency bucket, from `UNANSWERED_BUCKET` on.
     `slow_success_count` counts those that then succeeded, and `slow_error_count` those that then failed.
+    `abandoned_count` counts those that ended without a response, also if their caller gave up.
     `error_count` and the status counts cover all attempts.
     """
 
@@ -123,6 +125,7 @@ class LocalAttemptCounts(NamedTuple):
     error_counts_by_http_status: Mapping[int, int] = {}
     slow_success_count: int = 0
     slow_error_count: int = 0
+    abandoned_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -206,8 +209,11 @@ def _stats_sink_action(action_type: str, **fields: str) -> Json:
     return {"action": {"name": action_type, "typed_config": {"@type": f"{_SINK}.{action_type}", **fields}}}
 
 
-def read_load(export_request: _Untyped) -> GatewayLoad:
-    """Parse an ExportMetricsServiceRequest. Rates use the actual interval between Envoy's two flushes."""
+def read_load(export_request: _Untyped, waiting: WaitingAttempts | None = None) -> GatewayLoad:
+    """Parse an ExportMetricsServiceRequest. Rates use the actual interval between Envoy's two flushes.
+
+    `waiting` lasts from report to report, and adds the slow attempts that Envoy's timer missed.
+    """
     rates: dict[ServiceKey, float] = {}
     public_rps: dict[tuple[ServiceKey, str], float] = {}
     longest_s = 0.0
@@ -227,7 +233,7 @@ def read_load(export_request: _Untyped) -> GatewayLoad:
             longest_s = max(longest_s, interval_s)
             # Requests to a subset count towards its service.
             rates[service] = rates.get(service, 0.0) + rate
-    attempts, attempts_s = _read_attempts(export_request)
+    attempts, attempts_s = _read_attempts(export_request, waiting)
     return GatewayLoad(
         interval_s=longest_s,
         total_rps_by_service=rates,
@@ -276,19 +282,22 @@ class _AttemptStats:
             )
         ]
         latency = succeeded[:UNANSWERED_BUCKET]
+        prompt_failures = sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency)
+        slow_rejections = max(0, sum(self.error_counts_by_http_status.values()) - prompt_failures)
         return LocalAttemptCounts(
             service,
             subset,
             caller_class,
             self.error_count,
             latency,
-            prompt_failed_or_4xx_count=sum(self.ended_latency_buckets[:UNANSWERED_BUCKET]) - sum(latency),
+            prompt_failed_or_4xx_count=prompt_failures,
             entries_per_waiting_bucket=[
                 self.count_by_waited_ms_tag.get(str(age_ms), 0) for age_ms in names.WAITED_MS
             ],
             error_counts_by_http_status=self.error_counts_by_http_status,
             slow_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
             slow_error_count=min(self.error_count, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:-1])),
+            abandoned_count=max(0, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:]) - slow_rejections),
         )
 
 
@@ -300,7 +309,9 @@ def _failure_status(stat_tags: Mapping[str, str]) -> int | None:
     return _GRPC_CLIENT_STATUSES.get(stat_tags.get(names.GRPC_STATUS_TAG, ""))
 
 
-def _read_attempts(export_request: _Untyped) -> tuple[list[LocalAttemptCounts], float]:
+def _read_attempts(
+    export_request: _Untyped, waiting: WaitingAttempts | None
+) -> tuple[list[LocalAttemptCounts], float]:
     """Return the attempts and their interval. Histograms with other buckets than gtm's are ignored."""
     by_series = defaultdict[str, _AttemptStats](_AttemptStats)
     interval_s = 0.0
@@ -319,7 +330,12 @@ def _read_attempts(export_request: _Untyped) -> tuple[list[LocalAttemptCounts], 
         caller, _, cluster = series.partition(":")
         service = names.http_service(cluster)
         if service is not None and not names.is_service_entry_host(service):
-            attempts.append(stats.counts(service, names.subset_of(cluster), caller))
+            counts = stats.counts(service, names.subset_of(cluster), caller)
+            if waiting is not None:
+                ended = stats.ended_latency_buckets[UNANSWERED_BUCKET:]
+                entries = waiting.count_entries(series, counts.entries_per_waiting_bucket, ended)
+                counts = counts._replace(entries_per_waiting_bucket=entries)
+            attempts.append(counts)
     return attempts, interval_s
 
 
@@ -342,7 +358,7 @@ def _read_backend_traffic(export_request: _Untyped) -> dict[str, SideTraffic]:
     return {
         name: SideTraffic(
             connections=_open_count(by_event[names.OPEN_CONNECTION], names.CONNECTION_SAMPLE_MS),
-            streams=_open_count(by_event[names.OPEN_STREAM], names.WAITED_MS[0]),
+            streams=_open_count(by_event[names.OPEN_STREAM], SAMPLE_MS),
             requests_per_second=math.ceil(100 * by_event[names.ENDED]) / 100,
         )
         for name, by_event in rates.items()
@@ -438,6 +454,7 @@ class LoadReportService:
     ) -> None:
         self._identify = gateway_name_for_peer
         self._on_load = on_gateway_load
+        self._waiting = WaitingAttempts()
         self._reports = Counter("gtm_load_reports", "Load reports received.", registry=registry)
 
     def register(self, server: grpc.aio.Server) -> None:
@@ -457,5 +474,5 @@ class LoadReportService:
             _log.warning("load_reports_refused", node=node.id, reason=str(error))
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         self._reports.inc()
-        self._on_load(gateway, read_load(export_request))
+        self._on_load(gateway, read_load(export_request, self._waiting))
         return metrics_service_pb2.ExportMetricsServiceResponse()

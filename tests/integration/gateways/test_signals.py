@@ -229,9 +229,9 @@ STREAMS = {
     "events": b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\ndata: 1\n\n",
 }
 WAITING_SERVICES = (
-    *(service_document(f"s/{name}", request=None) for name in (*STREAMS, "poll", "edge")),
+    *(service_document(f"s/{name}", request=None) for name in (*STREAMS, "poll", "edge", "unsampled")),
     service_document("s/grpc", protocol="GRPC", request=None),
-    service_document("s/hung", request=None, spec={"timeouts": {"idle": "35s"}}),
+    service_document("s/hung", request=None, spec={"timeouts": {"idle": "38s"}}),
     service_document("s/timeout", request="6s"),
 )
 
@@ -273,6 +273,7 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         backends = {key.removeprefix("s/"): servers[0] for key, servers in eu.backends.items()}
         for name, delay_s in (("hung", 3600), ("timeout", 3600), ("poll", 5), ("edge", 4.02)):
             backends[name].delay_s = delay_s
+        backends["unsampled"].delay_s = 4.15
         for name, response in STREAMS.items():
             await open_stream_after(response, backends[name], stack)
         await grpc_stream(backends["grpc"], stack)
@@ -293,7 +294,7 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         assert await stream.read() == b"first"
 
         hung = asyncio.create_task(send("hung"))
-        assert await asyncio.gather(*map(send, ("poll", "edge", "timeout"))) == [200, 200, 504]
+        assert await asyncio.gather(*map(send, ("poll", "edge", "unsampled", "timeout"))) == [200, 200, 200, 504]
         await eventually(lambda: any(waiting(eu, "hung")), "the hang is reported")
         assert not hung.done()
         assert await hung == 504
@@ -304,10 +305,12 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
             ("timeout", "", "local"): (1, 1),
             ("poll", "", "local"): (1, 0),
             ("edge", "", "local"): (1, 0),
+            ("unsampled", "", "local"): (1, 0),
         }
         assert (waiting(eu, "hung"), waiting(eu, "poll")) == ((1, 1, 1, 1), (1, 0, 0, 0))
         late = {
             name: sum(counts.slow_success_count for counts in reported(eu, name)) for name in ("hung", "poll")
         }
         assert late == {"hung": 0, "poll": 1}
+        assert [sum(counts.abandoned_count for counts in reported(eu, name)) for name in late] == [1, 0]
         assert mesh.refusals == []
