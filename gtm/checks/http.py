@@ -11,6 +11,7 @@ from urllib.parse import quote
 import h11
 
 from gtm.checks.connection import Connection
+from gtm.checks.content_encoding import BodyDecoder
 from gtm.checks.simple_response import parse_simple_response
 from gtm.checks.target import CheckFailedError
 from gtm.model.document.health_check import MAX_BODY_BYTES, HealthCheck, is_expected_status
@@ -19,6 +20,8 @@ _MAX_HEAD_BYTES = 64 * 1024
 _MAX_INTERIM_RESPONSES = 10
 _MAX_BODY_PIECES = 4096
 """Limits the CPU time that a body of one-byte chunks can take."""
+_MAX_COMPRESSED_BYTES = 2 * MAX_BODY_BYTES
+"""Ends a compressed body that yields no text."""
 _DRAIN_S = 0.05
 _STATUS_LINE = re.compile(rb"HTTP/1\.[0-9] +([0-9]{3})(?:[ \t\r][^\n]*)?\n")
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
@@ -106,15 +109,19 @@ async def _read_status(connection: Connection, buffer: bytearray) -> int:
 
 
 async def _find_in_body(connection: Connection, parser: h11.Connection, expected_text: bytes) -> None:
-    body = bytearray()
+    body, decoder, received_bytes = bytearray(), BodyDecoder(), 0
     for _ in range(_MAX_BODY_PIECES):
         while (event := parser.next_event()) is h11.NEED_DATA:
             parser.receive_data(await connection.receive())
-        if isinstance(event, h11.Data):
+        if isinstance(event, h11.Response):
+            decoder = BodyDecoder(dict(event.headers).get(b"content-encoding", b""))
+        elif isinstance(event, h11.Data):
+            received_bytes += len(event.data)
             start = max(0, len(body) - len(expected_text))
-            body += event.data
+            body += decoder.decode(event.data, MAX_BODY_BYTES - len(body))
             if body.find(expected_text, start, MAX_BODY_BYTES) >= 0:
                 return
-        if len(body) >= MAX_BODY_BYTES or not isinstance(event, h11.Response | h11.Data):
+        is_at_limit = len(body) >= MAX_BODY_BYTES or received_bytes >= _MAX_COMPRESSED_BYTES
+        if is_at_limit or not isinstance(event, h11.Response | h11.Data):
             break
     raise CheckFailedError("body lacks the expected text")

@@ -5,7 +5,7 @@ import re
 from typing import NamedTuple
 
 _HEAD = re.compile(rb"HTTP/1\.([01]) 200 [ -~]*+\r\n(?:[\w-]++:[ -~]*+\r\n)*+\r\n")
-_FRAMING_HEADER = re.compile(rb"\n(content-length|transfer-encoding|connection):([^\r]*)")
+_FRAMING_HEADER = re.compile(rb"\n(content-length|content-encoding|transfer-encoding|connection):([^\r]*)")
 
 
 class SimpleResponse(NamedTuple):
@@ -14,7 +14,7 @@ class SimpleResponse(NamedTuple):
 
 
 def parse_simple_response(received: bytes) -> SimpleResponse | None:
-    """Return None unless this is exactly one well-formed 200 response with a Content-Length."""
+    """Return None unless this is exactly one well-formed, uncompressed 200 response with a Content-Length."""
     head = _HEAD.match(received)
     if head is None:
         return None

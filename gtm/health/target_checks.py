@@ -77,7 +77,11 @@ def service_checks(world: World, global_service: GlobalService) -> Iterator[Want
             port = target.port or (spec.ports[0].port if check.default_port is None else check.default_port)
             own_check = check.model_copy(update={"host": target.host}) if target.host else check
             yield WantedCheck(
-                target_key=key, cluster=cluster, address_or_host_name=target.name, port=port, check=own_check
+                target_key=key,
+                cluster=cluster,
+                address_or_host_name=target.check_address or target.name,
+                port=port,
+                check=own_check,
             )
         elif target.address is not None and not target.is_ip and not _is_checked(spec, key):
             yield WantedCheck(

@@ -77,6 +77,7 @@ class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_health_provisional: bool = False
     weight: int | None = None
     drain: Override | None = None
+    has_check_address: bool = False
     has_passing_majority: bool = False
     """Whether most voters have seen it pass. An address is `healthy` unless a quorum has seen it fail."""
 
@@ -98,12 +99,12 @@ class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
         results = witness_votes.targets.get(self.target_key)
         if not results:
             return None
-        if self.address_or_cname in results:
+        if self.address_or_cname in results and not self.has_check_address:
             return results[self.address_or_cname]
         passing = next((result for result in results.values() if result.healthy), None)
         if passing is None:
             return results[min(results)]
-        return passing if self.is_cname else None
+        return passing if self.is_cname or self.has_check_address else None
 
 
 class ClusterDestinations(msgspec.Struct, frozen=True, gc=False):
@@ -240,7 +241,11 @@ class ServiceVotes:
             is_cname = target.cname is not None
             yield self._with_voted_health(
                 DnsDestination(
-                    target_key=key, address_or_cname=target.name, is_cname=is_cname, has_health_check=checked
+                    target_key=key,
+                    address_or_cname=target.name,
+                    is_cname=is_cname,
+                    has_health_check=checked,
+                    has_check_address=target.check_address is not None,
                 )
             )
             return

@@ -133,6 +133,10 @@ spec:
                       description: 'Whether `healthCheck` applies. An unchecked target always counts as healthy. Default:
                         true.'
                       type: boolean
+                    checkAddress:
+                      description: An IP address or host name to check instead of the target. DNS never returns it. A host
+                        name is healthy while any of its addresses is.
+                      type: string
                     port:
                       description: The port to check. The default is the port of `healthCheck`.
                       type: integer
@@ -244,7 +248,7 @@ spec:
                         items:
                           x-kubernetes-preserve-unknown-fields: true
                       body:
-                        description: Text that the first 64 KiB of the body must contain.
+                        description: Text that the first 64 KiB of the body must contain, after decompressing gzip or deflate.
                         type: string
                         maxLength: 1024
                         minLength: 1

@@ -188,7 +188,7 @@ class HealthCheckExpect(Part):
     """Healthy statuses and ranges, such as `[200, 401]`, `[200-299]` or `[2xx]`. A check follows no redirect.
     """
     body: str | None = Field(default=None, min_length=1, max_length=1024)
-    """Text that the first 64 KiB of the body must contain."""
+    """Text that the first 64 KiB of the body must contain, after decompressing gzip or deflate."""
 
 
 class HealthCheck(Part):

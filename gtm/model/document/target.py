@@ -36,6 +36,9 @@ class ServiceTargetPart(Part):
     """A host name that DNS returns as a CNAME record. It is healthy while any of its addresses is."""
     check: bool = True
     """Whether `healthCheck` applies. An unchecked target always counts as healthy."""
+    check_address: Annotated[str, AfterValidator(canonical_ip_or_host_name)] | None = None
+    """An IP address or host name to check instead of the target. DNS never returns it. A host name is healthy
+    while any of its addresses is."""
     port: ValidPortNumber | None = None
     """The port to check. The default is the port of `healthCheck`."""
     host: Authority | None = None
@@ -48,6 +51,13 @@ class ServiceTargetPart(Part):
     def _one_destination(self) -> Self:
         if (self.address is None) == (self.cname is None):
             raise ValueError("address: set either address or cname")
+        if self.check_address and not self.check:
+            raise ValueError("checkAddress: has no effect with check: false; remove one of them")
+        if self.check_address and self.address and not self.is_ip:
+            raise ValueError(
+                "checkAddress: requires an IP address or a cname, because each address of a host name has "
+                "its own check"
+            )
         return self
 
     @property
@@ -57,10 +67,12 @@ class ServiceTargetPart(Part):
 
     @property
     def key(self) -> str:
-        """Identifies the target in votes: its name, followed by its own port and host if it has them."""
+        """Identifies the target in votes: its name, followed by its own port, check address and host."""
         key = self.name
         if self.port is not None:
             key = f"[{key}]:{self.port}" if ":" in key else f"{key}:{self.port}"
+        if self.check_address is not None:
+            key = f"{key} (checked at {self.check_address})"
         return key if self.host is None else f"{key} (host {self.host})"
 
     @property

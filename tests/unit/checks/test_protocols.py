@@ -2,11 +2,13 @@
 """Single checks against real servers on loopback."""
 
 import asyncio
+import gzip
 import os
 import resource
 import socket
 import ssl
 import threading
+import zlib
 from contextlib import AsyncExitStack, closing, suppress
 
 import grpc
@@ -40,7 +42,25 @@ def ca(tmp_path):
     return Ca(tmp_path)
 
 
+def encoded(encoding, body):
+    return HEAD + b"Content-Encoding: %s\r\nContent-Length: %d\r\n\r\n%s" % (encoding, len(body), body)
+
+
 RESPONSES = {
+    "gzip": (encoded(b"GZIP", gzip.compress(b"x" * 65534 + b"ok")), None),
+    "gzip past the limit": (encoded(b"gzip", gzip.compress(b"x" * 65535 + b"ok")), NO_TEXT),
+    "gzip in chunks": (
+        HEAD
+        + b"Content-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n\r\n"
+        + b"".join(b"1\r\n%c\r\n" % byte for byte in gzip.compress(b"all ok")),
+        None,
+    ),
+    "text in the gzip header": (encoded(b"gzip", gzip.compress(b"no", mtime=0x6B6F)), NO_TEXT),
+    "damaged gzip": (encoded(b"gzip", b"not gzip"), "malformed compressed body"),
+    "deflate": (encoded(b"deflate", zlib.compress(b"all ok")), None),
+    "raw deflate": (encoded(b"deflate", zlib.compress(b"all ok", wbits=-15)), None),
+    "brotli": (encoded(b"br", b"\x06"), "body is compressed with neither gzip nor deflate"),
+    "identity": (encoded(b"identity", b"ok"), None),
     "length": (OK, None),
     "chunked": (CHUNKED + b"1\r\no\r\n1;x=y\r\nk\r\n0\r\n\r\n", None),
     "close-delimited": (b"HTTP/1.0 200 OK\n\nall ok", None),

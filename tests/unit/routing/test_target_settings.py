@@ -261,3 +261,20 @@ def test_a_drained_ipv4_address_is_the_last_resort_of_its_family(all_down):
     world = voted(drained(world, FRA1), results(FRA2))
     assert served(world) == {FRA1: 12}
     assert answered_targets(compute_plan(world)[0].services[str(WEB)]) == {FRA1, FRA6}
+
+
+@pytest.mark.parametrize("healthy", [True, False])
+def test_dns_returns_the_target_while_its_check_address_is_healthy(healthy):
+    world = world_of(target(FRA1) | {"checkAddress": FRA3}, target(FRA2))
+    check, _ = wanted_checks(world, "w-a")[WEB]
+    assert check.address_or_host_name == FRA3
+    for is_healthy in (not healthy, healthy):
+        votes = {check.target_key: {FRA3: AddressVote(is_healthy)}, FRA2: {FRA2: AddressVote(True)}}
+        world = voted(world, TargetVotes(targets=votes))
+    assert answers(world) == {"fra": (100, FRA1, FRA2) if healthy else (100, FRA2)}
+
+
+@pytest.mark.parametrize("fields", [{"address": LB}, {"address": FRA1, "check": False}])
+def test_a_check_address_that_cannot_apply_is_rejected(fields):
+    with pytest.raises(pydantic.ValidationError, match="checkAddress: "):
+        ServiceTargetPart.model_validate({"cluster": "fra", "checkAddress": FRA3, **fields})

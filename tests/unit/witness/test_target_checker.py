@@ -173,3 +173,19 @@ async def test_a_witness_withdraws_its_vote_on_an_address_that_it_may_not_check(
 @pytest.mark.parametrize(("size", "count"), [(10, 100), (400_000, 2)])
 def test_a_transaction_stays_within_the_limits_of_etcd(size, count):
     assert len(_first_transaction([Put("key", bytes(size))] * 150)) == count
+
+
+@pytest.mark.parametrize("check_address", [HERE, "localhost"])
+async def test_a_target_is_checked_at_its_check_address(backend, check_address):
+    target = {"cluster": "fra", "address": "127.0.0.9", "checkAddress": check_address}
+    store = await store_with(backend.port, [target])
+    backend.status = 200
+    async with witness(store):
+        await votes(store, True, f"127.0.0.9 (checked at {check_address})")
+
+
+async def test_the_allow_list_applies_to_the_check_address(backend):
+    store = await store_with(backend.port, [{"cluster": "fra", "address": "127.0.0.9", "checkAddress": HERE}])
+    async with witness(store, checks=CheckSettings(allowed_networks=("127.0.0.9/32",))) as registry:
+        await until(lambda: registry.get_sample_value("gtm_witness_checks_total", {"result": "local_error"}))
+    assert backend.requests == 0
