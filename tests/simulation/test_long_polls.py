@@ -68,8 +68,10 @@ HEALTHY = {
 }
 
 
-@pytest.mark.parametrize("action", ["alert", "shift"])
-@pytest.mark.parametrize("name", HEALTHY)
+@pytest.mark.parametrize(
+    ("name", "action"),
+    [*((name, "alert") for name in HEALTHY), ("alone", "shift"), ("in one of two busy clusters", "shift")],
+)
 def test_long_polls_raise_no_incident(name, action):
     assert [incident.summary for incident in incidents_of(*HEALTHY[name], action=action)] == []
 

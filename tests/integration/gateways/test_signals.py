@@ -294,7 +294,8 @@ async def test_a_hang_counts_while_it_lasts_and_an_open_stream_does_not(tmp_path
         assert await stream.read() == b"first"
 
         hung = asyncio.create_task(send("hung"))
-        assert await asyncio.gather(*map(send, ("poll", "edge", "unsampled", "timeout"))) == [200, 200, 200, 504]
+        ending = ("poll", "edge", "unsampled", "timeout")
+        assert await asyncio.gather(*map(send, ending)) == [200, 200, 200, 504]
         await eventually(lambda: any(waiting(eu, "hung")), "the hang is reported")
         assert not hung.done()
         assert await hung == 504
