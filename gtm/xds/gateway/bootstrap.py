@@ -14,6 +14,7 @@ from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, render_public_limit
 from gtm.xds.gateway.drill_faults import FAULTS
 from gtm.xds.gateway.log_control import LOG_CONTROL, render_log_control
 from gtm.xds.gateway.overload_manager import render_overload_manager
@@ -95,13 +96,6 @@ REGEX_LIMIT_LAYER: Json = {
     "name": "expressions",
     "static_layer": {"re2.max_program_size.error_level": _MAX_REGEX_PROGRAM_SIZE},
 }
-_RUNTIME: Json = {
-    "layers": [
-        REGEX_LIMIT_LAYER,
-        {"name": "faults", "rtds_layer": _FAULTS},
-        {"name": "admin", "admin_layer": {}},
-    ]
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,14 +165,30 @@ def render_bootstrap(
             "listeners": [*([_metrics_listener(metrics_address)] if metrics_address else []), poll_listener],
         },
         **_STATISTICS,
-        "layered_runtime": _RUNTIME,
+        "layered_runtime": _runtime(memory_limit_bytes),
     }
     return json.dumps(document, indent=2) + "\n"
 
 
+def _runtime(memory_limit_bytes: int) -> Json:
+    return {
+        "layers": [
+            *([render_public_limit(memory_limit_bytes)] if memory_limit_bytes else []),
+            REGEX_LIMIT_LAYER,
+            {"name": "faults", "rtds_layer": _FAULTS},
+            {"name": "admin", "admin_layer": {}},
+        ]
+    }
+
+
 def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool) -> Json:
     """Return the node, which tells the agent the gateway's name, locality and features."""
-    features = (INTERNAL_LISTENERS, *([SIGNALS, BACKEND_TRAFFIC] if send_load_reports else []), LOG_CONTROL)
+    features = (
+        INTERNAL_LISTENERS,
+        *([SIGNALS, BACKEND_TRAFFIC] if send_load_reports else []),
+        PUBLIC_LIMIT,
+        LOG_CONTROL,
+    )
     return {
         "id": node_id,
         "cluster": cluster,

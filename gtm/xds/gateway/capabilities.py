@@ -14,6 +14,7 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats, with_backend_stats
+from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
 from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS
@@ -30,6 +31,9 @@ def adapt_to_extensions(
     Pass the same `hop_inserter` for each snapshot of a gateway to avoid repeating work.
     """
     snapshot = _without_missing_loggers(snapshot, envoy_extensions)
+    if PUBLIC_LIMIT in envoy_extensions:
+        listeners = {name: exempt_if_internal(listener) for name, listener in snapshot.of(LISTENER).items()}
+        snapshot = replace(snapshot, resources={**snapshot.resources, LISTENER: listeners})
     if can_count_attempts(envoy_extensions):
         listeners = {name: with_attempt_stats(listener) for name, listener in snapshot.of(LISTENER).items()}
         # New loggers close a listener's connections, so only an Envoy that has started with them gets them.

@@ -4,6 +4,7 @@
 import pytest
 import yaml
 
+from gtm.xds.gateway.connection_limits import render_public_limit
 from gtm.xds.gateway.overload_manager import render_overload_manager
 from tests.integration.deploy.test_charts import AGENT
 from tests.support.helm import find, render
@@ -22,3 +23,5 @@ async def test_the_overload_manager_follows_the_memory_limit(limit, limit_bytes)
     (envoy,) = find(objects, "Deployment", "gtm-gateway")["spec"]["template"]["spec"]["containers"]
     expected = render_overload_manager(limit_bytes) if limit else None
     assert yaml.safe_load(envoy["args"][1]).get("overload_manager") == expected
+    layers = yaml.safe_load(envoy["args"][1])["layered_runtime"]["layers"]
+    assert (render_public_limit(limit_bytes or 0) in layers) == bool(limit)

@@ -7,6 +7,10 @@
 {{- $bootstrap := include "gtm.envoyFile" (dict "root" $ "file" (ternary "bootstrap-spire.json" "bootstrap.json" $spire)) | fromJson }}
 {{- with dig "limits" "memory" "" ($gateway.resources | default dict) }}
 {{- $_ := set $bootstrap "overload_manager" (include "gtm.overloadManager" (dict "root" $ "limit" .) | fromJson) }}
+{{- $connections := (last $bootstrap.overload_manager.resource_monitors).typed_config.max_active_downstream_connections }}
+{{- $public := dict "envoy.resource_limits.listener.public.connection_limit" (div $connections 2) }}
+{{- $runtime := $bootstrap.layered_runtime }}
+{{- $_ := set $runtime "layers" (prepend $runtime.layers (dict "name" "connections" "static_layer" $public)) }}
 {{- end }}
 {{- $secrets := dict }}
 {{- if not $spire }}
@@ -64,6 +68,9 @@ spec:
             - --disable-hot-restart
             - --drain-time-s
             - {{ $gateway.drainSeconds | quote }}
+            # The gradual strategy leaves a rarely used connection open until Envoy stops.
+            - --drain-strategy
+            - immediate
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -92,14 +99,23 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # Drain the connections and let in-flight requests finish.
+                # Envoy accepts connections until its drain ends, so their requests need more time. The admin
+                # interface rejects HTTP/1.0.
                 command:
                   - bash
                   - -c
-                  - >-
-                    exec 3<>/dev/tcp/127.0.0.1/9901;
-                    printf 'POST /drain_listeners?graceful HTTP/1.0\r\n\r\n' >&3;
-                    sleep {{ $gateway.drainSeconds }}
+                  - |
+                    admin() {
+                      exec 3<>/dev/tcp/127.0.0.1/9901
+                      printf '%s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n' "$1" >&3
+                      cat <&3
+                    }
+                    admin 'POST /drain_listeners?graceful'
+                    sleep {{ add $gateway.drainSeconds 2 }}
+                    for _ in {1..20}; do
+                      admin 'GET /stats?filter=downstream_rq_active' | grep -Eq '^http.(egress|ingress|public|partner|plaintext).*: [1-9]' || break
+                      sleep 0.5
+                    done
           resources: {{- toYaml $gateway.resources | nindent 12 }}
           securityContext: {{- include "gtm.containerSecurity" . | nindent 12 }}
           volumeMounts:
