@@ -9,7 +9,8 @@ from gtm.xds.server.load_reports import LocalAttemptCounts
 from tests.simulation.fleet import Fleet
 from tests.simulation.gateway_stats import load_report
 from tests.simulation.resources import SERVICE
-from tests.simulation.scenario import Scenario, Site
+from tests.simulation.run import simulate
+from tests.simulation.scenario import Incident, Scenario, Site
 from tests.simulation.truth import conditions_at
 
 END_S = 240
@@ -88,3 +89,15 @@ HANGS = {
 @pytest.mark.parametrize("name", HANGS)
 def test_a_hang_is_critical_without_another_cluster_to_compare(name):
     assert any(incident.severity == "critical" for incident in incidents_of(HANGS[name]))
+
+
+def test_a_standby_that_hangs_from_its_first_request_is_reported_by_its_timeouts():
+    scenario = Scenario(
+        sites=(Site("eu", "eu"), Site("us", "us")),
+        incidents=(Incident("hang", 10, 80, "us"), Incident("drain", 20, 70, "eu")),
+        strategy="failover",
+        order=("eu", "us"),
+        request_timeout_s=15,
+    )
+    [incident] = simulate(scenario).ticks[80].incidents
+    assert (incident.severity, incident.clusters) == ("critical", ("us",))
