@@ -80,6 +80,7 @@ class DesiredName:
     is_unresolved: bool = False
     unresolved_hosts: UnresolvedName | None = None
     is_down: bool = False
+    awaits_active_cluster: bool = False
     history: tuple[ClusterRecords, ...] = ()
 
 
@@ -138,6 +139,7 @@ def desired_records(
             service=service,
             is_unresolved=is_unresolved(table, node),
             unresolved_hosts=unresolved.get(name, {}).get(0),
+            awaits_active_cluster=awaits_active_cluster(inputs.plan, service),
             is_down=not rrsets and is_down(spec, inputs, service),
             history=() if use_weighted_records else clusters_of_records(table, node, rrsets),
         )
@@ -213,6 +215,12 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
             table.inputs and dict(table.inputs.steered_sets[steered.service].unresolved_localities).get(0)
         )
     )
+
+
+def awaits_active_cluster(plan: RoutingPlan, service: str) -> bool:
+    """Return whether a single-active service's published records may be newer than its stored record."""
+    active = plan.services[service].active if service in plan.services else msgspec.UNSET
+    return active is not msgspec.UNSET and not (active.change_id and active.is_confirmed)
 
 
 def is_down(spec: DnsPublicationSpec, inputs: PublicationInputs, service: str) -> bool:

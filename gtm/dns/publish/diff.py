@@ -198,6 +198,13 @@ def _diff_name(
                           expected_registry_rdatas=registry_rdatas, new_claim=None,
                       old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
     old_history = claim.history if claim else ""
+    if desired.awaits_active_cluster:
+        reason = "has no confirmed active cluster, so it is left as it is; see `gtm status`"
+        return (
+            UnwritableName(name=name, reason=reason, has_leftover_owned_records=True)
+            if owned_rrsets
+            else None
+        )
     if desired.is_unresolved and not leads_to_closed_cluster(
         desired.unresolved_hosts, shares_of(owned_rrsets), old_history
     ):

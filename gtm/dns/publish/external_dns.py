@@ -40,6 +40,7 @@ from gtm.dns.publish.desired import (
     PublicationInputs,
     PublishedShare,
     WeightedRecords,
+    awaits_active_cluster,
     choose_addresses,
     clusters_of_records,
     is_down,
@@ -157,7 +158,8 @@ def endpoint_objects(
             hosts, history = unresolved.get(key, {}).get(0), annotation_of(previous, HISTORY)
             current = _shares_of(endpoints_of(previous)) if hosts else []
             served, closed = hosts.records_to_keep(current, parse_history(history)) if hosts else ((), ())
-            if is_unresolved(table, node) and not leads_to_closed_cluster(hosts, current, history):
+            is_kept = is_unresolved(table, node) and not leads_to_closed_cluster(hosts, current, history)
+            if is_kept or awaits_active_cluster(inputs.plan, service):
                 endpoints = endpoints_of(previous)
             elif served:
                 endpoints = _last_known_endpoints(served, previous_endpoints)

@@ -4,13 +4,17 @@
 import dataclasses
 
 import pytest
+from immutables import Map
 from pydantic import ValidationError
 
 from gtm.control.writes.audit_log import check_chain
 from gtm.control.writes.plan_change import prepare
 from gtm.control.writes.transactions import Actor, write_documents
+from gtm.dns.publish import diff
+from gtm.dns.publish.desired import desired_records
+from gtm.manager.outputs.external_dns import publication_inputs
 from gtm.manager.tasks.single_active import update_records
-from gtm.model.document import GlobalService, Rollout
+from gtm.model.document import DnsPublication, GlobalService, Rollout
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage
@@ -27,6 +31,7 @@ from gtm.store.codec import Epoch
 from gtm.store.fold import fold_listing
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
+from tests.support import targets
 from tests.support.fleet_records import WEB, cluster_document, profile, report
 from tests.support.gateway_world import drain
 
@@ -230,3 +235,21 @@ async def test_contradicting_resources_and_overrides_fail_the_safety_checks(flee
         assert text in str(prepare(fleet.world, [document]).failed_checks)
     assert "gtm switchover shop/web" in check_override(fleet.world, drain("eu", step=1))[0]
     assert not check_override(fleet.world, drain("us", step=1))
+
+
+def test_only_a_confirmed_record_changes_published_records():
+    spec = {"zone": "shop.test", "owner": "test", "route53": {}}
+    publication = DnsPublication.model_validate({"metadata": {"name": "shop"}, "spec": spec})
+
+    def changes(contents, **record):
+        active = Map({WEB: ActiveRecord(change_id="1", **record)} if record else {})
+        world = targets.fleet(targets.service({"singleActive": "manual"})).evolve(active=active)
+        desired = desired_records(
+            publication.spec, publication_inputs(world, compute_plan(world)[0], publication)
+        )
+        return diff.compare(desired.names, contents, owner_id="test", registry_label="_gtm").changes
+
+    published = diff.apply({}, changes({}, cluster="nyc"))
+    assert changes(published, cluster="fra")
+    assert not changes(published, cluster="fra", lineage_id="old")
+    assert not changes(published)
