@@ -198,17 +198,7 @@ def _diff_name(
                           expected_registry_rdatas=registry_rdatas, new_claim=None,
                       old_rrsets=owned_rrsets, new_rrsets={})  # fmt: skip
     old_history = claim.history if claim else ""
-    if desired.awaits_active_cluster:
-        reason = "has no confirmed active cluster, so it is left as it is; see `gtm status`"
-        return (
-            UnwritableName(name=name, reason=reason, has_leftover_owned_records=True)
-            if owned_rrsets
-            else None
-        )
-    if desired.is_unresolved and not leads_to_closed_cluster(
-        desired.unresolved_hosts, shares_of(owned_rrsets), old_history
-    ):
-        reason = "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
+    if reason := _reason_to_leave(desired, owned_rrsets, old_history):
         return (
             UnwritableName(name=name, reason=reason, has_leftover_owned_records=True)
             if owned_rrsets
@@ -250,6 +240,16 @@ def _bounded_history(desired: DesiredName) -> str:
     """Drop the entries that do not fit. Their records then belong to an unknown cluster."""
     text = render_history(desired.history)
     return text if len(text) <= _MAX_HISTORY_LENGTH else text[:_MAX_HISTORY_LENGTH].rpartition("+")[0]
+
+
+def _reason_to_leave(desired: DesiredName, published: Mapping[int, Records], history: str) -> str:
+    if desired.awaits_active_cluster:
+        return "has no confirmed active cluster, so it is left as it is; see `gtm status`"
+    if desired.is_unresolved and not leads_to_closed_cluster(
+        desired.unresolved_hosts, shares_of(published), history
+    ):
+        return "needs the addresses of a CNAME target, which gtm cannot publish, so it is left as it is"
+    return ""
 
 
 def _keep_last_known(

@@ -14,7 +14,7 @@ def single_active_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
         return
     follows_checks = routing.single_active == "healthCheck"
     limits = spec.capacity.limits if spec.capacity else {}
-    conflicts_by_effect = {
+    conflicts_by_effect: dict[str, dict[str, object]] = {
         "splits traffic between clusters": {
             "routing.strategy": routing.strategy not in ("nearest", "failover"),
             "routing.weights": routing.weights,
