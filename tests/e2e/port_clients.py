@@ -3,6 +3,7 @@
 
 import asyncio
 import base64
+import socket
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,10 +12,16 @@ import aiohttp
 import dns.asyncquery
 import dns.message
 import grpc
+from aioquic.asyncio import QuicConnectionProtocol
+from aioquic.h3.connection import H3_ALPN, H3Connection
+from aioquic.h3.events import HeadersReceived
+from aioquic.quic.configuration import QuicConfiguration
+from aioquic.quic.connection import QuicConnection
 from etcd3 import etcdrpc
 
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER
+from tests.integration.dns.test_proxied import header as proxy_header
 from tests.support.xds_client import RawStream, ads_pb2_grpc, node
 
 TIMEOUT_S = 60
@@ -95,6 +102,54 @@ async def dns_query(address, credential, *, transport):
     options = {"tls": {"ssl_context": credential.ssl_context()}, "quic": {"verify": False}}.get(transport, {})
     send = getattr(dns.asyncquery, transport)
     return bool((await send(QUERY, host, port=int(port), timeout=TIMEOUT_S, **options)).answer)
+
+
+async def proxied_dns_query(address, _credential, *, is_tcp):
+    """The protocol has no place for a credential."""
+    host, _, port = address.rpartition(":")
+    query = proxy_header("192.0.2.1") + QUERY.to_wire(prepend_length=is_tcp)
+
+    def exchange():
+        with socket.socket(type=socket.SOCK_STREAM if is_tcp else socket.SOCK_DGRAM) as client:
+            client.settimeout(TIMEOUT_S)
+            client.connect((host, int(port)))
+            client.sendall(query)
+            return client.recv(4096)[2 if is_tcp else 0 :]
+
+    return bool(dns.message.from_wire(await asyncio.to_thread(exchange)).answer)
+
+
+class Http3Request(QuicConnectionProtocol):
+    """One GET request, whose result appears in `statuses`."""
+
+    def __init__(self, host):
+        settings = QuicConfiguration(alpn_protocols=H3_ALPN, server_name=host, verify_mode=ssl.CERT_NONE)
+        super().__init__(QuicConnection(configuration=settings))
+        self.http, self.statuses = H3Connection(self._quic), asyncio.Queue()
+        headers = {b":method": b"GET", b":scheme": b"https", b":authority": host.encode(), b":path": b"/"}
+        self.http.send_headers(0, list(headers.items()), end_stream=True)
+
+    def quic_event_received(self, event):
+        for received in self.http.handle_event(event):
+            if isinstance(received, HeadersReceived):
+                self.statuses.put_nowait(int(dict(received.headers)[b":status"]))
+
+
+async def http3(address, _credential, *, host):
+    """The public listener asks QUIC clients for no certificate."""
+    ip, _, port = address.rpartition(":")
+    transport, request = await asyncio.get_running_loop().create_datagram_endpoint(
+        lambda: Http3Request(host), local_addr=("127.0.0.1", 0)
+    )
+    try:
+        request.connect((ip, int(port)))
+        status = await asyncio.wait_for(request.statuses.get(), TIMEOUT_S)
+        assert status in {200, 401, 403}, status
+        return status == 200
+    finally:
+        request.close()
+        await request.wait_closed()
+        transport.close()
 
 
 async def dns_over_https(address, credential):

@@ -19,7 +19,17 @@ from gtm.lab.setup.manifests import WEB_HOST
 from gtm.lab.setup.sidecars import PAYMENTS_HOST, WORKLOAD_DOMAIN
 from gtm.lab.topology import CONTROL_DOMAIN
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, LISTENER
-from tests.e2e.port_clients import Credential, dns_over_https, dns_query, etcd_read, http, https, xds
+from tests.e2e.port_clients import (
+    Credential,
+    dns_over_https,
+    dns_query,
+    etcd_read,
+    http,
+    http3,
+    https,
+    proxied_dns_query,
+    xds,
+)
 from tests.e2e.world import MARKS
 from tests.support.listening import listening_ports
 from tests.support.ports import free_port
@@ -43,8 +53,8 @@ class Port(NamedTuple):
 class LabWithOptionalPorts(Lab):
     def write_files(self):
         super().write_files()
-        self.bundles, self.callers, self.dot, self.doq, self.doh = (
-            f"127.0.0.1:{free_port()}" for _ in range(5)
+        self.bundles, self.callers, self.dot, self.doq, self.doh, self.proxied = (
+            f"127.0.0.1:{free_port()}" for _ in range(6)
         )
         identity = self.paths.identity("bundle")
         issue_identity(self.paths.ca_dir(CONTROL_DOMAIN), "bundle", "endpoint", identity)
@@ -55,9 +65,21 @@ class LabWithOptionalPorts(Lab):
             "agent-eu": {"callers": {"listen": self.callers}},
             "dns-1": {"dns": {"listen": [self.topology.dns_nodes[0].dns_address], "workers": 1, "tls": tls}},
         }
+        additions["dns-1"]["dns"]["proxied"] = {"listen": [self.proxied], "trusted": ["127.0.0.1/32"]}
+        gateways = yaml.safe_load(self.paths.config("agent-eu").read_text())["gateways"]
+        additions["agent-eu"]["gateways"] = [gateways[0] | {"http3": True}, *gateways[1:]]
+        self.add_tcp_service()
         for name, settings in additions.items():
             path = self.paths.config(name)
             path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | settings))
+
+    def add_tcp_service(self):
+        """Forward the checkout service's requests as a TCP stream."""
+        self.tcp_port = free_port()
+        resources = list(yaml.safe_load_all(self.paths.documents.read_text()))
+        checkout = next(resource for resource in resources if resource["metadata"]["name"] == "checkout")
+        checkout["spec"]["ports"][0] |= {"protocol": "TCP", "gatewayPort": self.tcp_port}
+        self.paths.documents.write_text(yaml.safe_dump_all(resources))
 
     async def start_load(self):
         """The test sends its own requests."""
@@ -97,6 +119,8 @@ def control_plane_ports(lab, standalone):
         "DNS over TLS": Port([lab.dot], partial(dns_query, transport="tls")),
         "DNS over QUIC": Port([lab.doq], partial(dns_query, transport="quic"), "udp"),
         "DNS over HTTPS": Port([lab.doh], dns_over_https),
+        "DNS with PROXY over UDP": Port([lab.proxied], partial(proxied_dns_query, is_tcp=False), "udp"),
+        "DNS with PROXY over TCP": Port([lab.proxied], partial(proxied_dns_query, is_tcp=True)),
     }
 
 
@@ -120,6 +144,10 @@ def cluster_ports(lab):
         ),
         "Agent health": Port(addresses(clusters, "agent_api_address"), partial(http, path="/healthz")),
         "Public listener": Port(addresses(gateways, "public_port"), public),
+        "Public listener, HTTP/3": Port(
+            addresses(gateways[:1], "public_port"), partial(http3, host=WEB_HOST), "udp"
+        ),
+        "TCP service": Port([f"{gateway.address}:{lab.tcp_port}" for gateway in gateways], http),
         "Ingress listener": Port(addresses(gateways, "ingress_port"), ingress),
         "Egress listener": Port(addresses(gateways, "egress_port"), partial(http, host=WEB)),
         "Sidecar, outbound": Port(addresses(sidecars, "outbound_port"), partial(http, host=WEB)),
