@@ -49,23 +49,13 @@ def _is_measurable(run, now_s):
             return False  # There were no 4xx responses during the outage, so their minute starts again.
         if _slow_to_show_after_a_fault(scenario, now_s) or _returns_with_a_fault(scenario, now_s):
             return False
-        return scenario.rate >= limits.MEASURABLE_RATE and stand_out and not _resembles_long_polls(run, now_s)
+        return scenario.rate >= limits.MEASURABLE_RATE and stand_out
     conditions = run.ticks[now_s].conditions
     ipv4_only = {site.name for site in scenario.sites if not site.ipv6}
     return any(
         outage.is_active(now_s) and outage.cluster not in {*conditions.drained, *conditions.forbidden}
         for outage in scenario.incidents_of(OUTAGES | {"all-down"})
         if not (outage.kind == "one-family" and outage.family == 6 and outage.cluster in ipv4_only)
-    )
-
-
-def _resembles_long_polls(run, now_s):
-    """Return whether the only cluster in use hangs, but no request ends and few responses have stopped."""
-    in_use = [cluster for cluster, rate in run.ticks[now_s].gtm.load.items() if rate]
-    return run.scenario.request_timeout_s is None and any(
-        hang.fraction <= limits.MEASURABLE_FRACTION or not run.ticks[hang.start_s].gtm.load[hang.cluster]
-        for hang in run.scenario.incidents_of({"hang"})
-        if hang.is_active(now_s) and in_use == [hang.cluster]
     )
 
 
