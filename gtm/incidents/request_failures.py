@@ -138,7 +138,8 @@ def client_error_incidents(world: World, previous_incidents: Collection[Incident
                 clusters=(cluster,),
                 effect=f"{cluster} rejects those requests.",
                 reaction="Its traffic stays, because callers can cause this.",
-                next_step=f"Run `gtm explain {key}`. If {cluster} is at fault, drain it.",
+                next_step=f"Run `gtm explain {key}`. If {cluster} is at fault, "
+                + ("switch over." if service.spec.routing.single_active else "drain it."),
             )
 
 
