@@ -152,13 +152,7 @@ def scope_catalog(
     if previous_scoped is not None and previous_scoped.scopes is scopes and previous_scoped.splits is splits:
         return previous_scoped
     exported = {key for key, parts in full_catalog.services.items() if cluster in parts.exporting_clusters}
-    visible = frozenset(
-        key
-        for key, declared in scopes.declarations.items()
-        if not all(
-            scope.why_hidden(declaration, cluster_exports_service=key in exported) for declaration in declared
-        )
-    )
+    visible = _visible_services(scopes, scope, exported)
     for_callers = _catalog_for_callers(scopes, scope, visible, previous_scoped)
     public = _public_services(scopes, scope)
     findings = full_catalog.problem_messages
@@ -208,6 +202,18 @@ def scope_catalog(
         reports=scopes.world.services,
         scopes=scopes,
         splits=splits,
+    )
+
+
+def _visible_services(
+    scopes: FleetScopingContext, scope: ClusterScope, exported: Collection[ServiceKey]
+) -> frozenset[ServiceKey]:
+    return frozenset(
+        key
+        for key, declared in scopes.declarations.items()
+        if not all(
+            scope.why_hidden(declaration, cluster_exports_service=key in exported) for declaration in declared
+        )
     )
 
 
