@@ -29,7 +29,7 @@ from gtm.store.protocol import Compare, Put
 from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
-from gtm.xds.snapshot import build_snapshot
+from gtm.xds.snapshot import AssembledAssignment, TranslationInput, assemble_assignment, prepare_translation
 from tests.support.envoy import REPORTS_LOAD, Backend, Envoy, eventually, write_file
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.external_gateway import external_bootstrap
@@ -47,7 +47,8 @@ class SmallManager:
     """Follows etcd, plans, records facts and serves the assignments of `clusters`."""
 
     def __init__(self, etcd: EtcdCluster, pki: LabPki, clusters: tuple[str, ...] = ("eu",)) -> None:
-        self._clusters = clusters
+        self._translation: TranslationInput | None = None
+        self._assignments: dict[str, AssembledAssignment | None] = dict.fromkeys(clusters)
         registry = CollectorRegistry()
         self.store = EtcdStore(EtcdClientConfig(etcd.endpoints), registry)
         self._follower = Follower(self.store, registry=registry)
@@ -87,8 +88,10 @@ class SmallManager:
 
     def _on_world(self, world: World, _changed: frozenset[str]) -> None:
         plan, writes = compute_plan(world)
-        for cluster in self._clusters:
-            self._board.publish(cluster, build_snapshot(world, plan, cluster))
+        self._translation = prepare_translation(world, plan, self._translation)
+        for cluster, previous in self._assignments.items():
+            assembled = self._assignments[cluster] = assemble_assignment(self._translation, cluster, previous)
+            self._board.publish(cluster, assembled.snapshot)
         for write in writes:
             if write.record is not None:
                 compares = [Compare(key, revision) for key, revision in write.compares]
