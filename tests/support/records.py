@@ -76,6 +76,7 @@ from gtm.model.rollout import (
     RolloutWave,
 )
 from gtm.model.signals import Signal, SignalReport
+from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
 from gtm.model.vote import AddressVote, GatewayReachability, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.policy.load import load_documents
 from gtm.store import keys
@@ -457,6 +458,9 @@ def decision_records() -> dict[str, StoreRecord]:
         settled=BudgetedShares(at=4.0, shares={"clients:eu": {"eu-1": 9000, "us-1": 1000}})
     )
     return {
+        "active/shop/web": ActiveRecord(
+            cluster="eu-1", change_id="1", switchover=Switchover(target="us-1", stage=SwitchoverStage.CLOSING)
+        ),
         "overrides/_revision": "7",
         "overrides/drain-eu-1": drain,
         "cleared/eu-1": ClearedOverrides(at={"": 12.5, "shop/web": 3.0}),
