@@ -61,7 +61,8 @@ def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -
 def _field_matches(match: LimitedRequestsPart) -> tuple[HeaderOrQueryMatch, ...]:
     fields = [path_header_match(translate_string_match(match.path))] if match.path is not None else []
     if match.methods:
-        fields.append(HeaderOrQueryMatch(":method", TextMatch("regex", "|".join(match.methods))))
+        # Some servers read `post` as POST.
+        fields.append(HeaderOrQueryMatch(":method", TextMatch("regex", f"(?i:{'|'.join(match.methods)})")))
     return (
         *fields,
         *(HeaderOrQueryMatch(name, translate_string_match(value)) for name, value in match.headers.items()),

@@ -21,7 +21,7 @@ from gtm.xds.patches.protected_fields import (
     virtual_host_change_error,
 )
 from gtm.xds.patches.scoped_filters import enable_scoped_filter
-from gtm.xds.resources.http_filters.policy_bypass import METHOD_ROUTE, TUNNEL_ROUTE
+from gtm.xds.resources.http_filters.policy_bypass import TUNNEL_ROUTE
 from gtm.xds.resources.listener.filter_inspection import is_protected_filter
 from gtm.xds.resources.multi_port import LOOP_GUARD_ROUTE
 from gtm.xds.resources.names import ListenerName
@@ -181,7 +181,7 @@ def _apply_to_host(host: route_components_pb2.VirtualHost, patch: Patch) -> str 
 
 def _first_insertion_index(host: route_components_pb2.VirtualHost) -> int:
     """Return the first index for added routes, which is after the routes that reject loops and bypasses."""
-    protected = {LOOP_GUARD_ROUTE, TUNNEL_ROUTE, METHOD_ROUTE}
+    protected = {LOOP_GUARD_ROUTE, TUNNEL_ROUTE}
     return len(list(takewhile(lambda route: route.name in protected, host.routes)))
 
 

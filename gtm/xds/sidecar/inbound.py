@@ -167,5 +167,5 @@ def build_routes(
         jwt_authn_rbac.apply_security(route, security)
         route.request_headers_to_remove.extend((PEER_HEADER, SERVICE_HEADER, HOST_HEADER))
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
-    rejections = policy_bypass.rejection_routes() if port.security.has_any_policy else []
+    rejections = [policy_bypass.tunnel_rejection()] if port.security.has_any_policy else []
     return http.route_configuration(route_config_name, [*rejections, proxied, direct])

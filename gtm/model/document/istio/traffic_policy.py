@@ -191,7 +191,7 @@ class HttpPoolPart(Part):
     max_retries: Count | None = None
     """Maximum concurrent retries per gateway. The default is 1000."""
     idle_timeout: NonNegativeDuration | None = None
-    """Idle timeout of a connection. The default is 1h."""
+    """Idle timeout of a connection. Default: 1.5s for HTTP/1.1 (4s if external), and 1h for HTTP/2."""
     h2_upgrade_policy: Literal["DEFAULT", "DO_NOT_UPGRADE", "UPGRADE"] | None = Field(
         default=None, alias="h2UpgradePolicy"
     )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rejects the requests that internal listeners accept, but that a service's policies could not check."""
+"""Rejects tunnels to a service with policies, which could not check the requests inside them."""
 
 import re
 from http import HTTPStatus
@@ -12,33 +12,23 @@ from gtm.xds.resources.listener.upgrades import TUNNELS
 from gtm.xds.resources.multi_port import LOOP_GUARD_ROUTE
 from gtm.xds.resources.names import ListenerName
 
-TUNNEL_ROUTE, METHOD_ROUTE = "tunnel", "lowercase-method"
+TUNNEL_ROUTE = "tunnel"
 
 
-def rejection_routes() -> list[Route]:
-    # The listener adds the body (gtm.xds.resources.listener.local_replies).
-    tunnel = _rejection(
-        TUNNEL_ROUTE, "upgrade", f"(?i){'|'.join(map(re.escape, TUNNELS))}", HTTPStatus.FORBIDDEN
-    )
-    # Some servers read `delete` as DELETE, but a policy does not.
-    method = _rejection(METHOD_ROUTE, ":method", ".*[a-z].*", HTTPStatus.BAD_REQUEST)
-    method.direct_response.body.inline_string = "this service has policies, so the method must be uppercase\n"
-    return [tunnel, method]
-
-
-def _rejection(name: str, header: str, regex: str, status: HTTPStatus) -> Route:
-    route = Route(name=name)
+def tunnel_rejection() -> Route:
+    """Build the route. The listener adds the body (gtm.xds.resources.listener.local_replies)."""
+    route = Route(name=TUNNEL_ROUTE)
     route.match.prefix = "/"
-    route.match.headers.add(name=header).string_match.safe_regex.regex = regex
-    route.direct_response.status = status
+    protocols = "|".join(map(re.escape, TUNNELS))
+    route.match.headers.add(name="upgrade").string_match.safe_regex.regex = f"(?i){protocols}"
+    route.direct_response.status = HTTPStatus.FORBIDDEN
     return route
 
 
 def _configure_virtual_host(host: VirtualHost, context: HostContext) -> None:
     if has_security_policy(context.service, context.port) or context.service.rate_limits.limits:
         position = int(host.routes[0].name == LOOP_GUARD_ROUTE)
-        for route in reversed(rejection_routes()):
-            host.routes.insert(position, route)
+        host.routes.insert(position, tunnel_rejection())
 
 
 FEATURE = HttpFeature(

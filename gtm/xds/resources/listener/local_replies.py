@@ -49,7 +49,9 @@ def explain_rejections(config: hcm_pb2.LocalReplyConfig) -> None:
     header.name, header.invert_match = "upgrade", True  # A missing header still does not match.
     header.string_match.exact, header.string_match.ignore_case = "websocket", True
     protocol_error = accesslog_pb2.AccessLogFilter()
-    protocol_error.response_flag_filter.flags.append("DPE")
+    # Envoy sets the response flag only after the reply. A request that it could not parse has no headers.
+    protocol_error.header_filter.header.name = ":path"
+    protocol_error.header_filter.header.present_match = False
     for status, condition, body in (
         (HTTPStatus.FORBIDDEN, upgrade, _UPGRADE_REJECTED),
         (HTTPStatus.BAD_REQUEST, protocol_error, _MALFORMED),

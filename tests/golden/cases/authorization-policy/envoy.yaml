@@ -6,28 +6,9 @@ RouteConfiguration:
           (order):
           - loop
           - tunnel
-          - lowercase-method
           - idempotent
           - other
           loop:
-            typed_per_filter_config:
-              gtm.access:
-                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -94,23 +75,7 @@ RouteConfiguration:
         routes:
           (order):
           - tunnel
-          - lowercase-method
           - local
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
           tunnel:
             direct_response:
               status: 403

@@ -367,9 +367,10 @@ Listener:
                         value:
                           default_value: 400
                           runtime_key: gtm.status_400
-                  - response_flag_filter:
-                      flags:
-                      - DPE
+                  - header_filter:
+                      header:
+                        name: :path
+                        present_match: false
           normalize_path: true
           preserve_external_request_id: true
           proxy_100_continue: true
@@ -552,9 +553,10 @@ Listener:
                         value:
                           default_value: 400
                           runtime_key: gtm.status_400
-                  - response_flag_filter:
-                      flags:
-                      - DPE
+                  - header_filter:
+                      header:
+                        name: :path
+                        present_match: false
             - filter:
                 response_flag_filter:
                   flags:
@@ -825,9 +827,10 @@ Listener:
                         value:
                           default_value: 400
                           runtime_key: gtm.status_400
-                  - response_flag_filter:
-                      flags:
-                      - DPE
+                  - header_filter:
+                      header:
+                        name: :path
+                        present_match: false
           normalize_path: true
           proxy_100_continue: true
           rds:

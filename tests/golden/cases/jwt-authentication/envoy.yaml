@@ -186,29 +186,9 @@ RouteConfiguration:
           (order):
           - loop
           - tunnel
-          - lowercase-method
           - idempotent
           - other
           loop:
-            typed_per_filter_config:
-              gtm.jwt shop/web:
-                '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.PerRouteConfig
-                requirement_name: sound
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
             typed_per_filter_config:
               gtm.jwt shop/web:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.PerRouteConfig
@@ -238,23 +218,7 @@ RouteConfiguration:
         routes:
           (order):
           - tunnel
-          - lowercase-method
           - local
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
           tunnel:
             direct_response:
               status: 403

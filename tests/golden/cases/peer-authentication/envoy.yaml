@@ -116,9 +116,10 @@ Listener:
                             value:
                               default_value: 400
                               runtime_key: gtm.status_400
-                      - response_flag_filter:
-                          flags:
-                          - DPE
+                      - header_filter:
+                          header:
+                            name: :path
+                            present_match: false
               normalize_path: true
               proxy_100_continue: true
               rds:

@@ -6,24 +6,8 @@ RouteConfiguration:
           (order):
           - loop
           - tunnel
-          - lowercase-method
           - idempotent
           - other
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
           tunnel:
             direct_response:
               status: 403
@@ -96,23 +80,7 @@ RouteConfiguration:
         routes:
           (order):
           - tunnel
-          - lowercase-method
           - local
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
           tunnel:
             direct_response:
               status: 403

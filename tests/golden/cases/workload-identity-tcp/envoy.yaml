@@ -445,9 +445,10 @@ Listener:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             normalize_path: true
             preserve_external_request_id: true
             proxy_100_continue: true
@@ -862,9 +863,10 @@ Sidecar injected:shop/web:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1013,9 +1015,10 @@ Sidecar injected:shop/web:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true

@@ -373,9 +373,10 @@ Listener:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             normalize_path: true
             preserve_external_request_id: true
             proxy_100_continue: true
@@ -526,7 +527,6 @@ RouteConfiguration:
           (order):
           - loop
           - tunnel
-          - lowercase-method
           - idempotent
           - other
           idempotent:
@@ -546,24 +546,6 @@ RouteConfiguration:
             route:
               host_rewrite_header: x-gtm-host
           loop:
-            typed_per_filter_config:
-              gtm.access:
-                '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
             typed_per_filter_config:
               gtm.access:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
@@ -709,23 +691,7 @@ RouteConfiguration:
         routes:
           (order):
           - tunnel
-          - lowercase-method
           - local
-          lowercase-method:
-            direct_response:
-              body:
-                inline_string: 'this service has policies, so the method must be uppercase
-
-                  '
-              status: 400
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: .*[a-z].*
-              prefix: /
-            name: lowercase-method
           tunnel:
             direct_response:
               status: 403
@@ -999,9 +965,10 @@ Sidecar injected:shop/web:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1164,9 +1131,10 @@ Sidecar injected:shop/web:
                           value:
                             default_value: 400
                             runtime_key: gtm.status_400
-                    - response_flag_filter:
-                        flags:
-                        - DPE
+                    - header_filter:
+                        header:
+                          name: :path
+                          present_match: false
             max_request_headers_kb: 256
             normalize_path: true
             proxy_100_continue: true
@@ -1342,20 +1310,6 @@ Sidecar injected:shop/web:
                   regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
             prefix: /
           name: tunnel
-        - direct_response:
-            body:
-              inline_string: 'this service has policies, so the method must be uppercase
-
-                '
-            status: 400
-          match:
-            headers:
-            - name: :method
-              string_match:
-                safe_regex:
-                  regex: .*[a-z].*
-            prefix: /
-          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer
@@ -1518,20 +1472,6 @@ Sidecar injected:shop/web:
                   regex: (?i)spdy/3\.1|tcp|derp|tailscale\-control\-protocol
             prefix: /
           name: tunnel
-        - direct_response:
-            body:
-              inline_string: 'this service has policies, so the method must be uppercase
-
-                '
-            status: 400
-          match:
-            headers:
-            - name: :method
-              string_match:
-                safe_regex:
-                  regex: .*[a-z].*
-            prefix: /
-          name: lowercase-method
         - match:
             headers:
             - name: x-gtm-peer

@@ -54,7 +54,7 @@ def test_an_inserted_route_follows_the_rejections(fleet):
     route = {"name": "own", "match": {"prefix": "/"}, "direct_response": {"status": 200}}
     inserted = envoy_filter(patch("HTTP_ROUTE", "INSERT_FIRST", route))
     routes = host(built(fleet, policy_document(DENY_ALL), inserted).snapshot, "egress").routes
-    assert [route.name for route in routes[:4]] == ["loop", "tunnel", "lowercase-method", "own"]
+    assert [route.name for route in routes[:3]] == ["loop", "tunnel", "own"]
 
 
 def test_a_destination_rule_replaces_the_idle_timeout(fleet):
