@@ -54,6 +54,7 @@ _FAST_JOBS = {
 _SLOW_JOBS = {
     "manager": ["tests/integration/manager"],
     "more-gateways": ["tests/integration/gateways"],
+    "applications": ["tests/applications"],
     "agent": ["tests/integration/agent"],
     "gateway-connections": _files(
         "integration/gateways", "signals public_sds balancers tcp protocols peer_pools connections_of_rules"
