@@ -66,7 +66,6 @@ def export_database(lab, site, endpoint, health_check=_CONNECT_CHECK):
         "namespace": "shop",
         "name": "db",
         "port": 5432,
-        "port_name": "postgres",
         "protocol": "TCP",
         "health_check": health_check,
         "endpoints": [endpoint],
