@@ -78,6 +78,7 @@ _FAULTS = _split(
     {
         "lab-faults": ["tests/e2e"],
         "disaster": ["tests/disaster"],
+        "database": ["tests/database"],
         "lab-decisions": _files("fault", "gray_failure_lab decisions_lab"),
         "faults": ["tests", "cluster-agents/tests"],
         "overload": _files("integration/gateways", "overload"),
@@ -85,7 +86,8 @@ _FAULTS = _split(
     "faults and not kubernetes",
 )
 # Beside a lab, the processes of other tests can stall for half a minute.
-_FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in ("lab-faults", "disaster", "lab-decisions")}
+_LABS = ("lab-faults", "disaster", "database", "lab-decisions")
+_FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in _LABS}
 # CI runs one lab fault of each kind. These are the other variants.
 _VARIANTS = [
     f"tests/e2e/test_faults.py::test_{name}"
