@@ -34,6 +34,11 @@ class _Api(PublicationApi, Protocol):
     async def post(self, path: str, body: object, *, within_s: float = ...) -> object: ...
 
 
+class _ServiceRow(msgspec.Struct):
+    service: str
+    hosts: list[str]
+
+
 class SwitchoverUnfinished(GtmError):
     """A switchover has begun, but its target is not known to be open."""
 
@@ -76,7 +81,7 @@ class SwitchoverRun:
     async def _drive(self, plan: SwitchoverPlan) -> None:
         progress = await self._wait("", self.timeout_s + (self.request.grace_s or 0.0))
         if progress.next == "wait-for-dns":
-            await self._wait_for_dns(plan.previous, progress.ttl_s)
+            await self._wait_for_dns(plan, progress.ttl_s)
             progress = await self._wait("dns-expired", self.timeout_s)
         if progress.next == "run-command" and self.command is not None:
             self.on_progress("running the command")
@@ -109,13 +114,15 @@ class SwitchoverRun:
                 self.on_progress(f"waiting: {last_message}")
             await asyncio.sleep(sent_at + _MIN_POLL_S - time.monotonic())
 
-    async def _wait_for_dns(self, previous: str, ttl_s: float) -> None:
+    async def _wait_for_dns(self, plan: SwitchoverPlan, ttl_s: float) -> None:
+        rows = msgspec.convert(await self.client.get("services"), list[_ServiceRow])
+        hosts = {row.service: row.hosts for row in rows if row.service in plan.services}
         try:
             async with asyncio.timeout(self.timeout_s):
-                ttl_s = max([ttl_s, *await wait_until_published(self.client, self.on_progress)])
+                ttl_s = max([ttl_s, *await wait_until_published(self.client, self.on_progress, hosts)])
         except TimeoutError:
             raise GtmError(f"a DnsPublication still has old records after {self.timeout_s:g} s") from None
-        self.on_progress(f"waiting {ttl_s:g} s until cached DNS answers for {previous} expire")
+        self.on_progress(f"waiting {ttl_s:g} s until cached DNS answers for {plan.previous} expire")
         await asyncio.sleep(ttl_s)
 
     async def _post(self, path: str, body: object) -> object:

@@ -96,7 +96,8 @@ def _authorization(
             f"TCP calls carry no identity, so restrict {_port_names(service, tcp_ports)} with a "
             "NetworkPolicy on its gateway port, or with an AuthorizationPolicy on addresses"
         )
-    principals_by_port, shared = {}, set()
+    principals_by_port = {}
+    shared: set[str] = set()
     servers = network.servers(service)
     gateways = {gateway.workload for gateway in network.gateways}
     for port in (port for port in ports if port.outbound_routes is not None):
