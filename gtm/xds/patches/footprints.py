@@ -23,6 +23,7 @@ from google.protobuf.message import Message
 
 from gtm.xds.resource import Resource
 from gtm.xds.resources.listener.drain import without_drain_prefix
+from gtm.xds.resources.listener.upgrades import restore_tunnels
 from gtm.xds.resources.proto import pack
 
 _METADATA_KEY = "gtm.footprints"
@@ -72,6 +73,7 @@ def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: List
     )
     old_holders = dict(_walk_listener(last_acked))
     first_by_type = {type(holder): holder for holder in reversed(old_holders.values())}
+    changes_http_filters = any(".http_filters/" in path for path in footprint)
     if footprint:
         for holder_key, new in _walk_listener(listener, write_back=True):
             old = old_holders.get(holder_key, first_by_type.get(type(new), type(new)()))
@@ -81,6 +83,8 @@ def revert_footprint(listener: Listener, envoy_filter_key: str, last_acked: List
                     _revert_list_items(new, old, field, footprint)
                 elif _footprint_key(new, field) in footprint and not is_new_chain:
                     _copy_field(old, new, field)
+            if changes_http_filters and isinstance(new, HttpConnectionManager):
+                restore_tunnels(new, old)
     write_footprint(listener, envoy_filter_key, _read_footprint(last_acked, envoy_filter_key))
 
 

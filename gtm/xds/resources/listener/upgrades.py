@@ -11,7 +11,7 @@ from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.xds.resource import LISTENER, Resource, make_resource
-from gtm.xds.resources.listener.filter_inspection import connection_managers
+from gtm.xds.resources.listener.filter_inspection import connection_managers, is_protected_filter
 from gtm.xds.resources.proto import pack
 
 WEBSOCKET = "websocket"
@@ -44,3 +44,19 @@ def defer_to_patches(original: Resource, patched: Resource) -> Resource:
                 del manager.upgrade_configs[listed.index(tunnel)]
         network_filter.typed_config.CopyFrom(pack(manager))
     return make_resource(LISTENER, patched.name, listener)
+
+
+def restore_tunnels(reverted: hcm_pb2.HttpConnectionManager, accepted: hcm_pb2.HttpConnectionManager) -> None:
+    """After a user's filters were reverted, allow the accepted tunnels, unless they bypass a newer filter."""
+    known = {http_filter.name for http_filter in accepted.http_filters}
+    has_new_filter = not all(
+        http_filter.name in known or is_protected_filter(http_filter.name)
+        for http_filter in reverted.http_filters
+    )
+    for index, config in enumerate(upgrade_configs()[1:], start=1):
+        is_allowed = config in accepted.upgrade_configs and not has_new_filter
+        listed = {other.upgrade_type.lower() for other in reverted.upgrade_configs}
+        if is_allowed and config.upgrade_type not in listed:
+            reverted.upgrade_configs.insert(index, config)
+        elif not is_allowed and config in reverted.upgrade_configs:
+            reverted.upgrade_configs.remove(config)
