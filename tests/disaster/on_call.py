@@ -8,7 +8,7 @@ import shlex
 import sys
 from contextlib import suppress
 
-from tests.support.command import finish
+from tests.support.command import Command, finish
 
 _COMMAND_DEADLINE_S = 240.0
 
@@ -21,11 +21,12 @@ class Operator:
         home = str(lab.paths.root.parent)
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GTM_")}
         self._environment = inherited | {"TMPDIR": home, "XDG_STATE_HOME": home, "PYTHONUNBUFFERED": "1"}
+        self._forked = Command(home, XDG_STATE_HOME=home)
         self.last_status = ""
 
     async def suggestions(self, prefix):
         """Return the suggested commands that start with `prefix`."""
-        ran = await finish(await self._start("gtm status"), timeout_s=_COMMAND_DEADLINE_S)
+        ran = await self._run_to_end("gtm status")
         self.last_status = ran.out + ran.err
         commands = re.findall(r"`(gtm [^`]+)`", " ".join(self.last_status.split()))
         return [command for command in dict.fromkeys(commands) if command.startswith(prefix)]
@@ -47,9 +48,16 @@ class Operator:
 
     async def attempt(self, command):
         self._log(f"$ {command}")
-        ran = await finish(await self._start(command), timeout_s=_COMMAND_DEADLINE_S)
+        ran = await self._run_to_end(command)
         self._log(ran.out + ran.err)
         return ran
+
+    async def _run_to_end(self, command):
+        """A takeover is timed, so it gets a new interpreter."""
+        if command.startswith("gtm takeover"):
+            return await finish(await self._start(command), timeout_s=_COMMAND_DEADLINE_S)
+        arguments = shlex.split(command)[1:]
+        return await self._forked(*arguments, timeout_s=_COMMAND_DEADLINE_S, group_id=self._group_id)
 
     async def _start(self, command):
         return await asyncio.create_subprocess_exec(

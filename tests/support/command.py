@@ -73,13 +73,14 @@ class Command:
         stdin: str = "",
         timeout_s: float = 90.0,
         environment: Mapping[str, str] | None = None,
+        group_id: int | None = None,
     ) -> Ran:
         """Run the command to completion."""
         with tempfile.TemporaryDirectory() as directory:
             streams = [Path(directory, name) for name in ("in", "out", "err")]
             streams[0].write_text(stdin)
             child = _FORK_SERVER.Process(
-                target=_run, args=(arguments, {**self._environment, **(environment or {})}, streams)
+                target=_run, args=(arguments, {**self._environment, **(environment or {})}, streams, group_id)
             )
             await asyncio.to_thread(child.start)
             ended = asyncio.Event()
@@ -99,11 +100,15 @@ class Command:
             return Ran(code, streams[1].read_text(), streams[2].read_text())
 
 
-def _run(arguments: Sequence[str], environment: Mapping[str, str], streams: Sequence[Path]) -> None:
+def _run(
+    arguments: Sequence[str], environment: Mapping[str, str], streams: Sequence[Path], group_id: int | None
+) -> None:
     """Run the program in the forked process, as if it had just been started with these arguments."""
     for descriptor, (path, flags) in enumerate(zip(streams, (os.O_RDONLY, _WRITE, _WRITE), strict=True)):
         os.dup2(os.open(path, flags, 0o600), descriptor)
     sys.stdin = open(0, encoding="utf-8", closefd=False)  # noqa: SIM115  # for the process's life
+    if group_id is not None:
+        os.setregid(group_id, group_id)
     os.environ.clear()
     os.environ.update(environment)
     tempfile.tempdir = None  # TMPDIR has changed
