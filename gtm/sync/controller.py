@@ -219,6 +219,11 @@ class SyncController:
             _log.info("documents_deleted", documents=[str(key) for key in keys])
         except GuardRefused as error:
             self._warn_once("deletion_refused", str(error), documents=[str(key) for key in keys])
+            # The others stay one batch, so that the check for a mass deletion still applies.
+            named = {line.partition(": ")[0] for line in str(error).splitlines()}
+            others = [key for key in keys if str(key) not in named]
+            if len(others) < len(keys):
+                await self._delete(others)
 
     async def _analyze(self, stored_resources: Sequence[JsonObject]) -> None:
         """Refresh the findings if the resources changed. A dry run of any resource returns them all."""

@@ -11,6 +11,7 @@ from immutables import Map
 
 from gtm.model.document import Document, GlobalService, Witness
 from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.multicluster_service import Export
 from gtm.model.single_active import FEATURE, ActiveRecord
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -86,6 +87,20 @@ def plan_active_records(
         if key in world.active and not _is_single_active(after.get(key))
     ]
     return planner.changes
+
+
+def check_single_active_deletions(world: World, keys_to_delete: Collection[DocumentKey]) -> Iterator[str]:
+    """Yield a failed safety check for each single-active service that an implicit service would replace."""
+    for key in keys_to_delete:
+        service = world.documents.get(key)
+        if not (isinstance(service, GlobalService) and _is_single_active(service)):
+            continue
+        reports = world.services.get(service.service, Map())
+        if any(isinstance(report.export, Export) or report.hosts for report in reports.values()):
+            yield (
+                f"{key}: is still exported, so an implicit service would replace it and open the passive "
+                f"clusters: first remove its exports, or {_PATH}"
+            )
 
 
 @dataclass(slots=True)

@@ -11,7 +11,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
-from gtm.control.writes.active_records import ActiveRecordChanges, plan_active_records
+from gtm.control.writes.active_records import (
+    ActiveRecordChanges,
+    check_single_active_deletions,
+    plan_active_records,
+)
 from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write_bulk
 from gtm.control.writes.encoding import encode_change
 from gtm.model.document import Cluster, Document, GlobalService
@@ -152,8 +156,8 @@ def guard_documents(
 def check_not_emptying(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
 ) -> list[str]:
-    """Return the failed safety checks of a change: a bulk deletion, or no active cluster left."""
-    failed_checks = []
+    """Return the failed safety checks of a change: an unsafe or bulk deletion, or no active cluster left."""
+    failed_checks = list(check_single_active_deletions(world, keys_to_delete))
     if _would_be_pending(world, keys_to_delete):
         failed_checks.append(
             f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, more than 30 % of "

@@ -5,19 +5,22 @@ import dataclasses
 
 import pytest
 from immutables import Map
+from msgspec.structs import replace
 from pydantic import ValidationError
 
 from gtm.control.writes.audit_log import check_chain
 from gtm.control.writes.plan_change import prepare
-from gtm.control.writes.transactions import Actor, write_documents
+from gtm.control.writes.transactions import Actor, delete_documents, write_documents
 from gtm.dns.publish import diff
 from gtm.dns.publish.desired import desired_records
 from gtm.manager.outputs.external_dns import publication_inputs
 from gtm.manager.tasks.single_active import update_records
 from gtm.model.document import DnsPublication, GlobalService, Rollout
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage
+from gtm.model.multicluster_service import Export
+from gtm.model.report import Exposure
 from gtm.model.single_active import FEATURE, ActiveRecord, Switchover, SwitchoverStage
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
@@ -140,6 +143,19 @@ async def test_the_record_is_removed_with_the_setting_or_the_service(fleet):
         await fleet.apply(service("manual"))
         await fleet.apply(*documents, deleted=deleted)
         assert not fleet.world.active
+
+
+@pytest.mark.parametrize("fields", [{"export": Export()}, {"exposure": Exposure(hosts=("web.shop.test",))}])
+async def test_a_deletion_is_rejected_while_an_implicit_service_would_open_the_standby(fleet, fields):
+    await fleet.apply(service("manual"), *(service(name=f"other-{number}") for number in range(4)))
+    deleted, actor = [service().key], Actor(name="kim", reason="test")
+    assert not prepare(fleet.world, [], deleted).failed_checks
+    await fleet.put(keys.service_report("us", WEB), replace(report("us"), **fields))
+    with pytest.raises(GuardRefused, match=r"^GlobalService/shop/web: .*implicit service"):
+        await delete_documents(fleet.store, fleet.world, deleted, actor)
+    assert prepare(fleet.world, [], deleted).failed_checks
+    await fleet.apply(service())
+    assert await delete_documents(fleet.store, fleet.world, deleted, actor)
 
 
 async def test_a_service_joins_a_group_only_at_its_active_cluster(fleet):

@@ -5,11 +5,14 @@ import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
+import pytest
 from structlog.testing import capture_logs
 
 from gtm.api.client import ApiClient
+from gtm.model.errors import GuardRefused
 from gtm.sync.controller import SyncController
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused, GroupVersionPlural, ObjectListing
+from gtm.sync.reconcile import SOURCE
 from tests.support.waiting import until
 
 Tree = dict[str, Any]
@@ -68,3 +71,37 @@ async def test_a_rejected_status_blocks_no_other_and_errors_of_other_kinds_are_l
     assert cluster.told == ["Invalid"], "web has no ports"
     said = [entry["document"] for entry in entries if entry["event"] == "document_not_followed"]
     assert said == ["GlobalService/shop/web", "VirtualService/shop/web"]
+
+
+class GuardedManagers(Managers):
+    """Store two services that the cluster no longer has, and reject a deletion that includes `db`."""
+
+    def __init__(self, failed_checks):
+        self.names, self._failed_checks = {"db", "old"}, failed_checks
+
+    async def get(self, path, *_):
+        metadata = {"namespace": "shop", "annotations": {SOURCE: "eu"}}
+        stored = [{"kind": "GlobalService", "metadata": metadata | {"name": name}} for name in self.names]
+        return stored if path == "documents" else []
+
+    async def post(self, path, body):
+        return {"written": [], "findings": []}
+
+    async def delete(self, path, body):
+        names = {name for _, _, name in body["documents"]}
+        if "db" in names:
+            raise GuardRefused(self._failed_checks)
+        self.names -= names
+
+
+@pytest.mark.parametrize(
+    ("failed_checks", "remaining"),
+    [("GlobalService/shop/db: is still exported", {"db"}), ("this deletes 2 of 2 resources", {"db", "old"})],
+)
+async def test_a_resource_that_cannot_be_deleted_blocks_no_other_deletion(failed_checks, remaining):
+    cluster, managers = Cluster(), GuardedManagers(failed_checks)
+    syncing = asyncio.create_task(SyncController(cluster, managers, "eu", "test").run())
+    await until(lambda: bool(cluster.told))
+    syncing.cancel()
+    await asyncio.gather(syncing, return_exceptions=True)
+    assert managers.names == remaining
