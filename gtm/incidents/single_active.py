@@ -168,15 +168,19 @@ def _down(world: World, group: Group, problem: str) -> Incident:
 def _closed(group: Group) -> Incident | None:
     active, state = group.record.cluster, group.cluster(group.record.cluster)
     reasons = [gate.reason for gate in state.gates if gate.reason and not gate.is_open]
-    if not reasons:
+    if reasons:
+        problem, effect = f"closed: {reasons[0]}", _ALL_CLOSED
+    elif state.partly_closed:
+        problem, effect = f"partly closed: {state.partly_closed}", "Requests fail at newly started gateways."
+    else:
         return None
     advice = "start its agent" if state.cannot_confirm else advise_switchover(group, active)
     return _incident(
         group,
         [active],
         kind="active-closed",
-        summary=f"the active cluster {active} is closed: {reasons[0]}",
-        effect=_ALL_CLOSED,
+        summary=f"the active cluster {active} is {problem}",
+        effect=effect,
         reaction="gtm opens a cluster only when it knows that no other site has taken over.",
         next_step=f"If the database in {active} is still the primary, {advice}.",
     )

@@ -100,4 +100,4 @@ def _describe_state(group: Group) -> str:
         return problem
     if reasons := [gate.reason for gate in state.gates if not gate.is_open]:
         return f"closed: {reasons[0]}" if reasons[0] else "opening"
-    return "open"
+    return f"partly closed: {state.partly_closed}" if state.partly_closed else "open"

@@ -50,6 +50,16 @@ class ClusterState:
         names = ", ".join(sorted(self.disconnected_gateways))
         return self.cannot_confirm or (f"gateway {names} is not connected to its agent" if names else "")
 
+    @property
+    def partly_closed(self) -> str:
+        """Why a connected gateway may not open, although another is still open."""
+        reasons = (
+            gate.reason
+            for gate in self.gates
+            if gate.is_open and not self.disconnected_gateways.issuperset(gate.unconfirmed)
+        )
+        return next(filter(None, reasons), "")
+
     def has_confirmed(self, change_id: str, *, is_open: bool) -> bool:
         """A cluster is open without its disconnected gateways, but not closed."""
         excused = self.disconnected_gateways if is_open else frozenset()

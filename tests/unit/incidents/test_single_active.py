@@ -6,13 +6,16 @@ import pytest
 from gtm.control.diagnostics.service_health import unhealthy_target_problems
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.model.override import Action
-from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
+from gtm.model.report import GatewayStatus
+from gtm.model.single_active import ActiveRecord, GateReport, Switchover, SwitchoverStage
 from gtm.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
+from gtm.switchover.advice import status_row
+from gtm.switchover.observation import observe_groups
 from tests.support import targets
-from tests.support.single_active_fleet import failing, fleet, silent
+from tests.support.single_active_fleet import failing, fleet, silent, with_reports
 from tests.unit.routing import worlds
 
 
@@ -52,3 +55,14 @@ def test_a_switchover_is_activity_until_it_is_overdue():
     assert (incidents(world), [entry.kind for entry in compute_activity(world)]) == ({}, ["switchover"])
     world = world.evolve(clock=world.clock + 60)
     assert (list(incidents(world)), compute_activity(world)) == (["switchover-unfinished"], [])
+
+
+def test_a_new_gateway_that_may_not_open_is_reported_while_another_is_open():
+    gate = GateReport(change_id="first", is_open=True, unconfirmed=("gw",), reason="site us does not respond")
+    world = with_reports(fleet(), "eu", gate=gate)
+    incident = incidents(world)["active-closed"]
+    assert "partly closed: site us does not respond" in incident.summary
+    assert "`gtm switchover shop/db --to eu`" in incident.next_step
+    assert status_row(*observe_groups(world)).state == "partly closed: site us does not respond"
+    stopped = {keys.gateway_status("eu", "gw"): GatewayStatus(connected=False)}
+    assert "active-closed" not in incidents(restore_world(world, stopped))
