@@ -253,6 +253,8 @@ def _error_incident(
     location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
     advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
     window_s = max(signal.window_s for signal in signals)
+    is_single_active = name in plan.services and plan.services[name].active is not None
+    cause = "the service is single-active" if is_single_active else "no other cluster is clearly healthier"
     return Incident(
         id=f"service-errors/{name}",
         kind="service-errors",
@@ -262,7 +264,7 @@ def _error_incident(
         clusters=tuple(failing),
         effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
         "Health checks pass.",
-        reaction="gtm shifts no traffic, because no other cluster is clearly healthier.",
+        reaction=f"gtm shifts no traffic, because {cause}.",
         next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
         f"cluster's numbers. {advice}".rstrip(),
     )

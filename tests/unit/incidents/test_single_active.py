@@ -2,11 +2,13 @@
 """A single-active group has one incident for each problem, and none for a standby that responds."""
 
 import pytest
+from immutables import Map
 
 from gtm.control.diagnostics.service_health import unhealthy_target_problems
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.model.override import Action
 from gtm.model.report import GatewayStatus
+from gtm.model.signals import Signal
 from gtm.model.single_active import ActiveRecord, GateReport, Switchover, SwitchoverStage
 from gtm.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.routing.simulation.scenarios import settle_and_plan
@@ -15,7 +17,7 @@ from gtm.store.fold import restore_world
 from gtm.switchover.advice import status_row
 from gtm.switchover.observation import observe_groups
 from tests.support import targets
-from tests.support.single_active_fleet import failing, fleet, silent, with_reports
+from tests.support.single_active_fleet import DB, failing, fleet, silent, with_reports
 from tests.unit.routing import worlds
 
 
@@ -66,3 +68,10 @@ def test_a_new_gateway_that_may_not_open_is_reported_while_another_is_open():
     assert status_row(*observe_groups(world)).state == "partly closed: site us does not respond"
     stopped = {keys.gateway_status("eu", "gw"): GatewayStatus(connected=False)}
     assert "active-closed" not in incidents(restore_world(world, stopped))
+
+
+def test_failing_requests_do_not_blame_a_healthy_standby():
+    signals = Map({DB: Map(eu=Signal(attempts=100, errors=50, window_s=5))})
+    incident = incidents(fleet().evolve(signals=signals))["service-errors"]
+    assert incident.reaction == "gtm shifts no traffic, because the service is single-active."
+    assert "gtm drain" not in incident.next_step
