@@ -12,7 +12,7 @@ const handlers = {
     response.writeHead(200, { "Content-Encoding": "gzip", "Set-Cookie": ["a=1", "b=2"] });
     response.end(zlib.gzipSync("text ".repeat(100)));
   },
-  "/poll": (request, response) => setTimeout(() => response.end("no news"), 60_000),
+  "/poll": (request, response, ms) => setTimeout(() => response.end("no news"), Number(ms || 60_000)),
   "/events": (request, response) => {
     response.writeHead(200, { "Content-Type": "text/event-stream" });
     response.write("data: first\n\n");
