@@ -240,6 +240,14 @@ async def test_callers_cannot_state_an_identity(fleets: Fleets) -> None:
     assert (await fleets.call_ingress(pki.gateway("us"), not_a_partner, "eu.gateway.gtm.internal"))[0] == 403
 
 
+async def test_a_partner_cannot_forward_the_host_of_another_service(fleets: Fleets) -> None:
+    """Envoy 1.36 routes by the Host, so it would deliver the call with the forwarding gateway's rights."""
+    await fleets.serve_from("us")
+    await fleets.expect("us")
+    headers = {"host": "other.shop.global", "x-gtm-service": "web.shop.global"}
+    assert await fleets.call_ingress(fleets.pki.gateway("lab"), headers) == (403, {})
+
+
 async def test_a_gateway_without_forwarding_rejects_the_call(fleets: Fleets) -> None:
     await fleets.serve_from("us")
     await fleets.expect("us")

@@ -142,14 +142,14 @@ async def test_only_the_listed_identity_passes_and_only_under_its_own_name(
     assert await through_ingress(session, eu, two, sni=name) == 403
     swapped = two_names(pki.clusters["us"], [f"spiffe://{US}/x", US_GATEWAY], tmp_path / "swapped")
     assert await through_ingress(session, eu, swapped, sni=name) in {None, 403}
-    # A header that picks the service picks the rule with it.
+    # Only the Host selects a partner's service.
     async with session.get(
         f"https://{eu.address}:{eu.ports['ingress']}/",
         ssl=client_context(pki.gateway("us")),
         server_hostname=name,
         headers={"host": "web.shop.global", "x-gtm-service": "secret.shop.global"},
     ) as response:
-        assert response.status == 403
+        assert (await response.json())["backend"].startswith("eu/shop/web/")
     assert not eu.backends["shop/secret"][0].requests
 
 

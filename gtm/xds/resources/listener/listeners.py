@@ -129,7 +129,7 @@ def _peer_manager(
     manager.http1_safe_max_connection_duration = True
     manager.local_reply_config.MergeFrom(build_local_reply_config())
     http_limits.accept_forwarded_requests(manager)
-    manager.early_header_mutation_extensions.append(_service_and_caller_headers())
+    manager.early_header_mutation_extensions.append(_service_and_caller_headers(context))
     return manager
 
 
@@ -224,11 +224,16 @@ def _connection_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionMa
     return manager
 
 
-def _service_and_caller_headers() -> extension_pb2.TypedExtensionConfig:
-    """Default the service header to the authority, and always set the caller header from the certificate."""
+def _service_and_caller_headers(context: SharedChainContext) -> extension_pb2.TypedExtensionConfig:
+    """Default the service header to the authority, and always set the caller header from the certificate.
+
+    A partner's authority always names the service, because Envoy 1.36 routes a forwarded call by it.
+    """
+    is_partner = context.ingress_chain is IngressCallerKind.PARTNER
+    action = _Append.OVERWRITE_IF_EXISTS_OR_ADD if is_partner else _Append.ADD_IF_ABSENT
     config = header_mutation_pb2.HeaderMutation()
     for header in (
-        header_value_option(SERVICE_HEADER, _AUTHORITY, _Append.ADD_IF_ABSENT),
+        header_value_option(SERVICE_HEADER, _AUTHORITY, action),
         header_value_option(CALLER_HEADER, "%DOWNSTREAM_PEER_URI_SAN%"),
     ):
         config.mutations.add().append.CopyFrom(header)
