@@ -33,6 +33,9 @@ class DisasterLab(Lab):
         )
         # Either of eu and us can be the only survivor, so each needs a DNS node.
         self.topology = replace(self.topology, dns_nodes=make_topology(FreePorts(), site_count=2).dns_nodes)
+        # Whole sites fail here, so a second zone would only cost CPU time.
+        clusters = (replace(cluster, backends=cluster.backends[:1]) for cluster in self.topology.clusters)
+        self.topology = replace(self.topology, clusters=tuple(clusters))
         self.zone_server = zone_server
         self._database_port, self.gateway_port = free_port(), free_port()
         self._link_repairs = []
