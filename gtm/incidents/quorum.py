@@ -31,8 +31,8 @@ def member_incidents(facts: LocalProcessHealth) -> Iterator[Incident]:
                 summary=f"etcd member {member.name} {problem}",
                 effect=f"{facts.process_name} can use {healthy} of {len(members)} members.{risk}",
                 reaction="gtm uses the other members.",
-                next_step="Start the member, or repair its address or network. Restart no other member "
-                "until then.",
+                next_step="Start the member, or repair its address or network. If it has lost its data, run "
+                f"`gtm rejoin {shlex.quote(member.name)}`. Restart no other member until then.",
             )
 
 
