@@ -232,17 +232,17 @@ def cluster_lines(rows: list[Row]) -> dict[str, str]:
 
 
 def witness_lines(rows: list[Row]) -> dict[str, str]:
-    return {
-        row["name"]: ", ".join(
-            [
-                f"at {row['site']}",
-                "silent" if row["silent"] or not row["heartbeat"] else "reporting",
-                "may vote" if row["may_vote"] else "may not vote",
-                *(f"can't reach {target}" for target in row["unreachable"]),
-            ]
-        )
-        for row in rows
-    }
+    return {row["name"]: ", ".join([f"at {row['site']}", *_describe_witness(row)]) for row in rows}
+
+
+def _describe_witness(witness: Row) -> list[str]:
+    if witness.get("stale"):
+        return ["unknown while etcd is unreachable"]
+    return [
+        "silent" if witness["silent"] or not witness["heartbeat"] else "reporting",
+        "may vote" if witness["may_vote"] else "may not vote",
+        *(f"can't reach {target}" for target in witness["unreachable"]),
+    ]
 
 
 def service_lines(rows: list[Row]) -> dict[str, str]:

@@ -71,21 +71,26 @@ def compute_incidents(
 ) -> list[Incident]:
     """Return the active incidents: the most severe first, then the oldest."""
     blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
+    is_connected = process_facts.is_etcd_connected
+
+    def stored(found: Iterable[Incident]) -> Iterable[Incident]:
+        return found if is_connected else map(_as_last_known, found)
+
     incidents = [
         *etcd_incidents(world, process_facts, plan),
         *takeover_incidents(world, plan, process_facts),
-        *_traffic_incidents(world, plan, process_facts),
-        *single_active_incidents(world, plan, is_etcd_connected=process_facts.is_etcd_connected),
+        *stored(_traffic_incidents(world, plan, process_facts)),
+        *stored(single_active_incidents(world, plan, is_etcd_connected=is_connected)),
         *takeover_conflict_incidents(world),
-        *target_incidents(world, plan),
-        *rollout_incidents(world),
+        *stored(target_incidents(world, plan)),
+        *stored(rollout_incidents(world)),
         *unknown_cluster_incidents(world, plan),
         *resource_incidents(process_facts.resource_findings, blocked),
-        *blocked.values(),  # Each replaces an earlier incident with its id, which names no cause.
+        *stored(blocked.values()),  # Each replaces an earlier incident with its id, which names no cause.
         *dns_incidents(world, process_facts),
         *removed_name_incidents(world),
         *(incident_from_text("policy-unenforced", "fleet", text) for text in unenforced_policy_alerts(world)),
-        *dead_process_incidents(world, plan, process_facts),
+        *stored(dead_process_incidents(world, plan, process_facts)),
         *process_incidents(world, process_facts),
     ]
     unique = {incident.id: incident for incident in incidents}
@@ -130,6 +135,15 @@ def _traffic_incidents(world: World, plan: RoutingPlan, process_facts: LocalProc
         *errors,
         *client_error_incidents(world, process_facts.previous_incidents),
     ]
+
+
+def _as_last_known(incident: Incident) -> Incident:
+    """Keep the ID, so that an etcd outage neither ends nor reopens the incident."""
+    return replace(
+        incident,
+        summary=f"{incident.summary} (last known)",
+        effect="The current effect is unknown, because etcd is unreachable.",
+    )
 
 
 def _urgency(incident: Incident) -> tuple[bool, bool, float]:

@@ -253,7 +253,7 @@ def _error_incident(
     location = f"all {len(failing)} clusters" if is_everywhere else abbreviate_names(failing)
     advice = advise_move(world, plan, name, failing[0]) if len(failing) == 1 else ""
     window_s = max(signal.window_s for signal in signals)
-    is_single_active = name in plan.services and plan.services[name].active is not None
+    is_single_active = name in plan.services and bool(plan.services[name].active)
     cause = "the service is single-active" if is_single_active else "no other cluster is clearly healthier"
     return Incident(
         id=f"service-errors/{name}",

@@ -102,7 +102,7 @@ class FleetHandlers:
                 status_row(group, is_stale=not manager.connected) for group in observe_groups(world)
             ],
             "findings": manager.findings(),
-            "witnesses": fleet.witness_views(world),
+            "witnesses": fleet.witness_views(world, etcd_connected=manager.connected),
             "gateways": fleet.gateway_views(
                 world, manager.assignment_digests(), etcd_connected=manager.connected
             ),
@@ -143,7 +143,7 @@ class FleetHandlers:
 
     async def witnesses(self, _request: web.Request) -> web.Response:
         """List the witnesses."""
-        return json_response(fleet.witness_views(self._manager.world))
+        return json_response(fleet.witness_views(self._manager.world, etcd_connected=self._manager.connected))
 
     async def services(self, request: web.Request) -> web.Response:
         """List the services, with one row for each traffic source."""

@@ -109,6 +109,8 @@ class WitnessRow(Struct):
     """The gtm version, or empty if unknown."""
     unreachable: list[ClusterAndSideText]
     """The listeners that the witness cannot reach, as `cluster/side`."""
+    stale: bool = False
+    """True while etcd is unreachable. The other fields then show the last known state."""
 
 
 class Refusal(Struct):
@@ -134,7 +136,7 @@ class GatewayRow(Struct):
     (synced at its last report, which is out of date).
     """
     why: str
-    """Why the state is not `SYNCED` although the agent last reported it so. Otherwise empty."""
+    """Why the state is not `SYNCED` although the agent last reported it so, or why it is out of date."""
     applied: Digest
     """The digest of the configuration that the gateway applied."""
     wanted: Digest

@@ -450,11 +450,17 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     sidecars,
 )
 """All rules, in the order in which findings are reported."""
+_STORED_HEALTH_RULES = (capacity, gateways, witnesses, balancers, targets, health, processes, sidecars)
 
 
 def find_risks(fleet: DoctorInput) -> list[Risk]:
+    stale_rules = () if fleet.etcd_connected else _STORED_HEALTH_RULES
     return [
-        Risk(rule=rule.__name__, what=problem, remedy=remedy)
+        Risk(
+            rule=rule.__name__,
+            what=f"{problem} (last known)" if rule in stale_rules else problem,
+            remedy=remedy,
+        )
         for rule in RULES
         for problem, remedy in rule(fleet)
     ]

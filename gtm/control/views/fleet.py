@@ -129,7 +129,7 @@ def liveness_sentence(cluster: str, liveness: Liveness | None) -> str:
             return "not in the plan yet"
 
 
-def witness_views(world: World) -> list[ApiJsonObject]:
+def witness_views(world: World, *, etcd_connected: bool = True) -> list[ApiJsonObject]:
     """Return one row per witness: its location, its heartbeat and the listeners that it cannot reach."""
     rows = []
     for name, witness in world.witnesses().items():
@@ -157,7 +157,7 @@ def witness_views(world: World) -> list[ApiJsonObject]:
                 "unreachable": unreachable,
             }
         )
-    return rows
+    return rows if etcd_connected else [{**row, "stale": True} for row in rows]
 
 
 def service_views(
@@ -359,7 +359,8 @@ def _gateway_state(
     """Return the sync state, its start time, and the reason if the agent's SYNCED cannot be trusted. That
     status stays in etcd after the agent is gone, and an agent without a manager may have an old assignment.
     """
-    state, since_s, reason = "SYNCED", status.since_s, ""
+    state, since_s = "SYNCED", status.since_s
+    reason = "" if etcd_connected else "etcd is unreachable, so this is the last known state"
     if not status.connected:
         state = "DISCONNECTED"
     elif status.nacks:

@@ -8,7 +8,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from prometheus_client import CollectorRegistry
 
-from gtm.cli.commands.inspect.status import _print_status
+from gtm.cli.commands.inspect.status import _print_status, _print_witnesses
+from gtm.cli.watch import witness_lines
 from gtm.model.document import GlobalService, Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -95,6 +96,9 @@ async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
             assert outage["services"] == ["shop/web"]
             assert "4/4 healthy" not in printed(_print_status, status)
             assert all(row["stale"] for row in await stage.ask(node, "clusters"))
+            for witnesses in (status["witnesses"], await stage.ask(node, "witnesses")):
+                assert "unknown" in printed(_print_witnesses, witnesses)
+                assert all("unknown" in line for line in witness_lines(witnesses).values())
             assert "etcd is unreachable" in (await stage.ask(node, "services/shop/web/explain"))[0]["text"]
             async with stage.client(node) as client:
                 with pytest.raises(StoreUnavailable, match="`gtm takeover us`"):

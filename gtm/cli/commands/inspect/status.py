@@ -213,7 +213,7 @@ def gateways_table(rows: list[Row]) -> Table:
         nack_messages = "; ".join(
             f"{', '.join(nack['documents']) or nack['type']}: {nack['message']}" for nack in row["nacks"]
         )
-        reason = nack_messages or row.get("why") or "-"
+        reason = "; ".join(filter(None, (nack_messages, row.get("why")))) or "-"
         if reason == "-" and row["state"] == "SYNCED" and row.get("assignment") == "":
             reason = "as its agent reports; this process does not build its assignment"
         table.add_row(row["gateway"], row["cluster"], row["state"], behind, reason)
@@ -283,16 +283,18 @@ def _print_witnesses(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, witness_lines(rows))
         return
+    if any(row.get("stale") for row in rows):
+        console.print("etcd is unreachable, so heartbeats and votes are out of date.", style="yellow")
     table = make_table("witness", "site", "region", "heartbeat", "may vote", "can't reach")
     for row in rows:
-        table.add_row(
-            row["name"],
-            row["site"],
-            row["region"],
+        health = [
             _describe_heartbeat(row),
             "yes" if row["may_vote"] else "no",
             ", ".join(row["unreachable"]) or "-",
-        )
+        ]
+        if row.get("stale"):
+            health = ["unknown"] * len(health)
+        table.add_row(row["name"], row["site"], row["region"], *health)
     console.print(table)
 
 

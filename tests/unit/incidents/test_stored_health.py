@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Stored health counts as current only while etcd is reachable."""
+
+import pytest
+from immutables import Map
+
+from gtm.control.diagnostics.doctor import DoctorInput, find_risks
+from gtm.control.views.fleet import alarms, gateway_views
+from gtm.model.report import GatewayStatus
+from gtm.model.signals import Signal
+from gtm.routing.simulation.scenarios import settle_and_plan
+from tests.support.fleet_records import WEB
+from tests.support.single_active_fleet import failing, fleet, silent
+
+
+def troubled_fleet():
+    signals = Map({WEB: Map(eu=Signal(attempts=100, errors=50, window_s=5))})
+    world, result = settle_and_plan(None, silent(failing(fleet(), "eu"), "ap"))
+    return world.evolve(signals=signals), result.plan
+
+
+def test_incidents_claim_no_current_effect_without_etcd():
+    world, plan = troubled_fleet()
+    current = alarms(world, plan, world.clock, etcd_connected=True)
+    outage, *stored = alarms(world, plan, world.clock, etcd_connected=False)
+    assert "in the last 5 s. Health checks pass" in str(current)
+    assert "(last known)" not in str([outage, *current])
+    assert len(stored) == len(current) == 3
+    assert all("(last known)" in text and "Health checks pass" not in text for text in stored)
+
+
+def test_an_ordinary_service_is_not_called_single_active():
+    world, plan = troubled_fleet()
+    assert "no other cluster is clearly healthier" in str(
+        alarms(world, plan, world.clock, etcd_connected=True)
+    )
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_the_doctor_marks_stored_health(is_connected):
+    world, _ = troubled_fleet()
+    risks = find_risks(
+        DoctorInput(world=world, now_s=world.clock, heartbeat_s=1, etcd_connected=is_connected)
+    )
+    assert {"(last known)" in risk.what for risk in risks if risk.rule == "health"} == {not is_connected}
+
+
+def test_a_disconnected_gateway_is_marked():
+    world = fleet().evolve(gateways=Map(eu=Map(gw=GatewayStatus(connected=False))))
+    assert "last known" in gateway_views(world, {}, etcd_connected=False)[0]["why"]
