@@ -12,6 +12,7 @@ from immutables import Map
 from gtm.model.document import Document, GlobalService, Witness
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.multicluster_service import Export
+from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.single_active import FEATURE, ActiveRecord
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -81,6 +82,7 @@ def plan_active_records(
             planner.plan_group(group)
     for service in written.values():
         planner.check_service(service)
+    planner.check_removals(documents, keys_to_delete)
     planner.changes.unused = [
         key
         for key in sorted({*written, *deleted})
@@ -143,9 +145,6 @@ class _RecordPlanner:
         if not _is_single_active(service):
             if stored and stored.switchover:
                 self._reject_during_switchover(service)
-            elif stored:
-                message = "is removed, so passive clusters open and may get traffic"
-                self.changes.findings.append(finding_on(Severity.WARNING, service, _PATH, message))
             return
         if not _is_single_active(self.before.get(key)) and (old := _old_processes(self.world)):
             message = f"these processes are too old to enforce it: {', '.join(old)}"
@@ -159,6 +158,37 @@ class _RecordPlanner:
         if not self.changes.errors:
             self.changes.findings += self._findings(service, self.changes.records.get(key, stored))
 
+    def check_removals(self, documents: Sequence[Document], keys_to_delete: Collection[DocumentKey]) -> None:
+        """Check where each service that loses the setting would send its traffic."""
+        removed = [
+            key
+            for key, service in self.after.items()
+            if _is_single_active(self.before.get(key))
+            and not _is_single_active(service)
+            and service.spec.mode != "observe"
+        ]
+        if not removed:
+            return
+        resources = {key: stored for key, stored in self.world.documents.items() if key not in keys_to_delete}
+        resources |= {document.key: document for document in documents}
+        plan = _plan_services(self.world.evolve(documents=Map(resources)), removed)
+        for key in removed:
+            self.changes.findings.append(self._removal_finding(self.after[key], plan.services[str(key)]))
+
+    def _removal_finding(self, service: GlobalService, plan: ServicePlan) -> Finding:
+        record = self._stored_record(service.service)
+        active = record.cluster if record else ""
+        reached = {name for route in plan.routes for name in route.weights}
+        reached |= {fallback.cluster for route in plan.routes for fallback in route.fallbacks}
+        if service.spec.headless:  # Its clients reach endpoints without a route.
+            reached |= {name for name in plan.clusters if _may_serve(self.world, service, name)}
+        if reached <= {active} or (not active and len(reached) == 1):
+            message = "is removed, so passive clusters open and may get traffic later"
+            return finding_on(Severity.WARNING, service, _PATH, message)
+        message = f"is removed, so {', '.join(sorted(reached - {active}))} would open and could take writes"
+        hint = f"set spec.routing.policy.allowedClusters: [{active or 'CLUSTER'}] in the same change"
+        return finding_on(Severity.ERROR, service, _PATH, message, hint)
+
     def _findings(self, service: GlobalService, record: ActiveRecord | None) -> Iterator[Finding]:
         key, world = service.service, self.world
         command = f"`gtm switchover {key} --to CLUSTER`"
@@ -169,6 +199,9 @@ class _RecordPlanner:
             return
         if self._is_load_balanced(key):
             yield finding_on(Severity.INFO, service, _PATH, f"{record.cluster} becomes the active cluster")
+            if service.spec.ports and world.services.get(key):
+                message = "requests and new connections can fail briefly while gateways apply this setting"
+                yield finding_on(Severity.WARNING, service, _PATH, message, "turn it on when traffic is low")
             agents = world.witnesses().keys() & set(world.services.get(key, ()))
             if silent := sorted(agents.difference(world.heartbeats)):
                 message = f"the agents of {', '.join(silent)} are silent, so they may not enforce it"
@@ -193,13 +226,7 @@ class _RecordPlanner:
     def _serving_clusters(self, services: Sequence[ServiceKey]) -> set[str]:
         if not services:
             return set()
-        planned = with_group_members(services, self.before, self.before)
-        documents = {
-            key: document
-            for key, document in self.world.documents.items()
-            if not isinstance(document, GlobalService) or document.service in planned
-        }
-        plan, _ = compute_plan(self.world.evolve(documents=Map(documents)))
+        plan = _plan_services(self.world, services)
         return {
             name for key in services for route in plan.services[str(key)].routes for name in route.weights
         }
@@ -219,6 +246,18 @@ class _RecordPlanner:
         message = "this setting and spec.group cannot change during a switchover"
         hint = "resume or abort it first; see `gtm status`"
         self.changes.errors.append(finding_on(Severity.ERROR, service, _PATH, message, hint))
+
+
+def _plan_services(world: World, services: Sequence[ServiceKey]) -> RoutingPlan:
+    """Plan only these services and their groups."""
+    resources = world.global_services()
+    planned = with_group_members(services, resources, resources)
+    documents = {
+        key: document
+        for key, document in world.documents.items()
+        if not isinstance(document, GlobalService) or document.service in planned
+    }
+    return compute_plan(world.evolve(documents=Map(documents)))[0]
 
 
 def _is_single_active(service: GlobalService | None) -> bool:

@@ -158,6 +158,35 @@ async def test_a_deletion_is_rejected_while_an_implicit_service_would_open_the_s
     assert await delete_documents(fleet.store, fleet.world, deleted, actor)
 
 
+async def test_turning_the_setting_on_warns_of_failures_only_for_a_live_service(fleet):
+    def warns(document):
+        return "can fail briefly" in str(prepare(fleet.world, [document]).findings)
+
+    assert warns(service("manual"))
+    assert not warns(service("manual", "api"))
+    await fleet.apply(service("manual"))
+    assert not warns(service("healthCheck"))
+
+
+@pytest.mark.parametrize("name", ["web", "api"], ids=["open", "never opened"])
+async def test_removing_the_setting_is_rejected_unless_a_policy_excludes_the_standby(fleet, name):
+    await fleet.apply(service("manual", name))
+    (failed,) = prepare(fleet.world, [service(None, name)]).failed_checks
+    assert "us would open" in failed
+    pinned = service(None, name, {"policy": {"allowedClusters": ["eu"]}})
+    assert not prepare(fleet.world, [pinned]).failed_checks
+    await fleet.apply(pinned)
+    assert not prepare(fleet.world, [service(None, name)]).failed_checks
+
+
+async def test_removing_the_setting_after_a_switchover_does_not_return_to_the_old_primary(fleet):
+    await fleet.apply(service("manual"))
+    await fleet.put(keys.active(WEB), ActiveRecord(cluster="us", change_id="2"))
+    (failed,) = prepare(fleet.world, [service(routing={"maxFallbacks": 0})]).failed_checks
+    assert "eu would open" in failed
+    assert "allowedClusters: [us]" in failed
+
+
 async def test_a_service_joins_a_group_only_at_its_active_cluster(fleet):
     await fleet.apply(service("manual", group="db"))
     await fleet.apply(service("manual", "api", group="db"))
