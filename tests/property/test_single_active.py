@@ -23,7 +23,9 @@ from gtm.manager.outputs.external_dns import publication_inputs
 from gtm.model.document import DnsPublication, DnsZone, Routing, ServicePortPart, WorkloadIdentity
 from gtm.model.document.health_check import HealthCheck as ServiceHealthCheck
 from gtm.model.document.target import ServiceTargetPart
+from gtm.model.ids import Side
 from gtm.model.lineage import Lineage
+from gtm.model.override import Action
 from gtm.model.report import EndpointAddress, HeadlessEndpointShard
 from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
 from gtm.model.vote import AddressVote, TargetVotes
@@ -43,6 +45,7 @@ from tests.support import fleet_records
 from tests.support.effort import tries
 from tests.support.fleet_records import WEB
 from tests.support.gateway_world import policy_document
+from tests.unit.routing.worlds import override
 
 # Shrinking a whole fleet state takes many minutes.
 EXAMPLES = settings(
@@ -100,6 +103,17 @@ def healthy_world():
     )
 
 
+def profiles_with_distinct_addresses(world):
+    profiles = {
+        name: replace(
+            profile,
+            gateways=tuple(replace(gateway, addresses=ADDRESSES[name]) for gateway in profile.gateways),
+        )
+        for name, profile in world.profiles.items()
+    }
+    return Map(profiles)
+
+
 @st.composite
 def states(draw):
     """Any state, with settings that validation would reject, because the planner must not depend on it."""
@@ -120,20 +134,13 @@ def states(draw):
         spec["health_check"] = ServiceHealthCheck(protocol="HTTP")
     service = service.model_copy(update={"spec": service.spec.model_copy(update=spec)})
     documents = [service, mesh(), *ZONES, *POLICIES[: draw(st.integers(0, 2))]]
-    profiles = {
-        name: replace(
-            profile,
-            gateways=tuple(replace(gateway, addresses=ADDRESSES[name]) for gateway in profile.gateways),
-        )
-        for name, profile in world.profiles.items()
-    }
     endpoints = {
         (name, "0"): HeadlessEndpointShard(endpoints=(EndpointAddress(address=ipv4, hostname="db-0"),))
         for name, (ipv4, _) in ADDRESSES.items()
     }
     return world.evolve(
         documents=world.documents.update({document.key: document for document in documents}),
-        profiles=Map(profiles),
+        profiles=profiles_with_distinct_addresses(world),
         endpoints=Map({WEB: Map(endpoints)}),
         bundles=Map(dict.fromkeys(NAMES, trust_bundle())),
         target_votes=Map({WEB: Map(dict.fromkeys(NAMES, draw(votes)))}),
@@ -176,7 +183,34 @@ def test_dns_leads_to_at_most_one_cluster(world, own_results):
         reached |= dns_destinations(world, replace(plan, services={str(WEB): narrowed}))
     assert len(reached) <= 1
     if WEB not in world.active or not world.active[WEB].switchover:
-        assert reached <= open_clusters(world)
+        for passive in reached - open_clusters(world):
+            assert_replaces_a_forced_down_cluster(world, plan, passive)
+
+
+def assert_replaces_a_forced_down_cluster(world, plan, passive):
+    """DNS may name a passive cluster only by gtm's gateways, which do not deliver there."""
+    service, (active,) = fleet_inputs_of(world).service_inputs(WEB), open_clusters(world)
+    assert service.active_overrides[active].down(Side.PUBLIC)
+    assert not service.active_overrides[passive].down(Side.PUBLIC)
+    assert not (service.spec.targets or service.spec.headless)
+    assert not any(gateway.is_foreign for gateway in world.profiles[passive].gateways)
+    allowed = set() if service.active_overrides[active].down(Side.INGRESS) else {active}
+    assert gateway_destinations(build_snapshot(world, plan, passive), passive) <= allowed
+
+
+def test_dns_names_closed_gateways_while_the_active_cluster_is_forced_down():
+    service = fleet_records.service(Routing(single_active="manual"))
+    world = healthy_world()
+    world = world.evolve(
+        documents=world.documents.update({document.key: document for document in (service, *ZONES)}),
+        profiles=profiles_with_distinct_addresses(world),
+        bundles=Map(dict.fromkeys(NAMES, trust_bundle())),
+        active=Map({WEB: ActiveRecord(cluster=NAMES[0], change_id="1")}),
+        overrides=override(Action.FORCE_DOWN, NAMES[0], created_at=0),
+    )
+    plan = compute_plan(world)[0]
+    (passive,) = dns_destinations(world, plan)
+    assert_replaces_a_forced_down_cluster(world, plan, passive)
 
 
 @EXAMPLES

@@ -2,6 +2,7 @@
 """Plans a single-active service. Every route has at most one target, the same one, and no fallback.
 
 Only the stored record selects that target. Health and overrides can remove it, but never replace it.
+Only DNS may name another cluster, whose gateways are closed, because resolvers cache an empty answer.
 """
 
 from collections.abc import Sequence
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import Side
-from gtm.model.plan import Exclusion, Route, ServicePlan, Source, SourceKind, Target
+from gtm.model.plan import Exclusion, Liveness, Route, ServicePlan, Source, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.model.single_active import ActiveCluster
 from gtm.routing.eligibility import build_candidate
@@ -99,14 +100,56 @@ def _active_route(service: ServiceInputs, cluster: str, access: AccessPath) -> R
     if is_addressable and service.spec.routing.all_down == "failOpen":
         because = Because(Reason.FAIL_OPEN, values)
         return _build_route(service, cluster, because, outcome=because)
-    return _build_route(service, "", status.because or no_data, outcome=no_data)
+    route = _build_route(service, "", status.because or no_data, outcome=no_data)
+    if access is AccessPath.PUBLIC and (passive := _passive_answer(service, cluster)):
+        because = Because(Reason.PASSIVE, {"cluster": passive, "active": cluster})
+        return replace(
+            route,
+            targets=(Target(cluster=passive, weight=100, because=because),),
+            excluded=tuple(entry for entry in route.excluded if entry.cluster != passive),
+            outcome=status.because or because,
+        )
+    return route
+
+
+def _passive_answer(service: ServiceInputs, active: str) -> str:
+    """Return the cluster whose closed gateways DNS answers while `active` is forced down, or ''."""
+    routing = service.spec.routing
+    is_forced_down = active in service.cluster_names and service.active_overrides[active].down(Side.PUBLIC)
+    if not is_forced_down or service.spec.headless or routing.all_down != "failOpen":
+        return ""
+
+    def rank(name: str) -> tuple[bool, ...]:
+        verdict = service.cluster_views[name].verdict
+        return (
+            verdict.liveness is Liveness.LOST or not verdict.public_gateways,
+            verdict.liveness is not Liveness.FRESH,
+            bool(service.active_overrides[name].drains),
+        )
+
+    closed = [
+        name
+        for name in (*routing.order, *service.cluster_names)
+        if _has_dns_answer(service, name) and _has_closed_gateways(service, name)
+    ]
+    return min(closed, key=rank, default="")
+
+
+def _has_closed_gateways(service: ServiceInputs, cluster: str) -> bool:
+    """A cluster that was fenced while it was cut off still reports an open gate."""
+    report = service.report_by_cluster.get(cluster)
+    if report is None or (report.gate and report.gate.is_open):
+        return False
+    return _has_own_gateways(service, cluster)
 
 
 def _switchover_answer(service: ServiceInputs, previous: str, target: str) -> str:
     """Return the cluster that DNS answers during a switchover, because resolvers cache an empty answer."""
     has_target = _has_dns_answer(service, target)
     if not _has_dns_answer(service, previous):
-        return target if has_target and _has_own_gateways(service, target) else ""
+        if has_target and _has_own_gateways(service, target):
+            return target
+        return _passive_answer(service, previous)
     # Without a gateway that closes, only a new answer stops new connections to the previous cluster.
     return target if has_target and not _has_own_gateways(service, previous) else previous
 
