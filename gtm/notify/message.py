@@ -15,6 +15,7 @@ from gtm.model.incident import Incident
 MAX_TEXT = 500
 EVENT_TYPES = (
     *("cluster.failover", "cluster.recovered", "cluster.impaired", "cluster.unimpaired"),
+    "cluster.activated",
     *("address.failed", "address.recovered", "secondary.failed", "secondary.recovered"),
     *("rollout.ended", "rollout.awaiting_approval", "drill.ended", "notifications.dropped"),
     *("incident.opened", "incident.resolved"),

@@ -18,6 +18,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
+from gtm.notify.active_clusters import active_cluster_changes
 from gtm.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
 from gtm.notify.drills import DrillResults
 from gtm.notify.incidents import IncidentAnnouncer, is_confirmed
@@ -107,7 +108,10 @@ class Recorder:
         if world.position >= head.position:
             rollouts, results = rollout_results(head.rollouts, world)
             secondaries, alerts = secondary_changes(head.secondaries or (), world)
-            messages += [*results, *alerts]
+            active, moves = active_cluster_changes(head.active_clusters or {}, world)
+            messages += [*results, *alerts, *moves]
+            if active != (head.active_clusters or {}):
+                head = replace(head, position=world.position, active_clusters=active or msgspec.UNSET)
             if changes is not self._changes or rollouts != head.rollouts or alerts:
                 head = replace(
                     head, position=world.position, rollouts=rollouts, secondaries=secondaries or msgspec.UNSET

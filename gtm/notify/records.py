@@ -57,6 +57,8 @@ class NotificationCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The last drill that was recorded as having lost its runner."""
     secondaries: tuple[SecondaryAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     """The secondary DNS servers that were recorded as failing."""
+    active_clusters: dict[ServiceName, str] | msgspec.UnsetType = msgspec.UNSET
+    """The last recorded active cluster of each single-active service."""
 
 
 class OpenIncident(msgspec.Struct, frozen=True, kw_only=True):

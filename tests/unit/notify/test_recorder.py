@@ -33,6 +33,7 @@ from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
+from tests.support import single_active_fleet
 from tests.support.records import rollouts
 from tests.support.targets import FRA1, FRA2, NYC, WEB, fleet, later, results, service, voted
 
@@ -261,3 +262,14 @@ def test_100_lost_clusters_with_1000_services_fit_in_one_small_record():
 def test_stored_records_keep_their_format(name, kind):
     stored = (Path(__file__).parents[2] / "contract/golden/notifications" / f"{name}.json").read_bytes()
     assert msgspec.json.encode(msgspec.json.decode(stored, type=kind)) == stored.strip()
+
+
+async def test_a_move_of_the_active_cluster_is_one_message_for_the_group_even_after_a_restart(managers):
+    await managers.see(single_active_fleet.fleet("eu", "healthCheck"))
+    assert not await managers.flush()
+    for _ in range(2):
+        managers.restart()
+        await managers.see(single_active_fleet.fleet("us", "healthCheck"))
+    (message,) = await managers.flush()
+    assert (message.type, message.cluster) == ("cluster.activated", "us")
+    assert message.summary == "The active cluster of shop/db, shop/queue moved from eu to us"
