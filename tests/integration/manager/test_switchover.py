@@ -87,6 +87,8 @@ async def test_bad_requests_name_their_cause(site):
         "db --to us --run ''": "the command is empty",
         "db --to ue": "ue: there is no such cluster",
         "db --to us --fenced ue": "ue: there is no such cluster",
+        "db --to us --fenced --yes": "--fenced needs a cluster name",
+        "db --to --yes": "--to needs a cluster name",
         "db --to us --grace 2h": "grace",
         "web --to us": "does not set routing.singleActive",
         "shop/none --to us": "no such service",

@@ -116,6 +116,8 @@ async def switchover(
 
     gtm switchover shop/db --resume
     """
+    _require_cluster_names("--to", [to])
+    _require_cluster_names("--fenced", fenced or [])
     request = SwitchoverRequest(
         run_id=uuid.uuid4().hex,
         action=_action(to, run, resume=resume, abort=abort),
@@ -143,6 +145,13 @@ async def switchover(
         await _execute(
             client, SwitchoverRun(client, name, request, command, on_progress, timeout_s), plan, output
         )
+
+
+def _require_cluster_names(option: str, values: list[str]) -> None:
+    """The parser takes the next option as the value if the name is missing."""
+    for value in values:
+        if value.startswith("-"):
+            raise ConfigError([f"{option} needs a cluster name, but is followed by {value!r}"])
 
 
 def _action(to: str, run: str | None, *, resume: bool, abort: bool) -> Literal["start", "resume", "abort"]:
