@@ -86,6 +86,8 @@ class ClusterRow(Struct):
     """True while etcd is unreachable. All fields but `own_checks` then show the last known state."""
     own_checks: ClusterChecks | None = None
     """While `stale` is true, the responding process's current checks, or null if it has no result."""
+    passive_replicas: EndpointCount = 0
+    """The unhealthy endpoints of the single-active services for which the cluster is a reachable standby."""
 
 
 class WitnessRow(Struct):

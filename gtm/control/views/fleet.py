@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the API's rows and alerts from one planning cycle. Pure: the same cycle gives the same view."""
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
@@ -33,6 +34,7 @@ from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
 from gtm.routing.target_status import TargetStatus, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
+from gtm.switchover.observation import observe_groups
 
 ApiJsonObject = dict[str, Any]
 NO_AGENT = "it has no agent, and routing follows the health checks of its targets"
@@ -59,6 +61,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
     rows = []
     declared = world.clusters()
     services_out = _services_out_of_rotation(world, plan)
+    replicas = _count_passive_replicas(world, plan)
     for name, view in view_fleet(world).items():
         verdict = plan.clusters.get(name)
         liveness = verdict.liveness if verdict else None
@@ -85,10 +88,26 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
                 "services": len(reports),
                 "endpoints": sum(report.total for report in reports),
                 "healthy": sum(report.healthy for report in reports),
+                "passive_replicas": replicas[name],
                 "why": NO_AGENT if view.is_agentless else liveness_sentence(name, liveness),
             }
         )
     return rows
+
+
+def _count_passive_replicas(world: World, plan: RoutingPlan) -> Counter[str]:
+    """Count the unhealthy endpoints of reachable passive clusters, because a replica fails a leader check."""
+    replicas = Counter[str]()
+    agentless = world.agentless_clusters()
+    for group in observe_groups(world):
+        for name, state in group.clusters.items():
+            if group.record.cluster in ("", name) or not state.is_reachable:
+                continue
+            for service in plan.services.keys() & group.services:
+                is_counted = name in agentless or name in world.services.get(ServiceKey.parse(service), ())
+                if is_counted and (counts := plan.services[service].clusters.get(name)):
+                    replicas[name] += counts.total - counts.healthy
+    return replicas
 
 
 def _services_out_of_rotation(world: World, plan: RoutingPlan) -> dict[str, list[str]]:

@@ -86,10 +86,12 @@ export function standing(cluster, overrides = []) {
   }
   if (cluster.liveness === "STALE") return { tone: "held", word: "STALE", text: "The agent stopped reporting. Its last report stays in effect, and the cluster still gets traffic." };
   if (cluster.state !== "active") return { tone: "idle", word: cluster.state, text: "The cluster gets no traffic." };
-  if (cluster.endpoints && !cluster.healthy) return { tone: "bad", word: "all down", text: "No endpoint is healthy." };
+  const expected = cluster.endpoints - (cluster.passive_replicas ?? 0);
+  if (cluster.endpoints && expected <= 0) return { tone: "good", word: "passive", text: "Its replicas respond, and another cluster is active." };
+  if (expected && !cluster.healthy) return { tone: "bad", word: "all down", text: "No endpoint is healthy." };
   const [worst] = cluster.troubled ?? [];
   if (worst) return { tone: "held", word: worst.health, text: TROUBLE[worst.health] };
-  if (cluster.healthy < MOSTLY * cluster.endpoints) return { tone: "held", word: "degraded", text: "Many of its endpoints are unhealthy." };
+  if (cluster.healthy < MOSTLY * expected) return { tone: "held", word: "degraded", text: "Many of its endpoints are unhealthy." };
   return { tone: "good", word: "healthy", text: `${cluster.why[0].toUpperCase()}${cluster.why.slice(1)}.` };
 }
 
