@@ -71,10 +71,10 @@ def plan_active_records(
 ) -> ActiveRecordChanges:
     """Plan the records for writing `documents` and deleting `keys_to_delete`."""
     written = {document.service: document for document in documents if isinstance(document, GlobalService)}
-    if not world.active and not any(map(_is_single_active, written.values())):
+    before = world.global_services()
+    if not world.active and not any(map(_is_single_active, [*written.values(), *map(before.get, written)])):
         return ActiveRecordChanges()
     deleted = {ServiceKey(key.namespace, key.name) for key in keys_to_delete if key.kind == "GlobalService"}
-    before = world.global_services()
     after = {key: service for key, service in (before | written).items() if key not in deleted}
     planner = _RecordPlanner(world, before, after, change_id, is_restore)
     for group in single_active_groups(after):

@@ -182,7 +182,7 @@ async def test_removing_the_setting_is_rejected_unless_a_policy_excludes_the_sta
 async def test_removing_the_setting_after_a_switchover_does_not_return_to_the_old_primary(fleet):
     await fleet.apply(service("manual"))
     await fleet.put(keys.active(WEB), ActiveRecord(cluster="us", change_id="2"))
-    (failed,) = prepare(fleet.world, [service(routing={"maxFallbacks": 0})]).failed_checks
+    (failed,) = prepare(fleet.world, [service()]).failed_checks
     assert "eu would open" in failed
     assert "allowedClusters: [us]" in failed
 
