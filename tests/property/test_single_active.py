@@ -192,7 +192,8 @@ def assert_replaces_a_forced_down_cluster(world, plan, passive):
     service, (active,) = fleet_inputs_of(world).service_inputs(WEB), open_clusters(world)
     assert service.active_overrides[active].down(Side.PUBLIC)
     assert not service.active_overrides[passive].down(Side.PUBLIC)
-    assert not (service.spec.targets or service.spec.headless)
+    assert not service.spec.targets
+    assert not service.spec.headless
     assert not any(gateway.is_foreign for gateway in world.profiles[passive].gateways)
     allowed = set() if service.active_overrides[active].down(Side.INGRESS) else {active}
     assert gateway_destinations(build_snapshot(world, plan, passive), passive) <= allowed
