@@ -213,7 +213,7 @@ class AssignmentClient:
                 _require_accepted(check)
                 await asyncio.wait(
                     (follow_task, search_task),
-                    timeout=until_tick_s(_LINEAGE_INTERVAL_S),
+                    timeout=until_tick_s(_LINEAGE_INTERVAL_S) if self._lineages else None,
                     return_when=asyncio.FIRST_COMPLETED,
                 )
         finally:
