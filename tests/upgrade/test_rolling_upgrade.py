@@ -13,6 +13,7 @@ import dns.message
 import pytest
 
 from gtm.control.writes.audit_log import check_chain
+from tests.support.ports import free_port
 from tests.upgrade.fleet import SIGNED_ZONE, Fleet, old_fleet, wait_until_empty, zone_manifest
 from tests.upgrade.load import Load
 from tests.upgrade.release import COMMITS, CURRENT, Release, old_release
@@ -39,6 +40,10 @@ async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path
                     await check_stage(fleet, load)
             await upgrade_gateways(fleet, load)
             assert not [key for key in await fleet.records() if key.startswith("bulk/")]
+
+            if fleet.old.is_at_least("0.2.0"):
+                load.stage = "notification"
+                await cause_a_notification(fleet)
 
             load.stage = "bulk change"
             await apply_and_undo_a_bulk_change(fleet)
@@ -226,6 +231,27 @@ async def upgrade_gateway(fleet: Fleet, load: Load, cluster: dict, gateway: dict
         await fleet.restart_envoy(name)
         await wait_until_empty(find_not_ready)
     assert "internal_listener" in await admin(fleet, name, "config_dump?resource=dynamic_listeners")
+
+
+async def cause_a_notification(fleet: Fleet) -> None:
+    """Add a service that is down until the managers have reported it. The upgrade itself reports nothing."""
+    manifest = f"""
+apiVersion: gtm.internal/v1alpha1
+kind: GlobalService
+metadata: {{namespace: shop, name: down}}
+spec:
+  hosts: [down.shop.example.com]
+  targets: [{{cluster: eu, address: 127.0.10.99, port: {free_port()}}}]
+  healthCheck: {{protocol: TCP, interval: 1s, fall: 1}}
+"""
+
+    async def find_missing() -> list[str]:
+        log = [text for key, text in (await fleet.records()).items() if key.startswith("notifications/log/")]
+        return [] if any("shop/down" in text for text in log) else ["no notification names shop/down"]
+
+    await fleet.gtm(CURRENT, "apply", "-f", "-", "--reason", "test", stdin=manifest)
+    await wait_until_empty(find_missing)
+    await fleet.gtm(CURRENT, "delete", "-f", "-", "--force", "--reason", "test", stdin=manifest)
 
 
 async def apply_and_undo_a_bulk_change(fleet: Fleet) -> None:
