@@ -251,7 +251,7 @@ spec:
 
     await fleet.gtm(CURRENT, "apply", "-f", "-", "--reason", "test", stdin=manifest)
     await wait_until_empty(find_missing)
-    await fleet.gtm(CURRENT, "delete", "-f", "-", "--force", "--reason", "test", stdin=manifest)
+    await fleet.gtm(CURRENT, "delete", "GlobalService", "shop/down", "--force", "--reason", "test")
 
 
 async def apply_and_undo_a_bulk_change(fleet: Fleet) -> None:

@@ -167,6 +167,8 @@ async def test_what_only_shows_once_the_fault_is_over_counts_too(drills: Drills)
     late = Override(cluster="us", action=Action.FORCE_DOWN, owner="ann", reason="found late", created_at=0.0)
     await drills.stage.store.commit([], [Put(keys.override("late"), encode(late))])
     await drills.drained()
+    await asyncio.wait([task], timeout=STABLE_FOR_S)  # The drill polls, so it could miss a brief override.
+    assert not task.done()
     ended = asyncio.get_running_loop().time()
     await drills.stage.store.commit([], [Delete(keys.override("late"))])
     report = await task
