@@ -32,6 +32,10 @@ def _split(paths_by_job: Mapping[str, Sequence[str]], markers: str) -> dict[str,
     return jobs
 
 
+def _select(job: Job, keywords: str) -> Job:
+    return replace(job, arguments=[*job.arguments, "-k", keywords])
+
+
 # In each table, the longest jobs come first.
 _UNIT_JOBS = {
     "unit": ["tests/unit", "cluster-agents/tests"],
@@ -70,15 +74,14 @@ _ORDINARY = _split(_FAST_JOBS | _SLOW_JOBS, "not kubernetes and not faults")
 # The lab's 30 processes take a core on a slow machine, and would starve other tests of real processes.
 # The cut-off test sends a fixed rate of requests, which a starved machine cannot serve.
 _ORDINARY["e2e"] = replace(_ORDINARY["e2e"], alone=True)
-# Tracing doubles the time of the unit tests in Python 3.11, so only CI and `make coverage` trace.
+# Tracing doubles the time of the unit tests in Python 3.11, so only `.ci/run all` and `make coverage` trace.
 if os.environ.get("TRACE_COVERAGE") == "true":
     _ORDINARY |= {name: replace(_ORDINARY[name], coverage=True) for name in _UNIT_JOBS}
 
 _FAULTS = _split(
     {
         "lab-faults": ["tests/e2e"],
-        "disaster": ["tests/disaster"],
-        "database": ["tests/database"],
+        "failovers": ["tests/disaster", "tests/database"],
         "lab-decisions": _files("fault", "gray_failure_lab decisions_lab"),
         "faults": ["tests", "cluster-agents/tests"],
         "overload": _files("integration/gateways", "overload"),
@@ -86,30 +89,18 @@ _FAULTS = _split(
     "faults and not kubernetes",
 )
 # Beside a lab, the processes of other tests can stall for half a minute.
-_LABS = ("lab-faults", "disaster", "database", "lab-decisions")
+_LABS = ("lab-faults", "failovers", "lab-decisions")
 _FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in _LABS}
-# CI runs one lab fault of each kind. These are the other variants.
-_VARIANTS = [
-    f"tests/e2e/test_faults.py::test_{name}"
-    for name in (
-        "traffic_flows_without_any_control_plane[kill]",
-        "gateways_end_or_refuse[kill-ap-us]",
-        "who_is_killed_at_any_moment_leaves_nothing_broken[ started: ]",
-        "who_is_killed_at_any_moment_leaves_nothing_broken[phase 2 of 2]",
-        "a_wrong_clock_moves_nothing_and_is_named[1]",
-        "wrong_trust_anchors_are_told_and_the_good_ones_stay[older]",
-    )
-]
-_LAB_FAULTS = _FAULTS["lab-faults"]
-_FAULTS["lab-faults"] = replace(
-    _LAB_FAULTS, arguments=[*_LAB_FAULTS.arguments, *(f"--deselect={test}" for test in _VARIANTS)]
-)
-_FAULTS["lab-variants"] = Job("lab-variants", ["-m", "faults", *_VARIANTS], alone=True)
 # These tests compare gtm with a plain Envoy under the same load, so nothing else may take the CPU.
 _FAULTS["overload"] = replace(_FAULTS["overload"], alone=True)
 
-# The lab's decisions take too long for CI, where `make demo` has a gray failure and `lab-faults` a rollback.
-_CI_FAULTS = [job for name, job in _FAULTS.items() if name not in ("lab-decisions", "lab-variants")]
+# CI has time for one disaster, the database guide and the overload. Its demo and bystander add more faults.
+_SHORT_FAILOVERS = "recover_from_a_partition or twenty_switchovers"
+_CI_FAULTS = [_select(_FAULTS["failovers"], _SHORT_FAILOVERS), _FAULTS["overload"]]
+_LONG_FAULTS = [
+    *(_FAULTS[name] for name in ("faults", "lab-faults", "lab-decisions")),
+    _select(_FAULTS["failovers"], f"not ({_SHORT_FAILOVERS})"),
+]
 
 _OLDER_ENVOY = Job(
     "older-envoy",
@@ -137,10 +128,7 @@ _KUBERNETES = _split(
 )
 # Each recovery test installs a fleet, so CI runs only the takeover and rejoin of two sites.
 _LONG_RECOVERIES = "(test_etcd_recovery or test_tie_breaker) and not the_standby_takes_over"
-_CI_INSTALLER = replace(
-    _KUBERNETES["installer"],
-    arguments=[*_KUBERNETES["installer"].arguments, "-k", f"not ({_LONG_RECOVERIES})"],
-)
+_CI_INSTALLER = _select(_KUBERNETES["installer"], f"not ({_LONG_RECOVERIES})")
 _RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integration/installer"])
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
@@ -155,7 +143,7 @@ SUITES = {
     "upgrade": Suite([Job("upgrade", [_UPGRADE])]),
     "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
     "faults-and-kubernetes": Suite([*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER], parallel=2),
-    "lab-decisions": Suite([_FAULTS["lab-decisions"], _FAULTS["lab-variants"], _RECOVERY_VARIANTS]),
+    "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS]),
     "older-envoy": Suite([_OLDER_ENVOY]),
     "older-kubernetes": Suite([_OLDER_KUBERNETES]),
     "older-versions": Suite([_OLDER_KUBERNETES, _OLDER_ENVOY]),
