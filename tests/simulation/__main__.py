@@ -13,7 +13,7 @@ import msgspec
 import structlog
 
 from tests.simulation.chart import draw_chart
-from tests.simulation.generator import generate, generate_recovery
+from tests.simulation.generator import generate, generate_false_alarm, generate_recovery
 from tests.simulation.properties import PROPERTIES, violations
 from tests.simulation.run import simulate
 from tests.simulation.scenario import as_python
@@ -69,7 +69,8 @@ def run_one(options):
     run = simulate(scenario, observe=Tracer() if options.trace else None)
     result = score(run)
     for router in ROUTERS:
-        print(f"{router}: {result.losses[router].failed} outage-seconds, {result.losses[router].slow} slow")
+        loss = result.losses[router]
+        print(f"{router}: {loss.failed} outage-seconds, {loss.slow} slow, {loss.moved} moved")
     violated = result.violations
     print(*violated or ["No invariant is violated."], sep="\n")
     if options.shrink and violated:
@@ -113,6 +114,13 @@ def parse_options(arguments=None):
         const=generate_recovery,
         default=generate,
         help="generate only single gray failures at 20 requests/s per cluster, to time the return",
+    )
+    parser.add_argument(
+        "--false-alarms",
+        dest="generate",
+        action="store_const",
+        const=generate_false_alarm,
+        help="generate only short bursts and shared failures, which should move no traffic",
     )
     parser.add_argument("--gray", action="store_true", help="run only the seeds in which gtm may shift")
     parser.add_argument("--gtm-only", action="store_true", help="skip the other routers and the invariants")

@@ -123,6 +123,38 @@ def generate_recovery(seed):
     )
 
 
+def generate_false_alarm(seed):
+    """Return a fleet that may shift, with an incident that no shift can help: a burst or a shared cause."""
+    rng = random.Random(seed)
+    kind = rng.choice(["5xx", "slow", "dependency", "slow-dependency", "bad-caller"])
+    names = ("c1", "c2", "c3")[: rng.choice([2, 2, 3])]
+    latency_ms, strategy = rng.choice([10, 50, 400]), rng.choice(["nearest", "nearest", "failover"])
+    incident = Incident(
+        kind,
+        start_s=rng.randint(70, 80),
+        duration_s=rng.randint(3, 8) if kind in GRAY_FAILURES else rng.choice([20, 60, 120]),
+        cluster="" if kind in _FLEET_WIDE else "c1",
+        fraction=rng.choice([0.3, 1.0]),
+        slowdown=rng.choice([6, 20]),
+    )
+    return Scenario(
+        sites=tuple(
+            Site(name, region, latency_ms * rng.choice([1, 1, 1, 5]))
+            for name, region in zip(names, _REGIONS, strict=False)
+        ),
+        incidents=(incident,),
+        strategy=strategy,
+        order=names if strategy == "failover" else (),
+        rate=rng.choice([4, 10, 40, 200]),
+        public_share=rng.choice([0.0, 0.5]),
+        background_errors=rng.choice([0.0, 0.005]),
+        gray_action="shift",
+        failback=rng.choice(["auto", "manual"]),
+        long_polls=rng.choice([0.0, 0.0, 0.0, 0.1, 0.3]),
+        seed=seed,
+    )
+
+
 def _scenario(rng, seed):
     scenario = _fleet(rng, seed)
     incidents = []

@@ -5,16 +5,20 @@ import msgspec
 
 from tests.simulation.properties import violations
 from tests.simulation.rival import rival_seconds
-from tests.simulation.traffic import caller_rates
+from tests.simulation.scenario import GRAY_FAILURES, OPERATIONS, OUTAGES
+from tests.simulation.traffic import IdealSecond, caller_rates
 
 ROUTERS = ("frozen", "rival", "gtm", "ideal")
-MEASURES = ("failed", "slow")
+MEASURES = ("failed", "slow", "moved")
 FAULTY_VERSION, OVERLAPPING = "faulty version", "overlapping"
 
 
 class Loss(msgspec.Struct):
+    """`moved` counts the requests that a router takes from a cluster that has no incident of its own."""
+
     failed: float
     slow: float
+    moved: float = 0.0
 
 
 class Result(msgspec.Struct, omit_defaults=True):
@@ -58,14 +62,30 @@ def score(run):
 def _loss(run, seconds):
     """Sum pairs of a second's traffic and its duration, without the errors of a healthy service."""
     scenario, conditions = run.scenario, None
-    failed = slow = 0.0
-    for tick, (second, duration_s) in zip(run.scored_ticks, seconds, strict=True):
+    causes = scenario.incidents_of(OUTAGES | GRAY_FAILURES | OPERATIONS)
+    failed = slow = moved = 0.0
+    for now_s, (tick, (second, duration_s)) in enumerate(zip(run.scored_ticks, seconds, strict=True)):
         if tick.conditions is not conditions:
             conditions = tick.conditions
             rate = scenario.rate * scenario.public_share + sum(caller_rates(scenario, conditions).values())
         failed += duration_s * max(0.0, second.failed - scenario.background_errors * rate)
         slow += duration_s * second.slow
-    return Loss(round(failed / scenario.rate, 2), round(slow / scenario.rate, 2))
+        if not isinstance(second, IdealSecond):
+            affected = {incident.cluster for incident in causes if incident.is_active(now_s)}
+            moved += _moved_requests(run.usual_load, second.load, affected)
+    return Loss(*(round(requests / scenario.rate, 2) for requests in (failed, slow, moved)))
+
+
+def _moved_requests(usual_load, load, affected_clusters):
+    """Return how far the unaffected clusters are below their usual shares of the requests that arrive."""
+    if load == usual_load or not any(usual_load.values()):
+        return 0.0
+    scale = sum(load.values()) / sum(usual_load.values())
+    return sum(
+        max(0.0, scale * usual - load[name])
+        for name, usual in usual_load.items()
+        if name not in affected_clusters
+    )
 
 
 def total(results, measure, router="gtm"):
@@ -76,7 +96,7 @@ def much_worse(before, after):
     """Describe each of gtm's losses that has grown by more than a fifth plus a small margin."""
     return [
         f"{measure} {old:.1f} -> {new:.1f}"
-        for measure, margin_s in (("failed", 2), ("slow", 10))
+        for measure, margin_s in (("failed", 2), ("slow", 10), ("moved", 15))
         if (new := getattr(after.gtm, measure)) > 1.2 * (old := getattr(before.gtm, measure)) + margin_s
     ]
 

@@ -36,7 +36,13 @@ def test_a_dead_primary_costs_three_checks_and_half_a_ttl():
 )
 def test_the_rival_ejects_after_consecutive_errors_or_timeouts(incident, frozen, rival):
     loss = losses(incident, request_timeout_s=15)
-    assert (loss["frozen"], loss["rival"], loss["ideal"]) == (frozen, rival, Loss(0, 0))
+    assert (loss["frozen"], loss["ideal"]) == (frozen, Loss(0, 0))
+    assert (loss["rival"].failed, loss["rival"].slow) == (rival.failed, rival.slow)
+
+
+def test_requests_count_as_moved_only_while_their_cluster_is_healthy():
+    loss = losses(Incident("crash", 10, 40, "c1"), failback="manual")
+    assert (loss["frozen"].moved, loss["gtm"].moved, loss["ideal"].moved) == (0, 300, 0)
 
 
 def test_the_rival_ejects_by_success_rate_among_five_busy_clusters():
