@@ -39,6 +39,12 @@ def skip_unused_system_cas(arguments: Sequence[str]) -> None:
             os.environ["SSL_CERT_FILE"] = previous
 
 
+def postpone_garbage_collection(arguments: Sequence[str]) -> None:
+    """Let a command that talks only to a manager finish before the first collection, unless it runs long."""
+    if arguments and arguments[0] in _MANAGER_ONLY_COMMANDS:
+        gc.set_threshold(300_000)  # Its imports allocate about 100,000 objects.
+
+
 def skip_garbage_collection_at_exit() -> None:
     """Leave reference cycles to the operating system. Freeing them takes a fifth of a short command's time.
 

@@ -6,7 +6,11 @@ import sys
 import typer
 
 from gtm import __version__
-from gtm.cli._startup import skip_garbage_collection_at_exit, skip_unused_system_cas
+from gtm.cli._startup import (
+    postpone_garbage_collection,
+    skip_garbage_collection_at_exit,
+    skip_unused_system_cas,
+)
 from gtm.cli.lazy_commands import CommandTable, group_of
 from gtm.telemetry.responsive import collect_garbage_less_often
 
@@ -254,6 +258,7 @@ def _main(
 def main() -> None:
     """Entry point of `gtm`."""
     collect_garbage_less_often()
+    postpone_garbage_collection(sys.argv[1:])
     skip_garbage_collection_at_exit()
     skip_unused_system_cas(sys.argv[1:])
     app()

@@ -4,6 +4,7 @@
 import pytest
 
 from tests.benchmarks.startup import SERVICE
+from tests.support.pki import make_pki
 from tests.support.ports import free_port
 from tests.support.standalone import Standalone, zone
 from tests.upgrade.release import CURRENT
@@ -53,3 +54,12 @@ async def test_a_plain_file_loads_no_fleet_code(tmp_path):
     assert "standby" in status.out
     assert "gtm.api.client" in imported_modules(status.err)
     assert not imported_modules(status.err) & NEEDLESS_FOR_STATUS
+
+
+async def test_status_with_options_and_an_identity_adds_only_cryptography(tmp_path):
+    identity = str(make_pki(tmp_path).operator().directory)
+    flags = ["--api", f"127.0.0.1:{free_port()}", "-o", "json"]
+    status = await CURRENT.gtm(
+        "status", *flags, codes=(6,), GTM_IDENTITY=identity, PYTHONPROFILEIMPORTTIME="1"
+    )
+    assert imported_modules(status.err) & NEEDLESS_FOR_STATUS == {"cryptography"}

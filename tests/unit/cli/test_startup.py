@@ -5,8 +5,10 @@ import json
 import os
 import subprocess
 import sys
+from functools import partial
 
 import pytest
+import typer
 
 from tests.support.pki import make_pki
 from tests.unit.cli.test_program import LEAVES, ROOT
@@ -59,8 +61,27 @@ def test_every_default_that_skips_conversion_has_the_value_that_typer_gives_it()
     for path, command in {(): ROOT, **LEAVES}.items():
         context = command.context_class(command)
         for parameter in command.get_params(context):
-            if "process_value" in vars(parameter):
+            if "process_value" in vars(parameter) and not parameter.required:
                 converted = type(parameter).process_value(parameter, context, parameter.default)
                 assert repr(parameter.process_value(context, parameter.default)) == repr(converted), path
                 checked.add((*path, parameter.name))
     assert {("status", "api"), ("status", "output"), ("services", "namespace"), ("help",)} <= checked
+
+
+def outcome(process, context, value):
+    try:
+        return repr(process(context, value))
+    except typer.BadParameter as error:
+        return error.format_message()
+
+
+def test_every_value_has_the_result_or_the_error_that_typer_gives_it(tmp_path):
+    texts = ["", "-", ".", "json", "JSON", " é ", "\udcff", "7", __file__, f"{tmp_path}/", f"{tmp_path}/none"]
+    for path, command in LEAVES.items():
+        context = command.context_class(command)
+        for parameter in command.params:
+            is_list = parameter.multiple or parameter.nargs == -1
+            by_typer = partial(type(parameter).process_value, parameter)
+            for value in [(), texts, *zip(texts)] if is_list else texts:
+                expected = outcome(by_typer, context, value)
+                assert outcome(parameter.process_value, context, value) == expected, (path, parameter.name)
