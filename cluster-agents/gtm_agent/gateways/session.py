@@ -34,13 +34,14 @@ from gtm.xds.nack.recovery import (
 )
 from gtm.xds.phased_updates.phases import (
     AckedResourceVersions,
+    AckedServices,
     HostOrListenerKey,
     XdsUpdateState,
     advance_xds_update,
     services_served,
 )
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.resource import ASSIGNMENT, CLUSTER, LISTENER, ROUTE, XdsSnapshot
+from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
 
@@ -57,6 +58,25 @@ class ServicesByListener:
 
     def of(self, listener: Side) -> frozenset[ServiceKey]:
         return self.ingress if listener is Side.INGRESS else self.public
+
+
+class _AckedServicesCache:
+    """Caches `services_served`, which visits every service. It depends on routes and names, not versions."""
+
+    def __init__(self) -> None:
+        self._inputs: object = None
+        self._services = AckedServices(ingress=frozenset(), public=frozenset())
+
+    def read(self, state: XdsUpdateState, acked_by_type: AckedResourceVersions) -> AckedServices:
+        inputs = (
+            {name: routes.acked for name, routes in state.route_states.items()},
+            list(state.published.of(ENDPOINT)) if state.published else [],
+            [list(acked_by_type.get(type_url, ())) for type_url in (LISTENER, CLUSTER, ENDPOINT)],
+        )
+        if inputs != self._inputs:
+            self._services = services_served(state, acked_by_type)
+        self._inputs = inputs
+        return self._services
 
 
 class GatewaySession:
@@ -87,6 +107,7 @@ class GatewaySession:
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
         """The services that the gateway is known to serve."""
+        self._acked_services = _AckedServicesCache()
         self._confirmed_listeners: set[Side] = set()
         self._overdue: tuple[HostOrListenerKey, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
@@ -243,7 +264,7 @@ class GatewaySession:
 
     def _update_serving(self) -> None:
         """Update `serving` for each listener that has acknowledged routes from this run."""
-        served = services_served(self._state, self._client.acked_by_type)
+        served = self._acked_services.read(self._state, self._client.acked_by_type)
         for listener, services in ((Side.INGRESS, served.ingress), (Side.PUBLIC, served.public)):
             routes = self._state.route_states.get(listener.value)
             withdrawn = self._target is not None and listener.value not in self._target.of(ROUTE)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The work between a plan and Envoy's ACK depends on the change, and not on the number of services."""
 
+import sys
 from functools import partial
 
 import pytest
@@ -105,3 +106,22 @@ def removal_lines(services: int, set_endpoint_count) -> int:
 async def test_a_removal_runs_no_line_for_each_other_service(change) -> None:
     # A few lines depend on which of the two fleets filled the process-wide caches.
     assert removal_lines(103, change) - removal_lines(3, change) < 50
+
+
+async def test_a_report_scans_all_reports_once_and_its_ack_visits_no_service() -> None:
+    """These scans run in C, where `lines_run` does not see them."""
+    path = UpdatePath(Size(services=103, clusters=3, presence=1))
+    scans = []
+
+    def record(frame, event, _argument):
+        name = frame.f_code.co_name if event == "call" else ""
+        if name == "services_served" or (name == "_scan" and frame.f_locals["after"] is path.world.services):
+            scans.append(name)
+
+    sys.setprofile(record)
+    try:
+        path.report_peer_endpoints(0)
+    finally:
+        sys.setprofile(None)
+    assert egress_cluster(SERVICE) in path.sent_names
+    assert scans == ["_scan"]

@@ -135,20 +135,33 @@ def _share_decisions(service: str, old: ServicePlan | None, new: ServicePlan | N
     new_routes = {str(route.source): route for route in new.routes} if new else {}
     sources_by_change: dict[tuple[object, ...], list[str]] = {}
     decisions: dict[tuple[object, ...], RoutingDecision] = {}
+    sources_by_parts: dict[tuple[int, ...], list[str]] = {}
     for source in sorted(old_routes.keys() | new_routes.keys()):
+        parts = _part_ids(old_routes.get(source), new_routes.get(source))
+        sources_by_parts.setdefault(parts, []).append(source)
+    for sources in sources_by_parts.values():
+        source = sources[0]
         before, after = _targets(old_routes.get(source)), _targets(new_routes.get(source))
         if before == after:
             continue
         reason = _change_reason(before, after, new_routes.get(source))
         key = (tuple(before.items()), tuple(after.items()), reason)
-        sources_by_change.setdefault(key, []).append(source)
+        sources_by_change.setdefault(key, []).extend(sources)
         decisions[key] = RoutingDecision(
             kind=Kind.SHARES, subject=service, before=before, after=after, reason=reason
         )
     return [
-        msgspec.structs.replace(decisions[key], sources=tuple(sources))
+        msgspec.structs.replace(decisions[key], sources=tuple(sorted(sources)))
         for key, sources in sources_by_change.items()
     ]
+
+
+def _part_ids(old: Route | None, new: Route | None) -> tuple[int, ...]:
+    """Identify the parts of two routes that an entry depends on. Sources with equal candidates share them."""
+    old_id = id(old.targets if old else None)
+    if new is None:
+        return (old_id,)
+    return old_id, id(new.targets), id(new.fallbacks), id(new.excluded), id(new.outcome)
 
 
 def _targets(route: Route | None) -> dict[str, int | str]:

@@ -63,16 +63,13 @@ class ObserveFilter:
         if not self._observed_services:
             return cycle
         if self._services[0] is not world.services:
-            served_reports = {
-                key: reports for key, reports in world.services.items() if key not in self._observed_services
-            }
-            self._services = world.services, Map(served_reports)
-        hidden_names = {str(key) for key in self._observed_services}
-        plans = {
-            name: service_plan
-            for name, service_plan in cycle.plan.services.items()
-            if name not in hidden_names
-        }
+            served_reports = world.services.mutate()
+            for service in self._observed_services:
+                served_reports.pop(service, None)
+            self._services = world.services, served_reports.finish()
+        plans = dict(cycle.plan.services)
+        for service in self._observed_services:
+            plans.pop(str(service), None)
         return replace(
             cycle,
             world=world.evolve(documents=self._documents[1], services=self._services[1]),

@@ -13,7 +13,7 @@ from gtm.model.changes import changed_keys
 from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite
 from gtm.model.locality import Locality
-from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.plan import Route, RoutingPlan, ServicePlan
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import ImplicitServiceState, add_implicit_services
@@ -123,13 +123,14 @@ _PASSTHROUGH_FIELDS = ("documents", "created", "endpoints", "bundles", "trust", 
 
 def _same_config(before: Cycle, after: Cycle) -> bool:
     """Return whether both cycles have the same configuration, clusters and set of services."""
+    old, new = before.plan.services, after.plan.services
     return (
         all(
             getattr(before.world, field_name) is getattr(after.world, field_name)
             for field_name in _PASSTHROUGH_FIELDS
         )
         and before.plan.clusters == after.plan.clusters
-        and before.plan.services.keys() == after.plan.services.keys()
+        and (old is new or list(old) == list(new) or old.keys() == new.keys())  # the cheapest test first
     )
 
 
@@ -155,19 +156,27 @@ def _healthy_counts(report: ServiceReport) -> Counter[tuple[Locality, str]]:
 
 
 def _routing_changed(before: ServicePlan, after: ServicePlan) -> bool:
-    return before != after and (bool(after.active) or _routing_of(before) != _routing_of(after))
-
-
-def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
-    """Return the parts of a plan that affect traffic: hosts, fallbacks, weights, gateways and addresses."""
-    routes = [
-        (
-            route.source,
-            [(target.cluster, target.weight) for target in route.targets],
-            [fallback.cluster for fallback in route.fallbacks],
+    if before == after:
+        return False
+    return (
+        bool(after.active)
+        or _destinations_of(before) != _destinations_of(after)
+        or len(before.routes) != len(after.routes)
+        or any(
+            old != new and _shares_of(old) != _shares_of(new)
+            for old, new in zip(before.routes, after.routes, strict=True)
         )
-        for route in plan.routes
-    ]
+    )
+
+
+def _shares_of(route: Route) -> tuple[object, ...]:
+    """Return the parts of a route that affect traffic."""
+    weights = [(target.cluster, target.weight) for target in route.targets]
+    return route.source, weights, [fallback.cluster for fallback in route.fallbacks]
+
+
+def _destinations_of(plan: ServicePlan) -> tuple[object, ...]:
+    """Return the parts of a plan, other than routes, that affect traffic: hosts, gateways and addresses."""
     gateways = {
         name: (
             cluster_plan.ingress_gateways,
@@ -178,7 +187,7 @@ def _routing_of(plan: ServicePlan) -> tuple[object, ...]:
         )
         for name, cluster_plan in plan.clusters.items()
     }
-    return plan.hosts, plan.fallback_addresses, plan.fallback_cname, routes, gateways, plan.subset_split
+    return plan.hosts, plan.fallback_addresses, plan.fallback_cname, gateways, plan.subset_split
 
 
 def _with_implied_services(world: World, implicit_services: ImplicitServiceState, previous: World) -> World:
