@@ -169,6 +169,7 @@ PURE = (
         "gtm.drill.report.result",
     ),
     *(
+        "gtm.manager.planning._idle",
         "gtm.manager.planning.cycle",
         "gtm.manager.planning.schedule",
         "gtm_agent.health.summary",

@@ -17,6 +17,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
+from gtm.manager.planning._idle import _carry_forward
 from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
 from gtm.manager.planning.ledger_writer import LedgerWriter
 from gtm.manager.planning.schedule import (
@@ -240,7 +241,7 @@ class Planner:
         before = self.cycle
         causes = sorted(changed_keys - {keys.CLOCK})[:5]
         with log_and_suppress("plan_failed", position=str(world.position), because=causes) as outcome:
-            work = partial(self._make_cycle, before, world)
+            work = partial(self._next_cycle, before, world)
             self.cycle = await self._offloader.run(
                 work, may_run_inline=_is_small_change(before, world, changed_keys)
             )
@@ -261,6 +262,9 @@ class Planner:
                 because=causes,
             )
         return True
+
+    def _next_cycle(self, previous: Cycle, world: World) -> Cycle:
+        return _carry_forward(previous, world) or self._make_cycle(previous, world)
 
     def _publish_cycle(self) -> None:
         """Send the cycle to every output and listener. A failure in one does not affect the others."""

@@ -123,6 +123,22 @@ async def test_a_world_that_cant_be_planned_leaves_the_last_plan_and_is_caught_u
     assert "plan_failed" in [line["event"] for line in logs]
 
 
+async def test_plan_time_is_published_without_planning_while_nothing_is_due() -> None:
+    store, sink, planned = MemoryStore(), Sink(), []
+
+    def make(previous: Cycle, world: World) -> Cycle:
+        planned.append(world)
+        return next_cycle(previous, world)
+
+    await store.commit([], _documents())
+    async with _planning(store, sink, make=make) as planner:
+        await until(lambda: planner.settled)
+        plan_time = planner.cycle.plan.plan_time
+        planned.clear()
+        await until(lambda: sink.cycles[-1].plan.plan_time > plan_time)
+    assert not planned
+
+
 async def test_a_store_that_goes_away_changes_nothing() -> None:
     store, sink = MemoryStore(), Sink()
     await store.commit([], _documents("eu"))
