@@ -41,6 +41,9 @@ class StallMeter:
     def stop_measuring(self, loop: asyncio.AbstractEventLoop) -> None:
         self._active_timeouts -= 1
         self.responsive_time(loop)
+        if self._timer and not self._active_timeouts:
+            self._timer.cancel()
+            self._timer = None
 
     def responsive_time(self, loop: asyncio.AbstractEventLoop) -> float:
         """Return the loop's time without its stalls."""
@@ -59,9 +62,7 @@ class StallMeter:
 
     def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
         self.responsive_time(loop)
-        self._timer = None
-        if self._active_timeouts:
-            self._schedule(loop)
+        self._schedule(loop)
 
 
 class _Timeout:

@@ -2,6 +2,7 @@
 """Schedules health checks, with one task per address, and applies the rise and fall thresholds."""
 
 import asyncio
+import math
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -28,6 +29,7 @@ _STARTS_PER_ITERATION = 16
 """A process that is short of CPU starts its checks late, so that they do not pile up and stall its loop."""
 _BATCHES_PER_INTERVAL = 100
 """Checks start in batches, because a process that wakes for each check runs with cold CPU caches."""
+_TARGETS_PER_PHASE = 8
 
 Key = TypeVar("Key", bound=Hashable)
 CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
@@ -83,6 +85,7 @@ class CheckScheduler(Generic[Key]):
         self._resolver = Resolver(lookup)
         self._task_group = asyncio.TaskGroup()
         self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
+        self._first_phase = SystemRandom().random()
         self._running = False
         self._targets: dict[Key, _Target] = {}
         self._watched_hosts: dict[str, _WatchedHost[Key]] = {}
@@ -259,8 +262,7 @@ class CheckScheduler(Generic[Key]):
         check = target.spec.check
         due_at = loop.time() + target.first_delay_s
         batch_s = min(check.interval, 10.0) / _BATCHES_PER_INTERVAL
-        # The second check moves to a random phase, which spreads all later checks over the interval.
-        step_s = check.interval * SystemRandom().uniform(0.1, 1.1)
+        step_s = self._second_check_delay_s(due_at, check.interval)
         with closing(AddressChecker(self._checker, target.spec, address)) as address_check:
             while True:
                 await asyncio.sleep(due_at - due_at % batch_s - loop.time())
@@ -284,6 +286,15 @@ class CheckScheduler(Generic[Key]):
                 due_at, step_s = due_at + step_s, check.interval
                 # Skip the intervals that were missed entirely. The phase stays, so checks stay spread out.
                 due_at += max(0.0, (loop.time() - due_at) // step_s) * step_s
+
+    def _second_check_delay_s(self, first_check_at: float, interval_s: float) -> float:
+        """Move to a random phase, 0.1 to 1.1 intervals later, which spreads all later checks.
+
+        Few targets get few phases, so that they too share their wake-ups.
+        """
+        phases = max(1, math.ceil(len(self._targets) / _TARGETS_PER_PHASE))
+        phase = self._first_phase + SystemRandom().randrange(phases) / phases
+        return interval_s * (0.1 + (phase - first_check_at / interval_s) % 1)
 
     def _record_result(
         self, key: Key, state: _ScheduledAddress, failure_reason: str | None, now: float
