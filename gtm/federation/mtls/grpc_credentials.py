@@ -6,13 +6,15 @@ Adds the X509-SVID leaf validation that gRPC omits. ssl_context.py has the conte
 
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Protocol
 
 import grpc
 from cryptography import x509
 
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.svid import check_leaf
+from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.svid import check_leaf, check_validity
 from gtm.model.errors import WireError
 
 
@@ -70,10 +72,18 @@ def peer_spiffe_ids_from_grpc(
     if len(certificates) != 1:
         return ()
     try:
-        peer = check_leaf(x509.load_pem_x509_certificate(certificates[0]), datetime.now(UTC))
+        certificate, peer = _parse_leaf(certificates[0])
+        check_validity(certificate, datetime.now(UTC))
     except (WireError, ValueError):
         return ()
     return (str(peer),) if required_trust_domain in (None, peer.trust_domain) else ()
+
+
+@lru_cache(maxsize=256)
+def _parse_leaf(pem: bytes) -> tuple[x509.Certificate, SpiffeId]:
+    """Run the checks that do not depend on the time. Gateways present the same leaf in every poll."""
+    certificate = x509.load_pem_x509_certificate(pem)
+    return certificate, check_leaf(certificate)
 
 
 def _grpc_configuration(identity: Identity) -> grpc.ServerCertificateConfiguration:
