@@ -5,7 +5,7 @@ The results are not votes, because a site's own witness does not count.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 import structlog
@@ -39,14 +39,14 @@ class SelfProbe:
         identity_with_gateway_bundle: IdentityFiles,
         on_change: Callable[[], None],
         registry: CollectorRegistry,
+        own_gateways: Collection[str] = (),
     ) -> None:
         self._cluster = cluster
         self._gateways = get_gateways
         self._cluster_identity = identity_with_gateway_bundle
         self._on_change = on_change
-        self._prober = Prober(
-            control_identity, TIMEOUT_S, gap_between_probes_s=0
-        )  # few targets, and no use for their RTT
+        # The probes need no gap, because there are few targets and their round-trip times are unused.
+        self._prober = Prober(control_identity, TIMEOUT_S, gap_between_probes_s=0, own_gateways=own_gateways)
         self._bundle: Bundle | None = None
         self._bundle_text = ""
         self._tally = ClusterProbeTally()
