@@ -146,7 +146,8 @@ class _ImpairmentTransitions:
         if impairment.percent < 100:
             if signal is NO_TRAFFIC and not self._context.is_idle_by_plan(self._cluster):
                 return replace(impairment, unsure_since=impairment.unsure_since or self._now)
-            signal = with_all_failures(self._detector, signal, self._peer_signal)
+            # Each step of a ramp adds long polls that have no response yet, unlike those of the peers.
+            signal = with_all_failures(self._detector, signal, replace(self._peer_signal, answered_late=0))
         health = self._detector.recheck(signal, self._peer_signal, impairment.evidence)
         if health is not TrafficHealth.HEALTHY and impairment.percent == impairment.trickle < 100:
             is_bad = health is TrafficHealth.BAD

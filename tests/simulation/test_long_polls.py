@@ -113,3 +113,18 @@ def test_a_standby_that_hangs_from_its_first_request_is_reported_by_its_timeouts
     )
     [incident] = simulate(scenario).ticks[80].incidents
     assert (incident.severity, incident.clusters) == ("critical", ("us",))
+
+
+@pytest.mark.parametrize(("strategy", "rate"), [("failover", 35), ("nearest", 15)])
+@pytest.mark.parametrize("fraction", [0.5, 1.0])
+def test_long_polls_do_not_prevent_the_return_after_errors(strategy, rate, fraction):
+    scenario = Scenario(
+        sites=(Site("eu", "eu"), Site("us", "us")),
+        incidents=(Incident("5xx", 75, 120, "eu", fraction),),
+        strategy=strategy,
+        order=("eu", "us") if strategy == "failover" else (),
+        rate=rate,
+        gray_action="shift",
+        long_polls=0.3,
+    )
+    assert simulate(scenario, gtm_only=True).normal_since_s() in range(195, 400)
