@@ -188,10 +188,7 @@ class GrayFailureDetector:
         usual_ms = min(filter(None, (usual_ms, evidence.peer_latency_ms)), default=None)
         latency, error_ratio = signal.latency_ms(QUANTILE), signal.error_ratio
         if evidence.symptom is Symptom.LATENCY:
-            # If only some requests are slow or hang, a small sample can miss them by chance.
-            slow_upper_bound = _slow_fraction_interval(signal, self.latency_limit_ms(usual_ms), LENIENT_Z)[1]
-            is_clear = signal.after_recovery or slow_upper_bound < 2 * (1 - QUANTILE)
-            is_better = latency is not None and is_clear
+            is_better = latency is not None
             # The cluster did not fail requests, so a few errors in its small sample are chance.
             error_ratio = wilson_interval(signal.errors, signal.attempts, STRICT_Z)[0]
         else:

@@ -20,11 +20,7 @@ from gtm.health.gray_failure import (
     wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
-from gtm.health.shift_harm import (
-    SLIGHTLY_MORE,
-    local_callers_fail_too,
-    with_all_failures,
-)
+from gtm.health.shift_harm import SLIGHTLY_MORE, with_all_failures
 from gtm.health.shift_timing import HEALTHY_S, confirm_wait_s
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
@@ -82,12 +78,11 @@ class ShiftChecks:
         impairment, evidence = self._impairment, self._impairment.evidence
         age_s = self._context.now - impairment.stepped_at
         if impairment.state is ImpairmentState.IMPAIRED and age_s < OVERLOAD_S:
-            receivers, moved_fraction = self._receivers_that_were_healthy, 1 - impairment.percent / 100
+            receivers, moved_fraction = self._signal_by_receiver.values(), 1 - impairment.percent / 100
             if self._are_receivers_overloaded(moved_fraction):
                 return ShiftBlocker.NO_CAPACITY
             is_prompt = age_s < confirm_wait_s(evidence.requests_per_second, ())
-            may_follow = is_prompt and not local_callers_fail_too(receivers)
-            if may_follow and errors_followed(receivers, evidence, moved_fraction):
+            if is_prompt and errors_followed(receivers, evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 
@@ -131,21 +126,9 @@ class ShiftChecks:
         signals = self._context.signal_by_cluster
         return {name: signals[name] for name in self._context.receivers_of(self._cluster) if name in signals}
 
-    @cached_property
-    def _receivers_that_were_healthy(self) -> list[Signal]:
-        """A receiver that had errors before this shift says nothing about its effect."""
-        failing = {
-            name
-            for name, record in self._peer_impairments.items()
-            if record.state in (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
-            and record.evidence.symptom is Symptom.ERRORS
-            and (record.is_confirmed or record.since <= self._impairment.since)
-        }
-        return [signal for name, signal in self._signal_by_receiver.items() if name not in failing]
-
     def _are_receivers_overloaded(self, moved_fraction: float) -> bool:
         """Return whether the receivers are queueing, and have more new errors than the shift avoids."""
-        evidence, receivers = self._impairment.evidence, self._receivers_that_were_healthy
+        evidence, receivers = self._impairment.evidence, self._signal_by_receiver.values()
         pooled = pool_signals(receivers)
         source = with_all_failures(self._detector, self._signal, pooled)
         avoided = (

@@ -33,37 +33,6 @@ SCENARIOS = {
         bake_s=60,
         seed=600006272,
     ),
-    "a primary's measured rate is just below 2 requests per second": Scenario(
-        sites=(Site(name="c1", region="eu"), Site(name="c2", region="us")),
-        incidents=(
-            Incident(kind="5xx", start_s=90, duration_s=300, cluster="c1"),
-            Incident(kind="all-down", start_s=147, duration_s=20),
-        ),
-        strategy="failover",
-        order=("c1", "c2"),
-        rate=2.0,
-        background_errors=0.005,
-        gray_action="shift",
-        ramp=(0.25, 2),
-        declares_capacity=True,
-        bake_s=60,
-        seed=610003630,
-    ),
-    "a peer's sample restarts while a suspect waits": Scenario(
-        sites=(Site(name="c1", region="eu", ipv6=True), Site(name="c2", region="eu", ipv6=True)),
-        incidents=(
-            Incident(kind="5xx", start_s=75, duration_s=300, cluster="c1", fraction=0.33),
-            Incident(kind="slow", start_s=128, duration_s=180, cluster="c2"),
-        ),
-        rate=10.0,
-        public_share=0.5,
-        gray_action="shift",
-        failback="manual",
-        ttl_s=(5, 10),
-        partial_family="answer",
-        bake_s=60,
-        seed=610007117,
-    ),
     "a standby fails briefly just after a shift": Scenario(
         sites=(
             Site(name="c1", region="eu", ipv6=True),
@@ -118,20 +87,6 @@ SCENARIOS = {
         ramp=(0.25, 2),
         seed=610025524,
     ),
-    "a small sample misses the requests that hang": Scenario(
-        sites=(Site(name="c1", region="eu", latency_ms=150), Site(name="c2", region="eu", latency_ms=150)),
-        incidents=(
-            Incident(kind="hang", start_s=88, duration_s=300, cluster="c1", fraction=0.33),
-            Incident(kind="dead", start_s=190, duration_s=20, cluster="c2"),
-        ),
-        rate=44.0,
-        public_share=1.0,
-        background_errors=0.005,
-        gray_action="shift",
-        ttl_s=(5, 10),
-        bake_s=60,
-        seed=660002245,
-    ),
     "a shared failure ends during a ramp, and the peer reports that first": Scenario(
         sites=(
             Site(name="c1", region="eu", latency_ms=10, ipv6=True),
@@ -178,25 +133,6 @@ SCENARIOS = {
         background_errors=0.001,
         gray_action="shift",
         seed=860000612,
-    ),
-    "a repeated comparison grows although the standby answers no request": Scenario(
-        sites=(
-            Site(name="c1", region="eu", latency_ms=10, ipv6=True),
-            Site(name="c2", region="eu", latency_ms=10, ipv6=True),
-        ),
-        incidents=(
-            Incident(kind="hang", start_s=82, duration_s=300, cluster="c2"),
-            Incident(kind="5xx", start_s=161, duration_s=180, cluster="c1", fraction=0.5),
-        ),
-        strategy="failover",
-        order=("c1", "c2"),
-        rate=300.0,
-        gray_action="shift",
-        ramp=(0.25, 2),
-        ttl_s=(5, 10),
-        partial_family="answer",
-        bake_s=60,
-        seed=870000966,
     ),
     "a standby's first slow responses look like a hang": Scenario(
         sites=(

@@ -354,33 +354,6 @@ SCENARIOS = {
         bake_s=60,
         seed=540002162,
     ),
-    "a repeated comparison meets a standby that fails most of a few requests": Scenario(
-        sites=(Site(name="c1", region="eu", latency_ms=400), Site(name="c2", region="us", latency_ms=400)),
-        incidents=(
-            Incident(kind="fast-5xx", start_s=78, duration_s=180, cluster="c2", fraction=0.5),
-            Incident(kind="slow-dependency", start_s=161, duration_s=60),
-        ),
-        strategy="failover",
-        order=("c1", "c2"),
-        rate=11.0,
-        public_share=1.0,
-        background_errors=0.005,
-        gray_action="shift",
-        ramp=(0.25, 2),
-        request_timeout_s=15,
-        partial_family="answer",
-        bake_s=60,
-        seed=540002379,
-    ),
-    "background errors do not end a repeated comparison of latency": Scenario(
-        sites=(Site("c1", "eu"), Site("c2", "us")),
-        incidents=(Incident("cold-cache", 55, 70, "c2"), Incident("slow", 60, 500, "c1", slowdown=10)),
-        strategy="failover",
-        order=("c1", "c2"),
-        rate=500,
-        background_errors=0.012,
-        gray_action="shift",
-    ),
     "the first sample of a peer's usual latency reads too low": Scenario(
         sites=(Site(name="c1", region="eu", latency_ms=400), Site(name="c2", region="us", latency_ms=400)),
         incidents=(

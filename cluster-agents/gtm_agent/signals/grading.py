@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE, GrayFailurePart
-from gtm.model.signals import HANG_WINDOW_S, Signal
+from gtm.model.signals import Signal
 from gtm_agent.signals.significance import latency_change_score, rate_change_score, ratio_change_score
 from gtm_agent.signals.window import ENOUGH_ATTEMPTS, is_failing
 
@@ -16,7 +16,7 @@ _SIGNIFICANT_SCORE = 12.0
 """The score at which a difference counts. Chance reaches it in about one test of 2,000."""
 _FEW_ATTEMPTS, _MANY_ATTEMPTS = 20, 1000
 """Below the first, a sample supports no decision. Above the second, a healthy sample is large enough."""
-_FIRST_INTERVAL_S, _LOW_RATE = 7.5, 0.5
+_LOW_RATE = 0.5
 _RECOVERY_GROWTH = 1.1
 
 
@@ -90,10 +90,8 @@ def _grade(stored: Signal | None, current: Signal | None, settings: GrayFailureP
         or (grew and _is_busy(current))
         or (stored.attempts < settings.min_requests <= current.attempts and _is_busy(current))
         or _rate_changed(stored, current, 3.0)
-        or _failure_began(stored, current, limit)
         or _failure_faded(stored, current, limit)
         or _recovery_progressed(stored, current)
-        or _hang_became_clear(stored, current, limit)
         or _wait_cause_changed(stored, current, limit)
         or stored.by_outcome != current.by_outcome
         # A few attempts from gateways lack a latency whenever all of them got a 4xx.
@@ -110,18 +108,13 @@ def _sample_grew(stored: Signal, current: Signal, limit: float) -> bool:
     """Return whether a longer window has enough new attempts to replace the stored one.
 
     The first interval after a change also has attempts from before it, so it understates a failure, however
-    large it is. Its successor is wanted sooner, and so is each larger sample of a failure.
+    large it is. Each larger sample of a failure is therefore wanted sooner.
     """
     if current.window_s <= stored.window_s:
         return False
-    if stored.window_s < _FIRST_INTERVAL_S or _fails_or_hangs(current, limit):
+    if _fails_or_hangs(current, limit):
         return current.attempts >= 1.5 * stored.attempts
     return stored.attempts < _MANY_ATTEMPTS and current.attempts >= 2 * stored.attempts
-
-
-def _failure_began(stored: Signal, current: Signal, limit: float) -> bool:
-    """Return whether failures have passed the alert level. At a low rate, significance comes much later."""
-    return _fails_or_hangs(current, limit) and not _fails_or_hangs(stored, limit)
 
 
 def _fails_or_hangs(signal: Signal, limit: float) -> bool:
@@ -144,13 +137,6 @@ def _recovery_progressed(stored: Signal, current: Signal) -> bool:
     if not stored.after_recovery or current.attempts < stored.attempts:
         return True
     return stored.attempts < ENOUGH_ATTEMPTS and current.attempts >= _RECOVERY_GROWTH * stored.attempts
-
-
-def _hang_became_clear(stored: Signal, current: Signal, limit: float) -> bool:
-    """Return whether a longer window now tells many hung attempts from very slow ones."""
-    if not is_failing(current.unanswered, current.attempts, limit) or current.window_s < HANG_WINDOW_S:
-        return False
-    return stored.window_s < HANG_WINDOW_S or bool(stored.hung) != bool(current.hung)
 
 
 def _wait_cause_changed(stored: Signal, current: Signal, limit: float) -> bool:

@@ -3,6 +3,7 @@
 
 import math
 from bisect import bisect_left
+from functools import cached_property
 
 from gtm.health.deprecated.constants import (
     BACKLOG_S,
@@ -12,7 +13,7 @@ from gtm.health.deprecated.constants import (
     RETRY_COMPARISON_RATE,
     SMALL_START_S,
 )
-from gtm.health.deprecated.samples import local_caller_counts
+from gtm.health.deprecated.samples import local_caller_counts, local_callers_fail_too
 from gtm.health.gray_failure import (
     LENIENT_Z,
     MIN_SAMPLE,
@@ -23,10 +24,9 @@ from gtm.health.gray_failure import (
     wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
-from gtm.health.shift_harm import local_callers_fail_too
 from gtm.health.shift_review import QUEUE_SLOWDOWN, ShiftChecks
-from gtm.model.impairment import Impairment, ShiftBlocker, Symptom
-from gtm.model.signals import HANG_WINDOW_S
+from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
+from gtm.model.signals import HANG_WINDOW_S, Signal
 
 _FAR_WORSE, _WORSE_FOR_S = 0.2, 15.0
 """A failure is far worse once its error ratio has risen by this much, for this long."""
@@ -152,3 +152,15 @@ class ShiftReview(ShiftChecks):
             and signal.hung > max(lost_ratio, self._settings.error_rate) * signal.attempts
             for signal in receivers.values()
         )
+
+    @cached_property
+    def _receivers_that_were_healthy(self) -> list[Signal]:
+        """A receiver that had errors before this shift says nothing about its effect."""
+        failing = {
+            name
+            for name, record in self._peer_impairments.items()
+            if record.state in (ImpairmentState.SUSPECT, ImpairmentState.IMPAIRED)
+            and record.evidence.symptom is Symptom.ERRORS
+            and (record.is_confirmed or record.since <= self._impairment.since)
+        }
+        return [signal for name, signal in self._signal_by_receiver.items() if name not in failing]
