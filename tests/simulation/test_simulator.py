@@ -141,7 +141,8 @@ def test_every_property_has_a_planted_fault():
 def test_the_score_counts_a_move_to_a_dead_standby():
     scenario = replace(TARGETS, incidents=(Incident("dead", 10, 30, "c2"),))
     faulty = score_gtm(simulate(scenario, make_fleet=answering("c2")))
-    assert much_worse(score_gtm(simulate(scenario)), faulty) == ["failed 0.0 -> 30.0", "moved 0.0 -> 310.0"]
+    # The standby serves for 310 s, less the 5.5 s in which clients still have their first answers.
+    assert much_worse(score_gtm(simulate(scenario)), faulty) == ["failed 0.0 -> 30.0", "moved 0.0 -> 304.5"]
 
 
 def test_a_recorded_scenario_catches_a_larger_loss_and_a_late_return():
