@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from gtm.telemetry.responsive import collect_garbage_less_often
 from tests.support.effort import tries
+
+collect_garbage_less_often()  # as gtm's programs do
 
 # Debian installs DNS servers and nft in /usr/sbin, which is not on an ordinary user's PATH.
 _PATH = [*os.get_exec_path(), str(Path(sys.executable).parent), "/usr/sbin", "/sbin"]
