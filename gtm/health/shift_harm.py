@@ -17,7 +17,7 @@ from gtm.health.gray_failure import (
     pool_signals,
     wilson_interval,
 )
-from gtm.model.signals import Signal
+from gtm.model.signals import CallerClass, Signal
 
 FAR_MORE = 0.2
 """A share of 4xx responses or hung attempts is far higher than another if it exceeds it by this much."""
@@ -67,6 +67,15 @@ def with_all_failures(detector: GrayFailureDetector, signal: Signal, reference_s
     if _has_far_more_client_errors(detector, signal, reference_signal):
         failures += signal.client_errors
     return replace(signal, errors=min(signal.attempts, failures))
+
+
+def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
+    """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
+    local = [signal.callers.get(CallerClass.LOCAL, (0, 0)) for signal in shift_receiver_signals]
+    attempts, errors = sum(attempts for attempts, _ in local), sum(errors for _, errors in local)
+    return (
+        attempts >= MIN_SAMPLE and 2 * errors >= pool_signals(shift_receiver_signals).error_ratio * attempts
+    )
 
 
 def _has_far_more_client_errors(

@@ -20,7 +20,7 @@ from gtm.health.gray_failure import (
     wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
-from gtm.health.shift_harm import SLIGHTLY_MORE, with_all_failures
+from gtm.health.shift_harm import SLIGHTLY_MORE, local_callers_fail_too, with_all_failures
 from gtm.health.shift_timing import HEALTHY_S, confirm_wait_s
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import Signal
@@ -82,7 +82,8 @@ class ShiftChecks:
             if self._are_receivers_overloaded(moved_fraction):
                 return ShiftBlocker.NO_CAPACITY
             is_prompt = age_s < confirm_wait_s(evidence.requests_per_second, ())
-            if is_prompt and errors_followed(receivers, evidence, moved_fraction):
+            may_follow = is_prompt and not local_callers_fail_too(receivers)
+            if may_follow and errors_followed(receivers, evidence, moved_fraction):
                 return ShiftBlocker.FOLLOWED
         return ShiftBlocker.PEERS_DEGRADED if self._are_receivers_worse() else None
 

@@ -77,3 +77,16 @@ def test_an_overload_makes_the_wait_after_a_shift_critical_until_the_shift_is_un
     assert "overload of us" in incident.summary
     assert "`gtm failback shop/web --cluster eu`" in incident.next_step
     assert ticks[-1].gtm.load == pytest.approx({"eu": 10, "us": 10})
+
+
+@pytest.mark.parametrize(("fraction", "burst_fraction"), [(1.0, 1.0), (0.3, 0.2)])
+def test_two_bursts_of_errors_in_the_receiver_do_not_send_traffic_back(fraction, burst_fraction):
+    starts_s = (95, 120) if fraction == 1 else (98, 125)
+    bursts = [Incident("5xx", start_s, 8, "us", burst_fraction) for start_s in starts_s]
+    scenario = replace(FLEET, rate=40, seed=1, incidents=(Incident("5xx", 75, 150, "eu", fraction), *bursts))
+    assert simulate(scenario, gtm_only=True).ticks[200].gtm.load["eu"] < 5
+
+
+def test_a_partial_hang_beside_long_polls_is_shifted_before_its_requests_time_out():
+    fleet = replace(FLEET, rate=40, seed=1, long_polls=0.1, request_timeout_s=60)
+    assert run_with(Incident("hang", 75, 100, "eu", 0.3), fleet).ticks[120].gtm.load["eu"] < 5

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE, GrayFailurePart
-from gtm.model.signals import Signal
+from gtm.model.signals import HANG_WINDOW_S, Signal
 from gtm_agent.signals.significance import latency_change_score, rate_change_score, ratio_change_score
 from gtm_agent.signals.window import ENOUGH_ATTEMPTS, is_failing
 
@@ -92,6 +92,7 @@ def _grade(stored: Signal | None, current: Signal | None, settings: GrayFailureP
         or _rate_changed(stored, current, 3.0)
         or _failure_faded(stored, current, limit)
         or _recovery_progressed(stored, current)
+        or _hang_became_clear(stored, current, limit)
         or _wait_cause_changed(stored, current, limit)
         or stored.by_outcome != current.by_outcome
         # A few attempts from gateways lack a latency whenever all of them got a 4xx.
@@ -137,6 +138,13 @@ def _recovery_progressed(stored: Signal, current: Signal) -> bool:
     if not stored.after_recovery or current.attempts < stored.attempts:
         return True
     return stored.attempts < ENOUGH_ATTEMPTS and current.attempts >= _RECOVERY_GROWTH * stored.attempts
+
+
+def _hang_became_clear(stored: Signal, current: Signal, limit: float) -> bool:
+    """Return whether a longer window now tells many hung attempts from very slow ones."""
+    if not is_failing(current.unanswered, current.attempts, limit) or current.window_s < HANG_WINDOW_S:
+        return False
+    return stored.window_s < HANG_WINDOW_S or bool(stored.hung) != bool(current.hung)
 
 
 def _wait_cause_changed(stored: Signal, current: Signal, limit: float) -> bool:

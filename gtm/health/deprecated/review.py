@@ -13,7 +13,7 @@ from gtm.health.deprecated.constants import (
     RETRY_COMPARISON_RATE,
     SMALL_START_S,
 )
-from gtm.health.deprecated.samples import local_caller_counts, local_callers_fail_too
+from gtm.health.deprecated.samples import local_caller_counts
 from gtm.health.gray_failure import (
     LENIENT_Z,
     MIN_SAMPLE,
@@ -24,6 +24,7 @@ from gtm.health.gray_failure import (
     wilson_interval,
 )
 from gtm.health.shift_context import ShiftContext
+from gtm.health.shift_harm import local_callers_fail_too
 from gtm.health.shift_review import QUEUE_SLOWDOWN, ShiftChecks
 from gtm.model.impairment import Impairment, ImpairmentState, ShiftBlocker, Symptom
 from gtm.model.signals import HANG_WINDOW_S, Signal

@@ -179,11 +179,3 @@ def shared_slowdown(
         if latency_ms is not None and impairment.usual_latency_ms:
             slowdowns.append(latency_ms / impairment.usual_latency_ms)
     return max(1.0, median_low(slowdowns)) if slowdowns else 1.0
-
-
-def local_callers_fail_too(shift_receiver_signals: Collection[Signal]) -> bool:
-    """Return whether the receivers' own callers share their errors, which then did not come with a shift."""
-    attempts, errors = local_caller_counts(shift_receiver_signals)
-    return (
-        attempts >= MIN_SAMPLE and 2 * errors >= pool_signals(shift_receiver_signals).error_ratio * attempts
-    )
