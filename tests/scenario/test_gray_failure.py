@@ -12,7 +12,7 @@ from gtm.control.views.alerts import active_alerts
 from gtm.health.shift_timing import may_be_due
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.override import Action
-from gtm.model.signals import Signal
+from gtm.model.signals import Signal, merge_latency
 from gtm.routing.compute import replan
 from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override
@@ -303,6 +303,27 @@ def test_a_sample_just_above_a_limit_must_last_90_seconds(marginal):
     assert loop.history == [100]
     loop.run(4)
     assert loop.history == [100, 20]
+
+
+@pytest.mark.parametrize(("slow_percent", "is_shifted"), [(15, False), (40, True)])
+def test_a_slow_url_in_all_clusters_shifts_only_a_cluster_with_far_more_slow_requests(
+    slow_percent, is_shifted
+):
+    def with_slow_requests(percent):
+        latency = merge_latency([signal(20 * (100 - percent)).latency, signal(20 * percent, ms=900).latency])
+        return Signal(attempts=2000, window_s=20, latency=latency)
+
+    loop = Loop(TWO)
+    loop.edit = lambda _: {"eu": with_slow_requests(slow_percent), "us": with_slow_requests(8)}
+    loop.run(120)
+    assert (loop.history != [100]) is is_shifted
+
+
+def test_a_shifted_cluster_that_has_no_callers_left_returns_without_a_sample():
+    loop = shifted(TWO)
+    loop.set_callers({"us": 20.0})
+    loop.run(100)
+    assert loop.record() is None
 
 
 def test_missing_data_moves_nothing():

@@ -406,3 +406,16 @@ def test_a_failure_that_the_receivers_own_failure_masked_for_minutes_is_no_relap
         ramp=(0.25, 2),
     )
     assert simulate(scenario).normal_since_s() < 385 + 65
+
+
+def test_shifts_that_the_standby_interrupted_do_not_delay_the_return():
+    interruptions = [Incident("5xx", start_s, 30, "c2") for start_s in (150, 300)]
+    scenario = Scenario(
+        sites=(Site("c1", "eu"), Site("c2", "us")),
+        incidents=(Incident("5xx", 75, 400, "c1", 0.3), *interruptions),
+        strategy="failover",
+        order=("c1", "c2"),
+        gray_action="shift",
+        seed=1,
+    )
+    assert simulate(scenario, gtm_only=True).normal_since_s() < 475 + 120
