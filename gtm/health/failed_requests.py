@@ -6,10 +6,13 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from gtm.model.document.gray_failure import GrayFailurePart
+from gtm.model.impairment import Impairment, Symptom
 from gtm.model.signals import HANG_WINDOW_S, UNANSWERED_MS, Signal, WaitCause
 
 
-def count_failures(signals: Mapping[str, Signal], settings: GrayFailurePart) -> dict[str, Signal]:
+def count_failures(
+    signals: Mapping[str, Signal], settings: GrayFailurePart, impairments: Mapping[str, Impairment]
+) -> dict[str, Signal]:
     """Return each cluster's signal with all its failed requests in `errors`."""
     waiting = {
         name
@@ -18,14 +21,19 @@ def count_failures(signals: Mapping[str, Signal], settings: GrayFailurePart) -> 
     }
     counted = {}
     for name, signal in signals.items():
-        if signal.hung > signal.errors and _hangs(signal, is_alone=waiting == {name}):
+        if signal.hung > signal.errors and _hangs(signal, impairments.get(name), is_alone=waiting == {name}):
             signal = _with_hangs(signal)
         counted[name] = signal.without_failed_latency().with_failure_statuses(settings.failing_4xx)
     return counted
 
 
-def _hangs(signal: Signal, *, is_alone: bool) -> bool:
+def _hangs(signal: Signal, impairment: Impairment | None, *, is_alone: bool) -> bool:
     """Return whether unanswered requests hang. `is_alone` means that no other cluster has any."""
+    if signal.wait_cause is None:
+        return False
+    # A shift changes the request rate, from which the agent infers the cause.
+    if is_alone and impairment and impairment.percent < 100 and impairment.evidence.symptom is Symptom.ERRORS:
+        return True
     is_unusual = is_alone and (signal.usual_latency_ms or UNANSWERED_MS) < UNANSWERED_MS
     return signal.window_s >= HANG_WINDOW_S and (
         signal.wait_cause is WaitCause.HANG or (signal.wait_cause is WaitCause.UNKNOWN and is_unusual)

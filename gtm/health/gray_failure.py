@@ -143,7 +143,9 @@ class GrayFailureDetector:
         peers_upper_bound = wilson_interval(peer_signal.errors, peer_signal.attempts, STRICT_Z)[1]
         if lower_bound > max(self.error_limit(peer_signal.error_ratio), peers_upper_bound):
             return Symptom.ERRORS
-        if signal.wait_cause is WaitCause.LONG_POLLS:  # Clusters differ in their share of long polls.
+        # Clusters differ in their share of long polls, and in how long their open polls have waited so far.
+        peers_poll = peer_signal.may_be_polling and peer_signal.hung > (1 - QUANTILE) * peer_signal.attempts
+        if signal.wait_cause is WaitCause.LONG_POLLS or (signal.may_be_polling and peers_poll):
             signal = replace(signal, latency=signal.latency[:UNANSWERED_BUCKET])
         limit = self.latency_limit_ms(peer_signal.latency_ms(QUANTILE))
         lower_bound = _slow_fraction_interval(signal, limit, STRICT_Z)[0]

@@ -54,7 +54,7 @@ def needs_review(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool
     if key not in world.signals or detector.settings.action == "ignore":
         return False
     return detector.settings.action == "shift" or bool(
-        detector.outliers(count_failures(world.current_signals(key), detector.settings))
+        detector.outliers(count_failures(world.current_signals(key), detector.settings, {}))
     )
 
 
@@ -74,7 +74,8 @@ def review_impairments(
         for name, signal in fleet.world.current_signals(service.key).items()
         if name in percent_by_cluster
     }
-    signals = count_failures(signals, detector.settings)
+    before = service.ledger.impaired or {}
+    signals = count_failures(signals, detector.settings, before)
     view = _ServiceView(service, candidates, fleet, routes, percent_by_cluster, signals)
     context = ShiftContext(
         now=service.now,
@@ -93,7 +94,6 @@ def review_impairments(
         moved_rps_by_receiver=view.moved_rps_by_receiver,
         all_clusters=service.cluster_names,
     )
-    before = service.ledger.impaired or {}
     impairments = next_impairments(context, before)
     return {
         name: _add_flap_penalty(before.get(name), impairment, service.now)
@@ -109,7 +109,7 @@ def describe_traffic(
     records = service.ledger.impaired or {}
     if not signal_by_cluster and not records:
         return
-    signal_by_cluster = count_failures(signal_by_cluster, detector.settings)
+    signal_by_cluster = count_failures(signal_by_cluster, detector.settings, records)
     for name in service.cluster_names:
         signal = signal_by_cluster.get(name)
         impairment = records.get(name)

@@ -90,3 +90,9 @@ def test_two_bursts_of_errors_in_the_receiver_do_not_send_traffic_back(fraction,
 def test_a_partial_hang_beside_long_polls_is_shifted_before_its_requests_time_out():
     fleet = replace(FLEET, rate=40, seed=1, long_polls=0.1, request_timeout_s=60)
     assert run_with(Incident("hang", 75, 100, "eu", 0.3), fleet).ticks[120].gtm.load["eu"] < 5
+
+
+def test_traffic_does_not_return_to_a_quiet_cluster_that_still_hangs():
+    fleet = replace(FLEET, strategy="failover", order=("eu", "us"), rate=5, seed=1)
+    ticks = run_with(Incident("hang", 75, 400, "eu", 0.15), fleet).ticks
+    assert max(tick.gtm.load["eu"] for tick in ticks[250:475]) < 2.5

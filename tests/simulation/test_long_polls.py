@@ -64,6 +64,7 @@ HEALTHY = {
     "after the quick requests end": [calls(0, 80) + calls(60, wait_s=120)],
     "in one of two busy clusters": [calls() + calls(60, wait_s=60), calls()],
     "later in the other cluster": [calls(wait_s=120), calls(50, wait_s=120)],
+    "a whole poll later in the other cluster": [calls(wait_s=60), calls(90, wait_s=60)],
     "open before the agent started": [calls() + calls(-30, wait_s=90), calls()],
     "whose clients leave together": [calls(0, 1, count=200, wait_s=30, ending="abandoned")],
 }
