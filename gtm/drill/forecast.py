@@ -98,8 +98,8 @@ def _expected_shifts(world: World, spec: DrillPlanSpec) -> Iterator[Override]:
             gray = service.spec.routing.gray_failure
             if gray is None or gray.action != "shift" or fault.service not in {"", str(key)}:
                 continue
-            fails = fault.status >= HTTPStatus.INTERNAL_SERVER_ERROR and fault.error_rate > gray.error_rate
-            if fails or fault.service_time > gray.latency:
+            is_failure = fault.status >= HTTPStatus.INTERNAL_SERVER_ERROR or fault.status in gray.failing_4xx
+            if (is_failure and fault.error_rate > gray.error_rate) or fault.service_time > gray.latency:
                 yield Override(
                     cluster=fault.cluster,
                     action=Action.DRAIN,

@@ -24,11 +24,12 @@ from tests.unit.drill.test_forecast import scenario
         ("shift", "errorRate: 35%", 100),
         ("shift", "cluster: eu, errorRate: 1%", 100),
         ("shift", "cluster: eu, errorRate: 35%, status: 404", 100),
+        ("shift", "cluster: eu, errorRate: 35%, status: 401", 5),
         ("shift", "cluster: eu, errorRate: 35%, service: other/service", 100),
     ],
 )
 def test_the_forecast_predicts_a_trickle_only_for_a_fault_that_shifts(action, fields, share):
-    routing = Routing.model_validate({"grayFailure": {"action": action}})
+    routing = Routing.model_validate({"grayFailure": {"action": action, "failureStatuses": [401]}})
     fleet = ScriptedFleet({"eu": "eu", "us": "us", "ap": "ap"}, {"m1": ("eu", "eu")}, routing=routing)
     shares = forecast(fleet.world, scenario(f"backend, {fields}"), is_lab=True).shares
     assert [split["eu"] for label, split in shares.items() if label.endswith("cluster:eu")] == [share]
