@@ -385,7 +385,7 @@ def _validate_override(body: NewOverride, world: World) -> None:
 
 def check_drain_ramp(step_fraction: float, step_interval_s: float) -> Iterator[str]:
     if not 0 < step_fraction <= 1:
-        yield f"step: {step_fraction:g} is not in 0..1; 1 drains all at once"
+        yield f"step: {step_fraction:g} must be above 0 and at most 1 (100 %, which drains all at once)"
     if not 0 <= step_interval_s < math.inf:
         yield f"every_s: {step_interval_s:g} is not a number of seconds"
 
