@@ -38,7 +38,9 @@ def _select(job: Job, keywords: str) -> Job:
 
 # In each table, the longest jobs come first.
 _UNIT_JOBS = {
-    "unit": ["tests/unit", "cluster-agents/tests"],
+    # These tests mostly wait for timers, so they must start early or they leave both cores idle at the end.
+    "unit-agent-lab": ["cluster-agents/tests", "tests/unit/lab", "tests/unit/witness"],
+    "unit": ["tests/unit"],
     "unit-dns-xds": ["tests/unit/dns", "tests/unit/policy", "tests/unit/xds"],
     "unit-manager": ["tests/unit/manager", "tests/unit/api", "tests/unit/federation", "tests/unit/checks"],
 }
@@ -54,6 +56,7 @@ _FAST_JOBS = {
     # These files take about half of the simulator's time.
     "regressions": _files("simulation", "recovery_regressions shift_regressions overload_regressions")
     + _files("simulation", "low_rate_regressions incident_regressions"),
+    "unit-agent-lab": _UNIT_JOBS["unit-agent-lab"],
     "unit": _UNIT_JOBS["unit"],
     "property": ["tests/property"],
     **_UNIT_JOBS,
