@@ -19,6 +19,7 @@ from gtm.xds.server.grpc_server import (
     SnapshotCache,
     XdsServer,
 )
+from tests.support.waiting import until
 
 DEADLINE_S = 90.0
 VIEW = "eu"
@@ -95,6 +96,11 @@ class Harness:
 
     def metric(self, name: str, **labels: str) -> float:
         return self.registry.get_sample_value(name, labels) or 0.0
+
+    async def responses_sent(self, type_name, *, at_least):
+        """The server counts a response when its write completes, which can be after the client's ACK."""
+        await until(lambda: self.metric("gtm_xds_server_responses_total", type=type_name) >= at_least)
+        return self.metric("gtm_xds_server_responses_total", type=type_name)
 
     def total(self, name: str) -> float:
         """A metric's sum over all labels."""

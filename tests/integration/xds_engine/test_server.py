@@ -137,7 +137,7 @@ async def test_point_10_a_refusal_is_not_answered_by_the_same(delta: bool) -> No
         status = await harness.statuses.until("test", lambda status: not status.nacks_by_type)
         assert status.acked_by_type[SECRET] == {"a": "2"}
         assert harness.metric("gtm_xds_server_nacks_total", type="Secret") == 1
-        assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 2
+        assert await harness.responses_sent("Secret", at_least=2) == 2
 
 
 async def test_point_38_a_refusal_that_quotes_a_key_is_shown_without_it() -> None:
@@ -292,7 +292,7 @@ async def test_point_43_a_client_that_never_acks_still_gets_the_latest_state(del
             assert len(newer.resources) == 1
         await stream.ack(newer, [] if delta else ["a", "b"])
         await harness.statuses.until("test", lambda status: SECRET in status.synced_version_by_type)
-        assert harness.metric("gtm_xds_server_responses_total", type="Secret") == 4
+        assert await harness.responses_sent("Secret", at_least=4) == 4
         assert harness.metric("gtm_xds_server_unanswered_total", type="Secret") == 2
 
 

@@ -177,7 +177,7 @@ async def test_a_storm_of_refusals_is_answered_only_by_changes() -> None:
                 f"n{number}", lambda s: not s.nacks_by_type and s.acked_by_type[SECRET] != {}
             )
         nacks = harness.metric("gtm_xds_server_nacks_total", type="Secret")
-        responses = harness.metric("gtm_xds_server_responses_total", type="Secret")
+        responses = await harness.responses_sent("Secret", at_least=50 * (rounds + 1))
         assert (nacks, responses) == (50 * rounds, 50 * (rounds + 1)), "no refusal was answered by itself"
 
 
