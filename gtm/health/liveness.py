@@ -150,22 +150,21 @@ class PlanTimeAdvancer:
         *,
         yield_to_other_planners_s: float = 0.0,
     ) -> ClockAdvance | None:
-        """Propose an advance at most every `interval_s`, waiting `yield_to_other_planners_s` longer."""
+        """Propose a jump at once, and other advances after `interval_s` plus `yield_to_other_planners_s`."""
         elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s
         if self._last_clock != (world.clock, revision):
             self._restart_timer(world.clock, revision)
-        proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        if (
-            not is_etcd_connected
-            or self._unchanged_s - proposed_at_s < self._interval_s + yield_to_other_planners_s
-        ):
+        if not is_etcd_connected:
             return None
-        agreed = agreed_wall_time(world, self._clock_tolerance_s)
-        plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
-        if agreed is not None and agreed > plan_time + self._clock_tolerance_s:
-            plan_time = agreed
+        proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
+        if _is_jump_pending(world, self._clock_tolerance_s):
+            plan_time = caught_up_plan_time(world, self._clock_tolerance_s)
+        elif self._unchanged_s - proposed_at_s >= self._interval_s + yield_to_other_planners_s:
+            plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
+        else:
+            return None
         advance = ClockAdvance(plan_time=round(plan_time, 3), expected_mod_revision=revision)
         self._last_proposal = (advance.plan_time, self._unchanged_s)
         return advance
@@ -187,6 +186,11 @@ def caught_up_plan_time(world: World, clock_tolerance_s: float = 10.0) -> float:
     """
     agreed = agreed_wall_time(world, clock_tolerance_s)
     return agreed if agreed is not None and agreed > world.clock + clock_tolerance_s else world.clock
+
+
+def _is_jump_pending(world: World, clock_tolerance_s: float = 10.0) -> bool:
+    """Return whether plan time is about to jump, which would end any delay that starts now."""
+    return caught_up_plan_time(world, clock_tolerance_s) > world.clock
 
 
 def agreed_wall_time(world: World, clock_tolerance_s: float = 10.0) -> float | None:

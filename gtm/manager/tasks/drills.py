@@ -22,6 +22,7 @@ from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import State
 from gtm.drill.runner import Runner
 from gtm.drill.schedule import is_due
+from gtm.health.liveness import _is_jump_pending
 from gtm.model.document import DrillPlan
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
 from gtm.model.override import DRILL_PREFIX
@@ -76,7 +77,7 @@ class DrillSchedule:
                 elif not plans and campaign is not None:
                     campaign.cancel()
                     campaign = None
-                if plans and self._election.leading:
+                if plans and self._election.leading and not _is_jump_pending(self._manager.world):
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
                 await asyncio.sleep(until_tick_s(SCHEDULE_INTERVAL_S))

@@ -11,15 +11,19 @@ from prometheus_client import CollectorRegistry
 from gtm.api.app import api_application
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.model.errors import RecordError, StoreUnavailable
+from gtm.model.vote import WitnessHeartbeat
+from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.waiting import cancel_and_wait
 from tests.integration.dashboard import fleet
+from tests.support.rollout_guide import EXAMPLE
 from tests.support.standalone import zone
 from tests.support.waiting import until
 from tests.unit.api.test_rollouts import FORCED, Api, NamedGate
 
 DRAIN = {"cluster": "eu", "action": "drain", **FORCED}
+WALL_TIME_S = 1.8e9
 MANY_ZONES = "".join(zone(f"zone{number}") for number in range(130))
 
 
@@ -138,3 +142,33 @@ async def test_a_large_change_is_rolled_back_after_its_keys_were_copied_to_a_new
     async with manager(new) as api:
         await api.ask("POST", "rollback", {"record": 1, **FORCED}, by="root")
     assert not (await new.list("config/")).entries
+
+
+async def report_wall_time(api):
+    """Write the only planner's heartbeat, after which plan time is about to jump."""
+    heartbeat = WitnessHeartbeat(instance="one", sequence=1, wall_time_s=WALL_TIME_S)
+    await api.loaded(Put(keys.heartbeat("m1"), codec.encode(heartbeat)))
+
+
+@pytest.mark.parametrize(("path", "body"), [("rollouts/shop/web-v2/start", {}), ("overrides", DRAIN)])
+async def test_a_change_is_recorded_after_a_pending_jump_of_plan_time(api, path, body):
+    await api.ask("POST", "documents", {"text": EXAMPLE})
+    await report_wall_time(api)
+
+    async def jump_later():
+        await asyncio.sleep(0.3)
+        await api.store.commit([], [Put(keys.CLOCK, codec.encode(WALL_TIME_S))])
+
+    await asyncio.gather(jump_later(), api.ask("POST", path, body, by="root"))
+    await api.loaded()
+    world = api.backend.world
+    times = [run.started_at for run in world.rollouts.values()]
+    times += [override.created_at for override in world.overrides.values()]
+    assert times == [WALL_TIME_S]
+
+
+async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api):
+    await report_wall_time(api)
+    await api.ask("POST", "overrides", {**DRAIN, "for_s": 600}, by="root")
+    await api.loaded()
+    assert [override.expires_at for override in api.backend.world.overrides.values()] == [WALL_TIME_S + 600]

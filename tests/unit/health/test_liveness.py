@@ -198,3 +198,10 @@ def test_wall_time_counts_only_where_most_planners_agree(
 @pytest.mark.parametrize(("clock", "expected"), [(0.0, 5000.0), (4995.0, 4995.0), (5020.0, 5020.0)])
 def test_an_expiry_counts_from_the_time_to_which_plan_time_will_jump(clock, expected):
     assert caught_up_plan_time(planners(5000.0).evolve(clock=clock)) == expected
+
+
+@pytest.mark.parametrize("wall_time", [60.5, 5000.0])
+def test_plan_time_jumps_as_soon_as_the_planners_agree(wall_time):
+    advance = PlanTimeAdvancer().observe(planners(wall_time), 0.0, yield_to_other_planners_s=0.5)
+    assert advance == ClockAdvance(plan_time=wall_time, expected_mod_revision=3)
+    assert PlanTimeAdvancer().observe(planners(wall_time), 0.0, is_etcd_connected=False) is None

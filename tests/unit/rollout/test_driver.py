@@ -7,8 +7,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.manager.tasks.rollouts import advance_rollouts
+from gtm.model.document import Witness
 from gtm.model.ids import ServiceKey
 from gtm.model.rollout import PauseCause, RolloutPhase
+from gtm.model.vote import WitnessHeartbeat
 from gtm.rollout import commands
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
@@ -82,3 +84,20 @@ async def test_a_rollout_that_raises_does_not_block_the_rollback_of_another(flee
     assert (await stored(manager)).phase is RolloutPhase.ROLLED_BACK
     (alert,) = supervisor.alerts
     assert alert.startswith("the rollout of shop/broken failed: AttributeError")
+
+
+async def test_a_rollback_is_recorded_after_a_pending_jump_of_plan_time(fleet):
+    fleet.signals(eu={"v1": signal(), "v2": signal(errors=600)})
+    manager, wall_time_s = await manager_of(fleet), fleet.world.clock + 86_400
+    witness = Witness.model_validate({"metadata": {"name": "m1"}, "spec": {"site": "m1", "region": "m1"}})
+    heartbeat = WitnessHeartbeat(instance="one", sequence=1, wall_time_s=wall_time_s)
+    manager.world = manager.world.evolve(
+        documents=manager.world.documents.set(witness.key, witness),
+        heartbeats=manager.world.heartbeats.set("m1", heartbeat),
+    )
+    await advance_rollouts(manager)
+    assert await stored(manager) == fleet.record
+    manager.world = manager.world.evolve(clock=wall_time_s)
+    await advance_rollouts(manager)
+    record = await stored(manager)
+    assert (record.phase, record.finished_at) == (RolloutPhase.ROLLED_BACK, wall_time_s)
