@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Incidents of a service whose real requests fail or are slow, although its health checks pass."""
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
@@ -65,6 +66,7 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         failing = [
             record for name, record in records.items() if _loses_requests(world, name, cluster, record)
         ]
+        statuses = _describe_failure_statuses(world, ServiceKey.parse(services[0]), [cluster])
         next_step = f"Run `gtm explain {services[0]}`."
         if first.blocker is ShiftBlocker.ALERT_ONLY:
             next_step = f"{next_step} {advise_move(world, plan, services[0], cluster)}".rstrip()
@@ -79,10 +81,26 @@ def impairment_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             services=tuple(services),
             clusters=(cluster,),
             effect=f"Requests that reach {cluster} {'fail' if failing else 'are slow'}, although its health "
-            "checks pass.",
+            f"checks pass. {statuses if failing else ''}".rstrip(),
             reaction=f"In {cluster}, {first.effect}. {describe_traffic_split(split, services)}",
             next_step=next_step,
         )
+
+
+def _describe_failure_statuses(world: World, key: ServiceKey, clusters: Collection[str]) -> str:
+    """Name the 4xx statuses that cause most failures, because the service's own 5xx rate looks normal."""
+    service = world.global_services().get(key)
+    if service is None:
+        return ""
+    failing_4xx = detector_of(service.spec).settings.failing_4xx
+    signals = [signal for cluster, signal in world.current_signals(key).items() if cluster in clusters]
+    counts = Counter[int]()
+    for signal in signals:
+        counts.update({status: count for status, count in signal.statuses.items() if status in failing_4xx})
+    if counts.total() <= sum(signal.errors for signal in signals):
+        return ""
+    statuses = abbreviate_names([str(status) for status, _ in counts.most_common()])
+    return f"Most failures have a status from `failureStatuses`: {statuses}."
 
 
 def _may_be_lucky(world: World, service_name: str, cluster: str, impairment: Impairment) -> bool:
@@ -289,7 +307,7 @@ def _error_incident(
         services=(name,),
         clusters=tuple(failing),
         effect=f"About {ratio * rate:.1f} of {rate:.1f} requests/s failed in the last {window_s:.0f} s. "
-        "Health checks pass.",
+        f"Health checks pass. {_describe_failure_statuses(world, key, failing)}".rstrip(),
         reaction=_error_reaction(world, plan, key),
         next_step=f"Check the service's last release and its dependencies. `gtm explain {name}` has each "
         f"cluster's numbers. {advice}".rstrip(),

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The severity and the sentences of an incident are true, and its next step does no harm."""
 
+import pytest
+
 from gtm.incidents.wording import alert_text
 from tests.simulation.run import simulate
 from tests.simulation.scenario import Incident, Scenario, Site
@@ -18,6 +20,21 @@ def test_a_cluster_that_never_responds_is_critical():
     [incident] = incidents_at(140, Incident("hang", 80, 70, "eu"))
     assert incident.severity == "critical"
     assert incident.effect.startswith("Requests that reach eu fail")
+
+
+@pytest.mark.parametrize(("clusters", "kind"), [(["eu"], "impaired"), (["eu", "us"], "service-errors")])
+def test_an_incident_names_the_4xx_status_that_counts_as_a_failure(clusters, kind):
+    faults = [Incident("fast-4xx", 80, 70, cluster, status=401) for cluster in clusters]
+    [incident] = incidents_at(140, *faults, gray_settings=(("failureStatuses", ("4xx",)),))
+    assert incident.kind == kind
+    assert incident.effect.endswith("Most failures have a status from `failureStatuses`: 401.")
+
+
+def test_an_incident_of_5xx_responses_names_no_4xx_status():
+    [incident] = incidents_at(
+        140, Incident("5xx", 80, 70, "eu"), gray_settings=(("failureStatuses", ("4xx",)),)
+    )
+    assert "failureStatuses" not in incident.effect
 
 
 def test_a_failure_stays_critical_during_the_comparison_with_a_standby():
