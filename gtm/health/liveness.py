@@ -149,8 +149,12 @@ class PlanTimeAdvancer:
         is_etcd_connected: bool = True,
         *,
         yield_to_other_planners_s: float = 0.0,
+        earliest_plan_time: float = 0.0,
     ) -> ClockAdvance | None:
-        """Propose a jump at once, and other advances after `interval_s` plus `yield_to_other_planners_s`."""
+        """Propose a jump at once, and other advances after `interval_s` plus `yield_to_other_planners_s`.
+
+        Plan time also jumps if it is below `earliest_plan_time`.
+        """
         elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
         revision = world.revisions.get(keys.CLOCK, 0)
         self._unchanged_s += elapsed_s
@@ -159,8 +163,9 @@ class PlanTimeAdvancer:
         if not is_etcd_connected:
             return None
         proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        if _is_jump_pending(world, self._clock_tolerance_s):
-            plan_time = caught_up_plan_time(world, self._clock_tolerance_s)
+        jump_target = max(earliest_plan_time, caught_up_plan_time(world, self._clock_tolerance_s))
+        if jump_target > world.clock:
+            plan_time = jump_target
         elif self._unchanged_s - proposed_at_s >= self._interval_s + yield_to_other_planners_s:
             plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
         else:
@@ -186,11 +191,6 @@ def caught_up_plan_time(world: World, clock_tolerance_s: float = 10.0) -> float:
     """
     agreed = agreed_wall_time(world, clock_tolerance_s)
     return agreed if agreed is not None and agreed > world.clock + clock_tolerance_s else world.clock
-
-
-def _is_jump_pending(world: World, clock_tolerance_s: float = 10.0) -> bool:
-    """Return whether plan time is about to jump, which would end any delay that starts now."""
-    return caught_up_plan_time(world, clock_tolerance_s) > world.clock
 
 
 def agreed_wall_time(world: World, clock_tolerance_s: float = 10.0) -> float | None:

@@ -141,6 +141,10 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         """Also true while planning fails, which must not block the change that fixes it."""
         return bool(self._planner.error) or self._follower.is_included(revision, self.world)
 
+    def is_plan_time_behind(self) -> bool:
+        """Return whether this process expects a jump of plan time that `world` does not include."""
+        return self._planner.is_plan_time_behind()
+
     def digests(self) -> dict[str, Any]:
         """Return the plan, answer table and assignment digests. Settled replicas agree at one position."""
         return {

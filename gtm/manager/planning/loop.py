@@ -14,6 +14,7 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
+from gtm.health._plan_time_estimate import _PlanTimeEstimate
 from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
@@ -93,6 +94,7 @@ class Planner:
         self._ledger_writer = LedgerWriter(store, registry)
         self._heartbeat_loss_watch = HeartbeatLossWatch(witness_heartbeat_timeout_s)
         self._clock_watch = PlanTimeAdvancer(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
+        self._plan_time_estimate = _PlanTimeEstimate()
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
         self._backlog = ReplanUrgency.EMPTY
@@ -118,6 +120,11 @@ class Planner:
         """Whether the latest state is planned and all of the plan's ledger writes are done."""
         busy = is_busy(self._backlog, self._phase) or bool(self.error)
         return bool(self.cycle.plan_digest) and not busy and self.cycle.settled and self._ledger_writer.idle
+
+    def is_plan_time_behind(self) -> bool:
+        """Return whether this planner expects a jump of plan time that the current cycle does not include."""
+        self._plan_time_estimate.observe(self._follower.world, time.monotonic(), time.time())
+        return not self.error and self._plan_time_estimate.is_behind(self.cycle.world)
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
         """Call `listener` after each cycle. Returns a function that unsubscribes it."""
@@ -299,7 +306,11 @@ class Planner:
                 self._on_world(world_after_expiry, frozenset({keys.OVERRIDES_REVISION}))
             is_preferred = is_first_writer(self._name, keys.CLOCK, live_planners(world))
             advance = self._clock_watch.observe(
-                world, now, connected, yield_to_other_planners_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S
+                world,
+                now,
+                connected,
+                yield_to_other_planners_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S,
+                earliest_plan_time=self._plan_time_estimate.observe(world, now, time.time()),
             )
             if advance is not None:
                 self._ledger_writer.advance_plan_time(advance)

@@ -13,6 +13,7 @@ from contextlib import suppress
 
 import structlog
 
+from gtm.control._plan_time import _is_jump_pending
 from gtm.control.drills.kill_switch import decode_entry
 from gtm.control.drills.local_runner import InProcessDrillControl
 from gtm.control.drills.repository import DrillRepository
@@ -22,7 +23,6 @@ from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import State
 from gtm.drill.runner import Runner
 from gtm.drill.schedule import is_due
-from gtm.health.liveness import _is_jump_pending
 from gtm.model.document import DrillPlan
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
 from gtm.model.override import DRILL_PREFIX
@@ -77,7 +77,7 @@ class DrillSchedule:
                 elif not plans and campaign is not None:
                     campaign.cancel()
                     campaign = None
-                if plans and self._election.leading and not _is_jump_pending(self._manager.world):
+                if plans and self._election.leading and not _is_jump_pending(self._manager):
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
                 await asyncio.sleep(until_tick_s(SCHEDULE_INTERVAL_S))

@@ -167,7 +167,8 @@ async def test_a_change_is_recorded_after_a_pending_jump_of_plan_time(api, path,
     assert times == [WALL_TIME_S]
 
 
-async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api):
+async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api, monkeypatch):
+    monkeypatch.setattr("gtm.api.readiness._JUMP_WAIT_S", 0.1)
     await report_wall_time(api)
     await api.ask("POST", "overrides", {**DRAIN, "for_s": 600}, by="root")
     await api.loaded()

@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A drain lasts as long as requested, also if it is set before most planners have agreed on the time."""
+
+import asyncio
+import time
+
+import pytest
+
+from gtm.store import codec, keys
+from gtm.store.protocol import Put
+from tests.integration.manager.stage import running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.integration
+DRAIN = {"cluster": "eu", "action": "drain", "for_s": 600, "force": True, "reason": "maintenance"}
+
+
+async def drain(stage, node, app):
+    async with stage.client(node) as client:
+        await client.post("overrides", DRAIN)
+    await until(lambda: bool(app.world.overrides))
+    [override] = app.world.overrides.values()
+    return override
+
+
+async def test_a_drain_in_a_new_store_starts_at_the_wall_time(stage):
+    node, started_s = stage.node("m1", dns=None), time.time()
+    async with running(node) as app:
+        override = await drain(stage, node, app)
+    assert override.created_at >= started_s - 1
+    assert override.expires_at == override.created_at + 600
+
+
+@pytest.mark.own_etcd
+async def test_a_drain_just_after_an_outage_starts_after_the_outage(stage):
+    await stage.store.commit([], [Put(keys.CLOCK, codec.encode(5000.0))])
+    node, outage_s = stage.node("m1", dns=None), 15
+    async with running(node) as app:
+        await until(lambda: app.world.clock > 5000)
+        before = app.world.clock
+        stage.etcd.members[0].stop()
+        await asyncio.sleep(outage_s)
+        stage.etcd.members[0].resume()
+        override = await drain(stage, node, app)
+    assert before + outage_s - 1 <= override.created_at < 6000
