@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A drain lasts as long as requested, also if it is set before most planners have agreed on the time."""
 
-import asyncio
 import time
 
 import pytest
@@ -39,7 +38,7 @@ async def test_a_drain_just_after_an_outage_starts_after_the_outage(stage):
         await until(lambda: app.world.clock > 5000)
         before = app.world.clock
         stage.etcd.members[0].stop()
-        await asyncio.sleep(outage_s)
+        await until(lambda: app.state_age_s() >= outage_s)
         stage.etcd.members[0].resume()
         override = await drain(stage, node, app)
-    assert before + outage_s - 1 <= override.created_at < 6000
+    assert before + 10 < override.created_at < 6000

@@ -154,12 +154,11 @@ async def report_wall_time(api):
 async def test_a_change_is_recorded_after_a_pending_jump_of_plan_time(api, path, body):
     await api.ask("POST", "documents", {"text": EXAMPLE})
     await report_wall_time(api)
-
-    async def jump_later():
-        await asyncio.sleep(0.3)
-        await api.store.commit([], [Put(keys.CLOCK, codec.encode(WALL_TIME_S))])
-
-    await asyncio.gather(jump_later(), api.ask("POST", path, body, by="root"))
+    listeners = len(api.backend._listeners)
+    request = asyncio.create_task(api.ask("POST", path, body, by="root"))
+    await until(lambda: request.done() or len(api.backend._listeners) > listeners)
+    await api.store.commit([], [Put(keys.CLOCK, codec.encode(WALL_TIME_S))])
+    await request
     await api.loaded()
     world = api.backend.world
     times = [run.started_at for run in world.rollouts.values()]
@@ -167,8 +166,7 @@ async def test_a_change_is_recorded_after_a_pending_jump_of_plan_time(api, path,
     assert times == [WALL_TIME_S]
 
 
-async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api, monkeypatch):
-    monkeypatch.setattr("gtm.api.readiness._JUMP_WAIT_S", 0.1)
+async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api):
     await report_wall_time(api)
     await api.ask("POST", "overrides", {**DRAIN, "for_s": 600}, by="root")
     await api.loaded()
