@@ -68,7 +68,7 @@ class Load:
             ),
             DEADLINE_S,
         )
-        assert self.failures == []
+        assert self.failures == [], self.failures
 
     async def _send(self, name: str) -> None:
         send, argument = self._senders[name]
