@@ -141,6 +141,11 @@ _SECTIONS: dict[str, CommandTable] = {
                 "with 1."
             ),
         ),
+        "recovery": (
+            "commands.recovery.group",
+            "app",
+            "Check and run the plans that move applications and their databases to another site.",
+        ),
         "takeover": (
             "commands.recovery.takeover",
             "takeover",

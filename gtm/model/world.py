@@ -19,6 +19,7 @@ from gtm.model.document import (
     Document,
     Federation,
     GlobalService,
+    RecoveryPlan,
     RegionTable,
     Telemetry,
     TelemetryProviders,
@@ -45,6 +46,7 @@ from gtm.model.ids import (
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
+from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import Signal, SignalReport
@@ -59,6 +61,7 @@ DocumentType = TypeVar(
     DnsZone,
     ClientMap,
     DnsPublication,
+    RecoveryPlan,
     RegionTable,
     DestinationRule,
     Telemetry,
@@ -134,6 +137,8 @@ class World:
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
     active: Map[ServiceKey, ActiveRecord] = field(default_factory=Map)
     """The active cluster of each single-active service."""
+    recovery_runs: Map[ServiceKey, RecoveryRun] = field(default_factory=Map)
+    """The latest run of each RecoveryPlan, by the plan's namespace and name."""
     trust: Map[TrustDomainName, StoredBundleJson] = field(default_factory=Map)
     """Trust bundles by trust domain."""
     revisions: Map[StoreKey, StoreRevision] = field(default_factory=Map)
@@ -240,6 +245,10 @@ class World:
             if document.spec.trust_domain not in cluster_domains:
                 oldest_by_domain.setdefault(document.spec.trust_domain, document)
         return sorted(oldest_by_domain.values(), key=lambda document: document.metadata.name)
+
+    def recovery_plans(self) -> dict[ServiceKey, RecoveryPlan]:
+        """Return all RecoveryPlans by namespace and name, sorted."""
+        return {doc.plan_key: doc for doc in self._sorted_documents(RecoveryPlan)}
 
     def dns_zones(self) -> list[DnsZone]:
         """Return all DnsZones, sorted by name."""

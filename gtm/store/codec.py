@@ -23,6 +23,7 @@ from gtm.model.ids import ProcessInstanceId, Sentence, ServiceKey, StoreRevision
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
+from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import LATENCY_BOUNDS_MS, Signal, SignalReport, signal_shard
@@ -80,6 +81,7 @@ StoreRecord = (
     | ServiceLedger
     | RolloutRecord
     | ActiveRecord
+    | RecoveryRun
     | Epoch
     | DeletionApproval
     | LeaderRecord
@@ -107,6 +109,7 @@ class StoreKeyKind(StrEnum):
     SERVICE_LEDGER = "service-ledger"
     ROLLOUT = "rollout"
     ACTIVE = "active"
+    RECOVERY = "recovery"
     TRUST = "trust"
     CLOCK = "clock"
     EPOCH = "epoch"
@@ -142,6 +145,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("ledger/*/*", StoreKeyKind.SERVICE_LEDGER, ServiceLedger),
     ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
     ("active/*/*", StoreKeyKind.ACTIVE, ActiveRecord),
+    ("recoveries/*/*", StoreKeyKind.RECOVERY, RecoveryRun),
     ("trust/*", StoreKeyKind.TRUST, None),
     ("clock", StoreKeyKind.CLOCK, float),
     ("epoch", StoreKeyKind.EPOCH, Epoch),

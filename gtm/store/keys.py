@@ -116,6 +116,10 @@ def active(service: ServiceKey) -> str:
     return f"active/{service.namespace}/{service.name}"
 
 
+def recovery_run(plan: ServiceKey) -> str:
+    return f"recoveries/{plan.namespace}/{plan.name}"
+
+
 def trust(trust_domain: str) -> str:
     return f"trust/{trust_domain}"
 

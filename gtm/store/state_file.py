@@ -190,6 +190,7 @@ def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     yield from ((keys.service_ledger(key), record) for key, record in world.service_ledgers.items())
     yield from ((keys.rollout(key), record) for key, record in world.rollouts.items())
     yield from ((keys.active(key), record) for key, record in world.active.items())
+    yield from ((keys.recovery_run(key), record) for key, record in world.recovery_runs.items())
     yield from ((keys.trust(domain), text) for domain, text in world.trust.items())
     for service, reports in world.services.items():
         yield from ((keys.service_report(cluster, service), report) for cluster, report in reports.items())

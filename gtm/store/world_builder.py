@@ -31,6 +31,7 @@ _FIELDS: dict[StoreKeyKind, str] = {
     StoreKeyKind.SERVICE_LEDGER: "service_ledgers",
     StoreKeyKind.ROLLOUT: "rollouts",
     StoreKeyKind.ACTIVE: "active",
+    StoreKeyKind.RECOVERY: "recovery_runs",
     StoreKeyKind.TRUST: "trust",
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
@@ -48,7 +49,7 @@ def _world_map_keys(parsed_key: ParsedKey) -> _NestedMapKeys:
             return (ServiceKey(names[1], names[2]), names[0])
         case StoreKeyKind.ENDPOINTS:
             return (ServiceKey(names[1], names[2]), (names[0], names[3]))
-        case StoreKeyKind.SERVICE_LEDGER | StoreKeyKind.ROLLOUT | StoreKeyKind.ACTIVE:
+        case StoreKeyKind.SERVICE_LEDGER | StoreKeyKind.ROLLOUT | StoreKeyKind.ACTIVE | StoreKeyKind.RECOVERY:
             return (ServiceKey(*names),)
         case StoreKeyKind.VANTAGE | StoreKeyKind.LOAD | StoreKeyKind.SIGNALS | StoreKeyKind.GATEWAY:
             return (names[0], names[1])

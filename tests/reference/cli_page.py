@@ -28,6 +28,7 @@ _GROUPS = {
     "overrides": ("Drain and override commands", ("drain", "undrain", "failback", "switchover", "override")),
     "rollout": ("Rollout commands", ("rollout",)),
     "drill": ("Drill commands", ("drill",)),
+    "recovery": ("Recovery plan commands", ("recovery",)),
     "audit": (
         "Audit and recovery commands",
         ("audit", "rollback", "backup", "restore", "takeover", "rejoin"),

@@ -53,6 +53,7 @@ _MINOR_KINDS = frozenset({StoreKeyKind.HEARTBEAT, StoreKeyKind.GATEWAY, StoreKey
 
 _SINGLE_SERVICE_KINDS = _MINOR_KINDS | {
     StoreKeyKind.ACTIVE,
+    StoreKeyKind.RECOVERY,
     StoreKeyKind.SERVICE,
     StoreKeyKind.SERVICE_LEDGER,
     StoreKeyKind.TARGET_VOTES,

@@ -225,6 +225,7 @@ _CONTENT_FIELDS = (
     "service_ledgers",
     "rollouts",
     "active",
+    "recovery_runs",
     "trust",
     "rejected",
     "held",

@@ -61,6 +61,7 @@ from gtm.model.document.istio.sidecar import Sidecar
 from gtm.model.document.istio.telemetry import Telemetry, TelemetryProviders
 from gtm.model.document.istio.virtual_service import VirtualService, VirtualServiceSpec
 from gtm.model.document.istio.wasm_plugin import WasmPlugin
+from gtm.model.document.recovery_plan import RecoveryPlan, RecoveryPlanSpec
 from gtm.model.document.region_table import RegionPairPart, RegionTable, RegionTableSpec
 from gtm.model.document.rollout import Rollout, RolloutSpec
 from gtm.model.document.workload_identity import WorkloadIdentity
@@ -95,6 +96,7 @@ Document = (
     | WorkloadIdentity
     | DrillPlan
     | Rollout
+    | RecoveryPlan
 )
 SelectingDocument = AuthorizationPolicy | RequestAuthentication | PeerAuthentication | Telemetry | WasmPlugin
 """The kinds that select services by labels or by name."""
@@ -147,6 +149,8 @@ __all__ = [
     "PeerAuthentication",
     "PolicyPart",
     "RampPart",
+    "RecoveryPlan",
+    "RecoveryPlanSpec",
     "ReferenceGrant",
     "RegionPairPart",
     "RegionTable",

@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The readiness and the runs of recovery plans (ADR 0049). Pure."""
