@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The stored evidence that a recovery plan would work, and the status that is derived from it."""
+
+from enum import StrEnum
+
+import msgspec
+
+from gtm.model.ids import ClusterName, PlanTime, RequestsPerSecond, Sentence, ServiceName, UnixTime
+
+
+class CheckOrder(msgspec.Struct, frozen=True, kw_only=True):
+    """One periodic run of a `check` hook."""
+
+    id: str
+    cluster: ClusterName
+    basis: str
+    """Identifies the plan's content, its direction and its last switchover and run when it was ordered."""
+    ordered_at: PlanTime
+    wall_clocks: dict[str, UnixTime] = {}
+    """Some processes' clocks at that time. Unlike plan time, they advance while the fleet is down."""
+
+
+class CheckEvidence(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome of a check. Viewers can read it, so it contains nothing that the hook printed as text."""
+
+    order: CheckOrder
+    passed: bool | None
+    """None if the check gave no result."""
+    problem: str = ""
+    data_age_s: float | None = None
+
+
+class ReadinessRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """`readiness/<ns>/<plan>`: at most one running and one finished check for each switchover's service."""
+
+    pending: dict[str, CheckOrder] = {}
+    evidence: dict[str, CheckEvidence] = {}
+    unready_since: PlanTime | None = None
+    protected_after_run: str = ""
+    """The last run after which all checks have passed."""
+
+
+class Readiness(StrEnum):
+    """Whether a recovery would work now. Only `ready` says that it would."""
+
+    READY = "ready"
+    UNKNOWN = "unknown"
+    RUNNING = "running"
+    NOT_READY = "not-ready"
+    UNPROTECTED = "unprotected"
+
+
+class StandbyCapacity(msgspec.Struct, frozen=True, kw_only=True):
+    """What the standby can serve of one service."""
+
+    service: ServiceName
+    """The service, as `namespace/name`."""
+    healthy: int
+    """Its healthy endpoints at the standby."""
+    healthy_at_active: int
+    """Its healthy endpoints at the active cluster."""
+    scaled_to_zero: bool
+    """Whether it has no endpoints at the standby until the plan starts them."""
+    spare_rps: RequestsPerSecond | None
+    """The standby's capacity minus the service's whole demand; null if either is unknown."""
+
+
+class PlanReadiness(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether one application can move from its active cluster to its standby."""
+
+    plan: str
+    """The RecoveryPlan, as `namespace/name`."""
+    clusters: tuple[ClusterName, ...]
+    """The plan's clusters."""
+    active: ClusterName
+    """The cluster that serves the application; empty if there is no single one."""
+    standby: ClusterName
+    """The cluster that would take over; empty if `active` is."""
+    services: tuple[ServiceName, ...]
+    """The services that a run moves."""
+    state: Readiness
+    """Whether a run would work now."""
+    reasons: tuple[Sentence, ...]
+    """Why the plan is not ready."""
+    data_age_s: float | None
+    """The age of the standby's newest data at the last check; null without current evidence."""
+    checked_ago_s: float | None
+    """Seconds since that check began."""
+    data_loss_objective_s: float | None
+    """The plan's `objectives.dataLoss`."""
+    outage_objective_s: float | None
+    """The plan's `objectives.outage`."""
+    missing_hooks: dict[ClusterName, tuple[str, ...]]
+    """The hooks that are missing or unusable, including those that only the way back needs."""
+    capacity: tuple[StandbyCapacity, ...]
+    """The standby's capacity for each service of a `move` step."""
+    rehearsed_s: UnixTime | None
+    """The Unix time of the last rehearsal; null if there was none."""
+    rehearsal_outage_s: float | None
+    """The outage that the last rehearsal measured."""
+
+
+class UnplannedService(msgspec.Struct, frozen=True, kw_only=True):
+    """A single-active service that no recovery plan moves."""
+
+    service: ServiceName
+    """The service, as `namespace/name`."""
+    mode: str
+    """Its `routing.singleActive`."""
+    active: ClusterName
+    """Its active cluster; empty if none is recorded."""
+
+
+class SiteReadiness(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether every service could be restored after the loss of a site."""
+
+    site: str
+    """The site's name. By default, each cluster is a site."""
+    state: Readiness
+    """`ready`, `not-ready` or `unknown`."""
+    reasons: tuple[Sentence, ...]
+    """Why the state is not `ready`."""
+    commands: tuple[str, ...]
+    """The commands that recover the applications that are active there."""
+
+
+class RecoveryStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of `gtm recovery status`."""
+
+    sites: tuple[SiteReadiness, ...]
+    """Whether each site can be lost."""
+    plans: tuple[PlanReadiness, ...]
+    """The readiness of each recovery plan."""
+    without_plan: tuple[UnplannedService, ...]
+    """The single-active services that have no plan."""
+
+
+class NeededRecovery(msgspec.Struct, frozen=True, kw_only=True):
+    """A plan that an operator would have to run after a loss."""
+
+    plan: str
+    """The RecoveryPlan, as `namespace/name`."""
+    state: Readiness
+    """Whether the run would work now."""
+    services: tuple[ServiceName, ...]
+    """The services that the run moves."""
+    summary: Sentence
+    """The command to run, or why it would not work."""
