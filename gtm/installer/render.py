@@ -20,7 +20,7 @@ from gtm.installer.crds import crd_manifests
 from gtm.installer.delegation import describe_delegation
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.outage.detection import DownClusters, find_down_clusters
-from gtm.installer.releases import AGENT, MANAGER, merge_values
+from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition, merge_values
 from gtm.installer.requirements import quoting_errors
 from gtm.installer.resources import fleet_resources
 from gtm.installer.state import list_stateful_sets
@@ -29,6 +29,15 @@ from gtm.installer.volumes.manager import manager_volume_values
 from gtm.model.errors import ConfigError
 
 _PREPARE = "`gtm fleet apply --stop-after identities` creates the Services, and the Secrets with the keys"
+_NEVER_PRUNE: Manifest = {
+    "metadata": {
+        "annotations": {
+            "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+            "kustomize.toolkit.fluxcd.io/prune": "disabled",
+        }
+    }
+}
+"""Deleting the namespace would delete the CA keys, and deleting a CRD would delete its resources."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +82,7 @@ async def render_fleet(fleet: FleetFile, output_dir: Path, progress: Progress) -
     )
     for release in (MANAGER, AGENT):
         progress(f"  {release.name}: charts/{release.chart}, clusters/NAME/{release.name}-values.yaml")
+    progress("Sync an upgrade to one cluster at a time, because new charts restart its etcd member.")
     progress(f"The files contain no keys. Before the first sync, {_PREPARE}.")
     _warn_of_removed_clusters(fleet, output_dir, progress)
     if pending:
@@ -173,9 +183,21 @@ def _cluster_files(
     namespace: Manifest = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": fleet.namespace}}
     if spec.namespace_labels:
         namespace["metadata"]["labels"] = spec.namespace_labels
-    documents = {f"{release.name}-values.yaml": [values] for release, values in releases.items()}
-    documents["manifests.yaml"] = [namespace, *crd_manifests(with_gtm_kinds=syncs_resources)]
+    documents = {
+        f"{release.name}-values.yaml": [merge_values(_keep_load_balancers(release), values)]
+        for release, values in releases.items()
+    }
+    manifests = [namespace, *crd_manifests(with_gtm_kinds=syncs_resources)]
+    documents["manifests.yaml"] = [merge_values(manifest, _NEVER_PRUNE) for manifest in manifests]
     return {f"clusters/{spec.name}/{name}": content for name, content in documents.items()}
+
+
+def _keep_load_balancers(release: ReleaseDefinition) -> HelmValues:
+    """Flux uninstalls a release before it retries, and new load balancers would get new addresses."""
+    keep = {"service": {"annotations": {"helm.sh/resource-policy": "keep"}}}
+    if release is AGENT:
+        return {"gateway": keep}
+    return {"manager": keep, "dns": keep, "etcd": {"member": keep}}
 
 
 def _with_live_membership(

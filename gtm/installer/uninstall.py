@@ -28,6 +28,11 @@ async def uninstall_cluster(cluster: ClusterClient, *, delete_data: bool, delete
         except CommandFailed as error:
             if "release: not found" not in error.stderr:
                 raise
+        else:
+            # With the values of `--render`, Helm keeps the load balancers.
+            await _delete(
+                cluster, "services", f"{_RELEASE_OBJECTS},app.kubernetes.io/instance={release.name}"
+            )
     await _delete(cluster, f"job/{MANAGER.name}-bootstrap")
     # A running agent would create its imports and its Lease again.
     await _wait_until_gone(cluster, "pods,services", _RELEASE_OBJECTS)

@@ -42,6 +42,10 @@ async def test_rendered_files_install_a_cluster_and_add_another(test_fleet, tmp_
         await cluster.apply(namespace)
         await sync(cluster, directory)
     assert await test_fleet.objects("eu", "statefulsets") == {}
+    assert namespace["metadata"]["annotations"]["kustomize.toolkit.fluxcd.io/prune"] == "disabled"
+    services = await test_fleet.objects("eu", "services")
+    for name in ("gtm-etcd", "gtm-manager", "gtm-dns", "edge-gateway"):
+        assert services[name]["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
     await test_fleet.assign_addresses(["eu"], host_names=True)
     await render_fleet(fleet, directory, lines.append)

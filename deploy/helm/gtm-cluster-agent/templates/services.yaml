@@ -50,9 +50,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-gateway
   labels: {{- include "gtm.labels" $role | nindent 4 }}
-  {{- with $gateway.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  annotations: {{- include "gtm.serviceAnnotations" $gateway.service | nindent 4 }}
 spec:
   ipFamilyPolicy: {{ include "gtm.families" $ }}
   {{- include "gtm.serviceType" $gateway.service | nindent 2 }}

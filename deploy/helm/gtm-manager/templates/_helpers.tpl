@@ -6,7 +6,14 @@
 {{ include "gtm.podLabels" . }}
 app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
+{{- end }}
+
+{{/* Other sites and the parent zone know a load balancer's address, and a recreated Service would get a new one. */}}
+{{- define "gtm.serviceAnnotations" -}}
+{{- $annotations := dict "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" -}}
+{{- range $key, $value := .annotations }}{{ $_ := set $annotations $key $value }}{{ end -}}
+{{ toYaml $annotations }}
 {{- end }}
 
 {{- define "gtm.selector" -}}

@@ -7,9 +7,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-manager
   labels: {{- include "gtm.labels" $manager | nindent 4 }}
-  {{- with .Values.manager.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  annotations: {{- include "gtm.serviceAnnotations" .Values.manager.service | nindent 4 }}
 spec:
   ipFamilyPolicy: {{ include "gtm.families" $ }}
   {{- include "gtm.serviceType" .Values.manager.service | nindent 2 }}
@@ -39,9 +37,7 @@ kind: Service
 metadata:
   name: {{ $.Release.Name }}-{{ $name }}
   labels: {{- include "gtm.labels" $dns | nindent 4 }}
-  {{- with $service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  annotations: {{- include "gtm.serviceAnnotations" $service | nindent 4 }}
 spec:
   ipFamilyPolicy: {{ include "gtm.families" $ }}
   {{- include "gtm.serviceType" $service | nindent 2 }}
@@ -73,9 +69,7 @@ kind: Service
 metadata:
   name: {{ $.Release.Name }}-etcd
   labels: {{- include "gtm.labels" $etcd | nindent 4 }}
-  {{- with .service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  annotations: {{- include "gtm.serviceAnnotations" .service | nindent 4 }}
 spec:
   ipFamilyPolicy: {{ include "gtm.families" $ }}
   {{- include "gtm.serviceType" .service | nindent 2 }}
