@@ -12,7 +12,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=fleet.sh
 . "$here/fleet.sh"
 need kubectl "https://kubernetes.io/docs/tasks/tools/"
-need gtm "make setup, then PATH=.venv/bin:\$PATH"
+need gtm "pip install . in this tree, in a virtual environment"
 need curl "https://curl.se/download.html"
 take_kubeconfigs "$@"
 shift 4

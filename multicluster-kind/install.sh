@@ -15,7 +15,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 only_services=false wait=true manager_set="" agent_set=""
 need kubectl "https://kubernetes.io/docs/tasks/tools/"
 need helm "https://helm.sh/docs/intro/install/"
-need gtm "pip install . in this tree, or make setup and PATH=.venv/bin:\$PATH"
+need gtm "pip install . in this tree, in a virtual environment"
 take_kubeconfigs "$@"
 shift 4
 while [ $# -gt 0 ]; do

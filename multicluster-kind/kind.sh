@@ -30,12 +30,12 @@ load_images() {
 print_kind_config() {
     local zone labels="topology.kubernetes.io/region: $1, topology.kubernetes.io/zone: $1"
     # A single control plane needs no leader election, and on a busy machine a lost lease would restart it.
+    # The patch has no apiVersion, so that kind converts it for any version of kubeadm.
     cat <<EOF
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 kubeadmConfigPatches:
   - |
-    apiVersion: kubeadm.k8s.io/v1beta3
     kind: ClusterConfiguration
     controllerManager: {extraArgs: {leader-elect: "false"}}
     scheduler: {extraArgs: {leader-elect: "false"}}

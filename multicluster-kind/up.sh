@@ -15,7 +15,7 @@ need docker "https://docs.docker.com/engine/install/"
 need kind "https://kind.sigs.k8s.io/docs/user/quick-start/#installation"
 need kubectl "https://kubernetes.io/docs/tasks/tools/"
 need helm "https://helm.sh/docs/intro/install/"
-need gtm "make setup in this tree, then PATH=.venv/bin:\$PATH"
+need gtm "pip install . in this tree, in a virtual environment"
 docker info >/dev/null 2>&1 || fail "Docker is not responding. Start it, or add your user to the docker group"
 # The inotify instances of all nodes count against root's limit, which is 128 on many machines.
 watchers=/proc/sys/fs/inotify/max_user_instances

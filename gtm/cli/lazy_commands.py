@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lazy command loading and help layout. `gtm -h` imports no command, and `gtm status` only its own."""
 
+import select
 import shutil
 from collections.abc import Iterator, Mapping, MutableMapping, Sequence
 from importlib import import_module
@@ -16,6 +17,13 @@ CommandTable = Mapping[str, tuple[str, str, str]]
 _TyperObject = Any
 """A command, context or formatter. Typer does not export their base types."""
 _MAX_COLUMNS = 100
+_MODULES_THAT_NEED_EPOLL = {
+    "commands.dns.bench",
+    "commands.dns.serve",
+    "commands.install.lab",
+    "commands.install.serve",
+    "commands.install.up",
+}
 
 
 def _write_dl(
@@ -143,6 +151,13 @@ class _Commands(MutableMapping[str, _TyperObject]):
 
 
 def _load_command(name: str, cli_submodule: str, attribute: str, summary: str) -> _TyperObject:
+    if cli_submodule in _MODULES_THAT_NEED_EPOLL and not hasattr(select, "epoll"):
+        typer.echo(
+            "gtm: this command needs Linux. Run it in a Linux VM or container. "
+            "Commands that operate a fleet, such as `gtm fleet` and `gtm status`, work here.",
+            err=True,
+        )
+        raise typer.Exit(2)
     target = getattr(import_module(f"gtm.cli.{cli_submodule}"), attribute)
     if isinstance(target, typer.Typer):
         group = get_group(target)
