@@ -163,7 +163,7 @@ lock: setup ## Regenerate the hashed lock files for development and the images
 	$(COMPILE) --output-file .ci/requirements.lock .ci/requirements.in
 	$(COMPILE) --constraint .ci/requirements.lock --extra route53 --extra cloudflare \
 		--output-file deploy/docker/manager.lock pyproject.toml
-	$(COMPILE) --constraint .ci/requirements.lock --excludes <(echo gtm-manager) \
+	$(COMPILE) --constraint .ci/requirements.lock --excludes <(echo gtm-traffic-manager) \
 		--output-file deploy/docker/agent.lock cluster-agents/pyproject.toml
 	echo hatchling | $(COMPILE) --constraint .ci/requirements.lock --output-file deploy/docker/build.lock -
 	printf 'auditwheel\npatchelf\n' | $(COMPILE) --constraint .ci/requirements.lock --output-file deploy/docker/auditwheel.lock -

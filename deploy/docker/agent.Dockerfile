@@ -11,7 +11,7 @@ RUN python -m venv /opt/gtm \
     && pip install --no-cache-dir --require-hashes -r build.lock
 COPY pyproject.toml hatch_build.py README.md LICENSE ./
 COPY gtm gtm
-# Outside /source, so that the gtm-manager wheel does not bundle a second copy for the lab.
+# Outside /source, so that the gtm-traffic-manager wheel does not bundle a second copy for the lab.
 COPY cluster-agents /agent
 RUN pip wheel --no-cache-dir --no-deps --no-build-isolation --wheel-dir /wheels . /agent \
     && /opt/gtm/bin/pip install --no-cache-dir --no-deps --no-index /wheels/*.whl \

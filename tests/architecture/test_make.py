@@ -42,7 +42,7 @@ def test_agent_requires_the_same_versions_as_the_manager() -> None:
         set(tomllib.loads((ROOT / directory / "pyproject.toml").read_text())["project"]["dependencies"])
         for directory in (".", "cluster-agents")
     )
-    assert {normal(name) for name in agent - manager} == {"gtm-manager"}
+    assert {normal(name) for name in agent - manager} == {"gtm-traffic-manager"}
 
 
 def test_help_lists_every_target() -> None:

@@ -1,31 +1,66 @@
 # SPDX-License-Identifier: Apache-2.0
 """Installs gtm in each supported way, with dependencies from the package registry: `make test-install`.
 
-The git route installs the last commit. Arguments select routes by name.
+The routes with git or wheels install the last commit. Arguments select routes by name.
 """
 
 import os
+import re
+import shlex
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
+from gtm import __version__
 from tests.architecture.tree import ROOT
 from tests.install.installation import Installation
+from tests.upgrade.release import COMMITS
 
 
 def directory(installation):
     installation.pip_install(".")
 
 
+def _run_documented(installation, page, line_start):
+    """Run the pip commands in one line of the manual, in a clone of the last commit."""
+    clone = installation.directory / "clone"
+    if not clone.exists():
+        subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
+    lines = (ROOT / "docs/operations" / page).read_text().splitlines()
+    (line,) = [line for line in lines if line.startswith(line_start)]
+    pip = shlex.join([sys.executable, "-m", "pip", "--quiet", "--python", str(installation.bin / "python")])
+    for arguments in re.findall(r"`pip ([^`]+)`", line):
+        environment = os.environ | {"URL": ROOT.as_uri()}
+        subprocess.run(["bash", "-c", f"{pip} {arguments}"], cwd=clone, env=environment, check=True)
+
+
 def wheel(installation):
-    command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir"]
-    subprocess.run([*command, installation.directory, ROOT], check=True)
-    installation.pip_install(*installation.directory.glob("*.whl"))
+    _run_documented(installation, "install.md", "| Wheels")
+    installation.run("gtm-agent", "--help")
 
 
 def git(installation):
-    installation.pip_install(f"git+{ROOT.as_uri()}")
+    _run_documented(installation, "install.md", "| A git URL")
+    installation.run("gtm-agent", "--help")
+
+
+def _upgrade(installation, install):
+    """Replace the last release that had the old package name."""
+    old = f"git+{ROOT.as_uri()}@{COMMITS['0.4.0']}"
+    installation.pip_install(old, f"{old}#subdirectory=cluster-agents")
+    _run_documented(installation, "upgrade.md", "- Run `pip uninstall")
+    install(installation)
+    packages = sorted(path.stem for path in installation.packages.glob("gtm*.dist-info"))
+    assert packages == [f"gtm_cluster_agent-{__version__}", f"gtm_traffic_manager-{__version__}"]
+
+
+def wheel_upgrade(installation):
+    _upgrade(installation, wheel)
+
+
+def git_upgrade(installation):
+    _upgrade(installation, git)
 
 
 def agent(installation):
@@ -51,7 +86,10 @@ def route53(installation):
 
 
 def main(names):
-    routes = {route.__name__: route for route in (directory, wheel, git, agent, lab, route53)}
+    routes = {
+        route.__name__: route
+        for route in (directory, wheel, git, wheel_upgrade, git_upgrade, agent, lab, route53)
+    }
     for name in names or routes:
         with tempfile.TemporaryDirectory() as scratch:
             installation = Installation(Path(scratch))

@@ -51,7 +51,7 @@ def link_dependencies(project, packages):
     pending, seen = [(Requirement(line), "") for line in declared], set()
     while pending:
         wanted, extra = pending.pop()
-        skipped = wanted.name == "gtm-manager" or (
+        skipped = wanted.name == "gtm-traffic-manager" or (
             wanted.marker and not wanted.marker.evaluate({"extra": extra})
         )
         if skipped or wanted in seen:

@@ -22,7 +22,7 @@ def semver(version: str) -> str:
 
 def versioned_files(version: str = __version__) -> dict[str, str]:
     """Return each file with its version lines rewritten, by repository path."""
-    agent = {'version = "': version, '  "gtm-manager==': version}
+    agent = {'version = "': version, '  "gtm-traffic-manager==': version}
     chart = {"version: ": semver(version), "appVersion: ": version}
     files = {"cluster-agents/pyproject.toml": agent}
     files |= {f"deploy/helm/{name}/Chart.yaml": chart for name in CHARTS}

@@ -49,7 +49,7 @@ def test_a_release_knows_its_images_and_reports_omissions(tmp_path):
         values = yaml.safe_load(subprocess.check_output([tool("helm"), "show", "values", chart]))
         assert values["image"]["repository"] == f"{REGISTRY}/{name}"
 
-    with zipfile.ZipFile(tmp_path / f"gtm_manager-{__version__}-py3-none-any.whl") as wheel:
+    with zipfile.ZipFile(tmp_path / f"gtm_traffic_manager-{__version__}-py3-none-any.whl") as wheel:
         wheel.extractall(tmp_path)
     fleet = yaml.safe_load(subprocess.check_output([sys.executable, "-c", PRINT_FLEET_FILE], cwd=tmp_path))
     assert fleet["images"]["manager"] == fleet["chart_image"] == f"{REGISTRY}/gtm-manager"

@@ -15,6 +15,7 @@ from rich.console import Console
 from rich.padding import Padding
 from rich.text import Text
 
+from gtm import __version__
 from gtm.cli.commands.inspect.explain import print_explanation
 from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, is_writable_file, make_table, show
 from gtm.lab.binaries import envoy_path
@@ -204,8 +205,8 @@ def print_summary(result: DemoResult, request_timeline: report.DemoRequestTimeli
 
 
 async def _versions() -> dict[str, str]:
-    packages = ("gtm-manager", "grpcio", "xds-protos", "cslab-etcd3", "dnslib")
-    versions = {name: importlib.metadata.version(name) for name in packages}
+    packages = ("grpcio", "xds-protos", "cslab-etcd3", "dnslib")
+    versions = {"gtm-manager": __version__} | {name: importlib.metadata.version(name) for name in packages}
     for name, argv in (("etcd", ["etcd", "--version"]), ("envoy", [envoy_path(), "--version"])):
         process = await asyncio.create_subprocess_exec(*argv, stdout=asyncio.subprocess.PIPE)
         stdout, _ = await process.communicate()
