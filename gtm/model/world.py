@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from immutables import Map
 
+from gtm.model.calendar import Calendar
 from gtm.model.document import (
     ClientMap,
     Cluster,
@@ -106,7 +107,8 @@ class World:
     rivals: tuple[Lineage, ...] = ()
     """The histories of other stores whose takeovers conflict with this store's."""
     clock: PlanTime = 0.0
-    """Plan time, in seconds."""
+    """Plan time, in seconds. It stops during outages, so dates and ages need `calendar`."""
+    calendar: Calendar = field(default_factory=Calendar)
     documents: Map[DocumentKey, Document] = field(default_factory=Map)
     created: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
     """Each resource's creation revision. The older resource wins a conflict."""

@@ -16,6 +16,7 @@ from typing import TypeVar
 import msgspec
 import pydantic
 
+from gtm.model.calendar import Calendar
 from gtm.model.document import KINDS, Document
 from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
@@ -82,6 +83,7 @@ StoreRecord = (
     | RolloutRecord
     | ActiveRecord
     | RecoveryRun
+    | Calendar
     | Epoch
     | DeletionApproval
     | LeaderRecord
@@ -112,6 +114,7 @@ class StoreKeyKind(StrEnum):
     RECOVERY = "recovery"
     TRUST = "trust"
     CLOCK = "clock"
+    CALENDAR = "calendar"
     EPOCH = "epoch"
     CONFIRM = "confirm"
     ELECTION = "election"
@@ -148,6 +151,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("recoveries/*/*", StoreKeyKind.RECOVERY, RecoveryRun),
     ("trust/*", StoreKeyKind.TRUST, None),
     ("clock", StoreKeyKind.CLOCK, float),
+    ("ledger/_/clock/calendar", StoreKeyKind.CALENDAR, Calendar),
     ("epoch", StoreKeyKind.EPOCH, Epoch),
     ("confirm", StoreKeyKind.CONFIRM, DeletionApproval),
     ("elections/*", StoreKeyKind.ELECTION, LeaderRecord),

@@ -9,6 +9,8 @@ from gtm.model.ids import DocumentKey, ServiceKey
 DEFAULT_PREFIX = "/gtm/v1/"
 
 CLOCK = "clock"
+CALENDAR = "ledger/_/clock/calendar"
+"""Every planner may write under `ledger/`, and older releases ignore a key of this depth."""
 EPOCH = "epoch"
 CONFIRM = "confirm"
 OVERRIDES_REVISION = "overrides/_revision"

@@ -12,6 +12,7 @@ from itertools import islice
 import msgspec
 from immutables import Map
 
+from gtm.model.calendar import Calendar
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey, StoreKey, StoreRevision
@@ -46,6 +47,7 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     """The keys that are pending deletion, each with the revision of its deletion."""
     created: dict[StoreKey, StoreRevision] = {}
     """The creation revision of each resource, by store key."""
+    calendar: Calendar = Calendar()
     lineage: Lineage = Lineage()
     rivals: tuple[Lineage, ...] = ()
 
@@ -81,6 +83,8 @@ class WorldEncoder:
             "held": dict(world.held),
             "created": {keys.document(key): revision for key, revision in world.created.items()},
         }
+        if world.calendar.offsets:
+            other_fields["calendar"] = world.calendar
         if world.lineage.id:
             other_fields |= {"lineage": world.lineage, "rivals": world.rivals}
         records = b",".join(record_parts)
@@ -161,6 +165,7 @@ def load_world(data: bytes) -> World:
         lineage=saved.lineage,
         rivals=saved.rivals,
         clock=saved.clock,
+        calendar=saved.calendar,
         revisions=Map(saved.revisions),
         rejected=Map(rejected),
         held=Map(saved.held),

@@ -6,6 +6,7 @@ Unchanged maps keep their object identity in the new state, so planners can comp
 
 from immutables import Map, MapMutation
 
+from gtm.model.calendar import Calendar
 from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, Position, ServiceKey
 from gtm.model.signals import SignalReport
@@ -69,6 +70,7 @@ class WorldBuilder:
         self._lineage = world.lineage
         self._rivals = world.rivals
         self._clock = world.clock
+        self._calendar = world.calendar
 
     def put(self, key: str, value: bytes, mod_revision: int, create_revision: int = 0) -> None:
         """Apply a value. Without `create_revision`, a new key counts as created at `mod_revision`."""
@@ -97,6 +99,8 @@ class WorldBuilder:
             self._discard(field, key)
         if parsed_key.kind is StoreKeyKind.SIGNALS:
             self._index_signals(parsed_key, SignalReport())
+        if parsed_key.kind is StoreKeyKind.CALENDAR:
+            self._calendar = Calendar()
         field_name = _FIELDS.get(parsed_key.kind)
         if field_name is not None:
             self._drop(field_name, _world_map_keys(parsed_key))
@@ -145,12 +149,15 @@ class WorldBuilder:
             lineage=self._lineage,
             rivals=self._rivals,
             clock=self._clock,
+            calendar=self._calendar,
             **self._finished_maps,
         )
 
     def store(self, parsed_key: ParsedKey, record: StoreRecord) -> None:
         if parsed_key.kind is StoreKeyKind.CLOCK and isinstance(record, float):
             self._clock = max(self._clock, record)
+        elif isinstance(record, Calendar):
+            self._calendar = record
         elif isinstance(record, Epoch):
             if record.number >= self._epoch:
                 self._epoch, self._epoch_cluster_id = record.number, record.cluster_id

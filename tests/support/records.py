@@ -3,6 +3,7 @@
 
 from msgspec.structs import replace
 
+from gtm.model.calendar import Calendar
 from gtm.model.document import (
     AuthorizationPolicy,
     ClientLocalityPart,
@@ -469,6 +470,7 @@ def decision_records() -> dict[str, StoreRecord]:
         "ledger/shop/cart": stepping,
         "trust/eu-1.example.internal": "any text at all",
         "clock": 12.5,
+        "ledger/_/clock/calendar": Calendar(((10.0, 3600.0),)),
         "epoch": Epoch(number=1, cluster_id=17_000_000_000_000_000_001),
         "confirm": DeletionApproval(owner="ann", reason="the old zone goes", at=41),
         "elections/publisher": LeaderRecord(name="manager-1", instance="5f1c", notes=("corporate: in step",)),

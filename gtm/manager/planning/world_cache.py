@@ -203,6 +203,7 @@ def same_content(first: World, second: World) -> bool:
     return (
         first.position.epoch == second.position.epoch
         and first.rivals == second.rivals
+        and first.calendar == second.calendar
         and all(getattr(first, field_name) is getattr(second, field_name) for field_name in _CONTENT_FIELDS)
         and (first.heartbeats is second.heartbeats or set(first.heartbeats) == set(second.heartbeats))
     )
