@@ -39,6 +39,20 @@ class Row:
         return ratio >= self.target if self.bound == ">=" else ratio <= self.target
 
 
+def _database_rows(mode: str) -> list[Row]:
+    targets = (
+        ("query", "CPU per query / HAProxy", 1.2),
+        ("query_envoy", "CPU per query / bare Envoy", 1.05),
+        ("bulk", "CPU for bulk rows / HAProxy", 1.2),
+        ("connect", "CPU per connection / HAProxy", 1.2),
+        ("query_remote", "CPU per query, two gateways / HAProxy", 2 * 1.2),
+        ("idle_100", "idle cores with 100 services", 0.1),
+    )
+    return [
+        Row("database", f"{mode}_{key}", f"{mode}: {title}", "<=", limit) for key, title, limit in targets
+    ]
+
+
 ROWS = (
     Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.9),
     Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 1),
@@ -62,6 +76,8 @@ ROWS = (
     Row("failover_distribution", "silent_loss_posts", "Failed POSTs, cut link / frozen gateway", "<=", 1.3),
     Row("switchover", "patroni_pause", "Pause in writes, Patroni switchover / HAProxy", "<=", 1),
     Row("switchover", "switchover_pause_s", "Pause in writes beyond the promotion, in seconds", "<=", 1),
+    *_database_rows("leader"),
+    *_database_rows("healthCheck"),
     Row("xds_agents", "manager_cpu_two_managers", "CPU per manager, two managers / one", "<=", 0.6),
     Row("xds_fanout", "fanout_p99", "Push to 500 xDS clients, p99 / go-control-plane", "<=", 2),
     Row("idle", "idle_writes_mb_per_day", "Idle disk writes of gtm up, in MB a day", "<=", 10),
