@@ -13,5 +13,5 @@ state_dir: /var/lib/gtm/agent
 identity: {dir: identity}
 sources: [{static: {path: services.yaml}}]
 gateways:
-  - {name: eu-gw-1, address: 192.0.2.10, egress: 9080, ingress: 15443, public: 8443}
+  - {name: eu-gw-1, address: 192.0.2.10, egress: 9080, ingress: 15443, public: 80}
 log: {level: info, json: true}

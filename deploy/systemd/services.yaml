@@ -6,5 +6,4 @@ services:
     port: 80
     probe: {http: /healthz, interval: 1s, timeout: 500ms, rise: 3, fall: 2}
     endpoints:
-      - {address: 10.0.0.11, port: 9000, zone: a, labels: {version: v1}}
-      - {address: 10.0.0.12, port: 9000, zone: b, labels: {version: v1}}
+      - {address: 192.0.2.10, port: 9000, zone: a, labels: {version: v1}}

@@ -174,12 +174,13 @@ def _ip(*commands: str) -> None:
 def _install(root: Path, name: str) -> None:
     """Write a new disk, with a virtual environment that uses the host's Python and packages."""
     python = f"python{sysconfig.get_python_version()}"
+    import_path = (CHECKOUT, f"{CHECKOUT}/cluster-agents", "/opt/packages")
     files = {
         "etc/hostname": name,
         "etc/machine-id": uuid.uuid4().hex,
         "etc/ld.so.conf.d/00-python.conf": "/opt/python/lib",
         "opt/gtm/pyvenv.cfg": "home = /opt/python/bin\ninclude-system-site-packages = false",
-        f"opt/gtm/lib/{python}/site-packages/gtm.pth": f"{CHECKOUT}\n{CHECKOUT}/cluster-agents\n/opt/packages",
+        f"opt/gtm/lib/{python}/site-packages/gtm.pth": "\n".join(import_path),
     }
     for program in ("gtm", "gtm-agent", "envoy"):
         script = Path(sysconfig.get_path("scripts"), program).read_text()
