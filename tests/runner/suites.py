@@ -90,6 +90,7 @@ _FAULTS = _split(
     {
         "lab-faults": ["tests/e2e"],
         "failovers": ["tests/disaster", "tests/database"],
+        "vms": ["tests/vms"],
         "lab-decisions": _files("fault", "gray_failure_lab decisions_lab"),
         "faults": ["tests", "cluster-agents/tests"],
         "overload": _files("integration/gateways", "overload"),
@@ -97,7 +98,7 @@ _FAULTS = _split(
     "faults and not kubernetes",
 )
 # Beside a lab, the processes of other tests can stall for half a minute.
-_LABS = ("lab-faults", "failovers", "lab-decisions")
+_LABS = ("lab-faults", "failovers", "lab-decisions", "vms")
 _FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in _LABS}
 # These tests compare gtm with a plain Envoy under the same load, so nothing else may take the CPU.
 _FAULTS["overload"] = replace(_FAULTS["overload"], alone=True)
@@ -106,7 +107,7 @@ _FAULTS["overload"] = replace(_FAULTS["overload"], alone=True)
 _SHORT_FAILOVERS = "recover_from_a_partition or twenty_switchovers"
 _CI_FAULTS = [_select(_FAULTS["failovers"], _SHORT_FAILOVERS), _FAULTS["overload"]]
 _LONG_FAULTS = [
-    *(_FAULTS[name] for name in ("faults", "lab-faults", "lab-decisions")),
+    *(_FAULTS[name] for name in ("faults", "lab-faults", "lab-decisions", "vms")),
     _select(_FAULTS["failovers"], f"not ({_SHORT_FAILOVERS})"),
 ]
 

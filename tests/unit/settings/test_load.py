@@ -295,6 +295,17 @@ def test_the_settings_that_are_shipped_are_good(name: str, model: type[BaseModel
     load_settings(model, Path(__file__).parents[3] / "deploy" / "systemd" / name, {})
 
 
+def test_the_shipped_settings_share_no_port_or_directory() -> None:
+    directory = Path(__file__).parents[3] / "deploy" / "systemd"
+    processes = [
+        load_settings(AgentSettings if name == "agent" else ManagerSettings, directory / f"{name}.yaml", {})
+        for name in ("manager", "dns", "witness", "agent")
+    ]
+    assert len({process.api.listen.rpartition(":")[2] for process in processes}) == len(processes)
+    assert len({process.identity.dir for process in processes}) == len(processes)
+    assert len({process.state_dir for process in processes}) == len(processes)
+
+
 @pytest.mark.parametrize(("model", "text"), [(ManagerSettings, MANAGER), (AgentSettings, AGENT)])
 @pytest.mark.parametrize("etcd", ["10.0.1.7:2379,10.0.1.8:2379", "[::1]:2379", "http://127.0.0.1:2379", ""])
 def test_the_variables_of_the_cli_are_ignored(tmp_path, model, text, etcd) -> None:
