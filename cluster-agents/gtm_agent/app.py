@@ -76,7 +76,7 @@ def _check(settings: AgentSettings) -> int:
     checks: list[Callable[[], object]] = [partial(open_kubernetes, settings)]
     checks += [partial(read_services, source.static.path) for source in settings.sources if source.static]
     if settings.identity.spire is None:  # else the agent fills the directories when it starts
-        checks.append(partial(AgentIdentityFiles, settings))
+        checks.append(partial(AgentIdentityFiles, settings, allow_expired=False))
     for check in checks:
         try:
             check()

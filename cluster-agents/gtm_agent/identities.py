@@ -33,11 +33,11 @@ async def fetch_identities(settings: AgentSettings) -> None:
 class AgentIdentityFiles:
     """The agent's identities. Raises ConfigError that lists every invalid identity in use."""
 
-    def __init__(self, settings: AgentSettings) -> None:
+    def __init__(self, settings: AgentSettings, *, allow_expired: bool = True) -> None:
         directory = settings.identity.dir
-        self.control = IdentityFiles(directory / "control")
-        self.cluster = IdentityFiles(directory / "cluster")
-        self.gateway = IdentityFiles(directory / "gateway")
+        self.control = IdentityFiles(directory / "control", allow_expired=allow_expired)
+        self.cluster = IdentityFiles(directory / "cluster", allow_expired=allow_expired)
+        self.gateway = IdentityFiles(directory / "gateway", allow_expired=allow_expired)
         files = {"control": self.control, "cluster": self.cluster, "gateway": self.gateway}
         self.in_use = [files[name] for name in settings.identities]
         errors: list[str] = []

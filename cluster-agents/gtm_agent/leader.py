@@ -68,6 +68,8 @@ class Leader:
             check_settings=settings.checks,
         )
         fleet_state_cache.change_callbacks.append(self._witness.checker.on_state_change)
+        if (tls := settings.etcd.tls) and tls.certificate:
+            self._witness.certificate_files[tls.certificate] = tls.ca
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = no_manager_since_s
         heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]

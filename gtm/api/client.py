@@ -21,6 +21,7 @@ import msgspec
 
 from gtm.api.switchover_client import SwitchoverCommand, SwitchoverRun
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
+from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.retry import Backoff, parse_retry_after
 from gtm.switchover.messages import SwitchoverRequest
 
@@ -346,6 +347,10 @@ def _describe_connection_error(error: BaseException) -> str:
     if isinstance(error, aiohttp.ClientPayloadError):
         return "the connection closed before the response was complete"
     tls = _tls_error(error)
+    if "certificate has expired" in str(tls):
+        return f"its certificate has expired; {RENEW_ADVICE}"
+    if "certificate is not yet valid" in str(tls):
+        return f"its certificate is not valid yet; {CLOCK_ADVICE}"
     if isinstance(tls, ssl.SSLCertVerificationError):
         return "its certificate is not from this control plane; check the address and the trust bundle"
     if tls is not None:

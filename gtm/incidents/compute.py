@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from gtm.incidents.activity import override_activity, rollout_activity
 from gtm.incidents.causes import merge_by_cause
+from gtm.incidents.certificates import certificate_incidents
 from gtm.incidents.clusters import cluster_incidents
 from gtm.incidents.control_plane import (
     dead_process_incidents,
@@ -95,6 +96,7 @@ def compute_incidents(
         *(incident_from_text("policy-unenforced", "fleet", text) for text in unenforced_policy_alerts(world)),
         *stored(dead_process_incidents(world, plan, process_facts)),
         *process_incidents(world, process_facts),
+        *certificate_incidents(world, process_facts),
     ]
     unique = {incident.id: incident for incident in incidents}
     ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)

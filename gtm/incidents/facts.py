@@ -4,6 +4,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from gtm.model.expiry import CertificateDates
 from gtm.model.incident import Incident
 from gtm.model.lineage import Takeover
 from gtm.model.outage import ClusterChecks, GateState, MemberHealth
@@ -47,6 +48,8 @@ class LocalProcessHealth:
     etcd_shortage: EtcdSpaceAlert | None = None
     is_etcd_auth_disabled: bool = False
     etcd_members: Sequence[MemberHealth] = ()
+    certificates: Sequence[CertificateDates] = ()
+    """The process's own certificates, their roots, and those that etcd's members present."""
     etcd_endpoint_count: int = 0
     """The number of endpoints in the process's settings."""
     superseded_by: Takeover | None = None

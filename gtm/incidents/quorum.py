@@ -4,8 +4,9 @@
 import shlex
 from collections.abc import Collection, Iterator, Sequence
 
+from gtm.incidents.certificates import overdue_certificates
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
-from gtm.incidents.wording import abbreviate_names
+from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
@@ -68,7 +69,7 @@ def outage_incident(world: World, plan: RoutingPlan | None, facts: LocalProcessH
         clusters=tuple(failing),
         effect=effect,
         reaction=reaction,
-        next_step=_next_step(world, facts),
+        next_step=_with_certificate_advice(_next_step(world, facts), facts),
     )
 
 
@@ -108,6 +109,20 @@ def _services_routed_to(world: World, plan: RoutingPlan, clusters: Collection[st
         )
     )
     return sorted(names, key=lambda name: (plan.services[name].active is None, name))
+
+
+def _with_certificate_advice(next_step: str, facts: LocalProcessHealth) -> str:
+    """A process with an expired certificate reaches nobody, which is no reason for a takeover."""
+    now_s = facts.unix_time_s
+    if now_s is None or not (overdue := overdue_certificates({}, facts.certificates, now_s)):
+        return next_step
+    invalid = [dates for dates in overdue if not dates.is_valid(now_s)]
+    advice = as_sentence((invalid or overdue)[0].message(now_s))
+    if invalid and not any(member.responds for member in facts.etcd_members):
+        return advice
+    if next_step == CHECKING_SITES:
+        return next_step
+    return f"{advice} If the outage continues: {next_step}" if invalid else f"{next_step} {advice}"
 
 
 def _next_step(world: World, facts: LocalProcessHealth) -> str:

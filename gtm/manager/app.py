@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from pathlib import Path
 
 import structlog
 from prometheus_client import CollectorRegistry
@@ -40,6 +41,7 @@ from gtm.manager.settings import BundleEndpointSettings, ManagerSettings, XdsSet
 from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
+from gtm.manager.tasks.etcd_certificates import EtcdCertificates
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
 from gtm.model.lineage import Takeover
@@ -95,8 +97,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def __init__(self, settings: ManagerSettings) -> None:
         load_numpy()
         registry = CollectorRegistry()
-        self._identity = IdentityFiles(settings.identity.dir)
-        self._trust_domain = self._identity.load().spiffe_id.trust_domain
+        self._identity = IdentityFiles(settings.identity.dir, allow_expired=True)
+        self._trust_domain = self._identity.current().spiffe_id.trust_domain
         self._access_file = AccessFileWatcher(settings.api.access_file) if settings.api.access_file else None
         self._lineages = KnownLineages(settings.state_dir)
         self._peers = PeerLineages(self._lineages, self._identity, lambda: self._follower.world)
@@ -136,12 +138,15 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._federation = self._make_federation() if settings.xds else None
         self._witness.heartbeat_lease.withheld_assignments = self._withheld_assignments
         self._members = MemberMonitor(etcd.pool)
+        self._etcd_certificates = EtcdCertificates(etcd.pool.options, registry)
+        self._witness.certificate_files.update(_other_certificate_files(settings))
         self._outage = self._make_outage_monitor()
         registry.register(FleetMetrics(self))
 
     def quorum_facts(self) -> LocalProcessHealth:
         return LocalProcessHealth(
             etcd_members=self._members.members,
+            certificates=(*self._witness.certificates(), *self._etcd_certificates.by_endpoint.values()),
             gate_states=self._gate_states.current(),
             superseded_by=self.superseded_by(),
             etcd_endpoint_count=len(self._settings.etcd.endpoints),
@@ -211,6 +216,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         yield Task("lineages", partial(self._peers.run, self._etcd.survey, peers_per_round=8))
         yield Task("etcd maintenance", self._maintenance.run)
         yield Task("etcd members", self._members.run)
+        if self._settings.etcd.tls:
+            yield Task("etcd certificates", self._etcd_certificates.run)
         yield Task("outage checks", self._outage.run)
         if self._notifier:
             loops = self._notifier.outage_loops(
@@ -386,8 +393,17 @@ async def serve_until_signalled(settings: ManagerSettings) -> None:
     await ManagerApp(settings).run()
 
 
+def _other_certificate_files(settings: ManagerSettings) -> Iterator[tuple[Path, Path]]:
+    if (tls := settings.etcd.tls) and tls.certificate:
+        yield tls.certificate, tls.ca
+    for endpoint in settings.bundle_endpoints:
+        if endpoint.identity:
+            files = IdentityFiles(endpoint.identity.dir)
+            yield files.svid_path, files.bundle_path
+
+
 def _endpoint_context(endpoint: BundleEndpointSettings) -> ssl.SSLContext:
     if endpoint.certificate is not None and endpoint.key is not None:
         return ReloadingWebContext(endpoint.certificate, endpoint.key)
     assert endpoint.identity is not None  # validated by BundleEndpointSettings
-    return public_server_context(IdentityFiles(endpoint.identity.dir))
+    return public_server_context(IdentityFiles(endpoint.identity.dir, allow_expired=True))

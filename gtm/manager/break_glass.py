@@ -25,6 +25,7 @@ from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient
 from gtm.api.roles import AuthMethod, Caller, Role
+from gtm.federation.identity.expiry import require_valid_etcd
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.spiffe_id import OPERATOR
 from gtm.manager.planning.cycle import Cycle, next_cycle
@@ -215,6 +216,8 @@ class BreakGlassClient(ApiClient):
             backend = BreakGlassBackend(store)
             backend_task = asyncio.create_task(backend.run())
             stack.push_async_callback(cancel_and_wait, backend_task)
+            if tls := self._options.tls:
+                await require_valid_etcd(self._options.endpoints, tls.certificate, tls.key)
             await backend.wait_for_first_plan(self._read_timeout_s)
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gtm-")))
             application = api_application(

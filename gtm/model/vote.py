@@ -3,6 +3,7 @@
 
 import msgspec
 
+from gtm.model.expiry import CertificateDates
 from gtm.model.ids import (
     ClusterName,
     DnsName,
@@ -63,6 +64,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The Unix time from which its certificate is valid."""
     identity_until_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time at which its certificate expires."""
+    overdue_certificates: tuple[CertificateDates, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The process's certificates and roots that should have been renewed."""
     identity_fault: ErrorText | msgspec.UnsetType = msgspec.UNSET
     """Why changed identity files are unusable. The previous ones stay in use."""
     unserved_since_s: UnixTime | msgspec.UnsetType = msgspec.UNSET

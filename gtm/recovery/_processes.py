@@ -15,6 +15,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.ssl_context import client_ssl_context
 from gtm.federation.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.model.errors import GtmError
+from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.model.ids import Position
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
@@ -33,6 +34,10 @@ class NoResponse(GtmError):
 
 class NotRunning(NoResponse):
     """Nothing listens at a process's address."""
+
+
+class ExpiredIdentity(NoResponse):
+    """A process presents a certificate that has expired or is not valid yet."""
 
 
 class _Status(msgspec.Struct, frozen=True):
@@ -126,6 +131,10 @@ async def open_api(process: SiteProcess) -> AsyncIterator[aiohttp.ClientSession]
     except (GtmError, aiohttp.ClientError, OSError, ValueError, msgspec.MsgspecError) as error:
         if isinstance(error.__cause__, ConnectionRefusedError):
             raise NotRunning("connection refused") from error
+        if "certificate has expired" in str(error):
+            raise ExpiredIdentity(f"has an expired certificate; {RENEW_ADVICE}") from error
+        if "certificate is not yet valid" in str(error):
+            raise ExpiredIdentity(f"has a certificate that is not valid yet; {CLOCK_ADVICE}") from error
         raise NoResponse(str(error) or f"no response within {_TIMEOUT_S:g} s") from error
 
 

@@ -27,7 +27,7 @@ class Survey:
     lineages: Sequence[Lineage]
     """The latest lineages that any member or any of the site's processes knows."""
     serving: Sequence[str]
-    """A sentence for each cluster at a lost site that responds."""
+    """A sentence for each lost cluster that responds, and each member with an expired certificate."""
 
     def is_replaced(self, member: MemberState) -> bool:
         """Return whether a later takeover has replaced the member's store."""
@@ -42,7 +42,8 @@ class Survey:
 
 async def survey_site(site: RecoverySite, seed: Listing | None, lost_sites: Sequence[str]) -> Survey:
     """The local checks run while the probes of the lost members wait for their timeout."""
-    probing = asyncio.create_task(probe_others(site))
+    expired: list[str] = []
+    probing = asyncio.create_task(probe_others(site, expired))
     try:
         own = await own_state(site)
         listing = seed or (own.listing if own else None)
@@ -64,5 +65,5 @@ async def survey_site(site: RecoverySite, seed: Listing | None, lost_sites: Sequ
         log_obstacle=log.damage or log.space_shortage,
         processes=processes,
         lineages=latest_lineages((*stored, *lineages_known_at(site, processes))),
-        serving=serving,
+        serving=[*serving, *(f"another site still runs, but {message}" for message in sorted(expired))],
     )

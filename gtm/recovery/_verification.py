@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from gtm.model.lineage import Lineage
-from gtm.recovery._processes import NoResponse, NotRunning, declared_processes, read_state
+from gtm.recovery._processes import ExpiredIdentity, NoResponse, NotRunning, declared_processes, read_state
 from gtm.recovery.host import FOLLOW_TIMEOUT_S, RecoveryError, SiteMember, SiteProcess
 from gtm.recovery.member_state import MemberClient, open_client, world_of
 from gtm.retry import Backoff
@@ -47,7 +47,7 @@ async def wait_for_processes(
                     retry_on=_NotFollowing,
                     timeout_s=timeout_s,
                 )
-            except _FollowsRival as error:
+            except (_FollowsRival, ExpiredIdentity) as error:
                 return f"{process.name} {error}."
             except _NotFollowing as error:
                 restart = f"`{process.restart_command}`" if process.restart_command else _RESTART_ADVICE
@@ -72,6 +72,8 @@ async def _check(client: MemberClient, process: SiteProcess, lineage: Lineage, r
     except NoResponse as error:
         if has_written:
             return f"{process.name} writes heartbeats to the new store"
+        if isinstance(error, ExpiredIdentity):
+            raise
         if isinstance(error, NotRunning):
             return f"warning: {process.name} is not running. Start it, and repeat this command to check it"
         raise _NotFollowing(f"writes no heartbeat to the new store, and cannot be asked: {error}") from error

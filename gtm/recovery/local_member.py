@@ -17,6 +17,7 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from gtm.federation.identity.expiry import file_dates, require_valid
 from gtm.files.atomic import replace_file, sync_to_disk
 from gtm.model.errors import ConfigError
 from gtm.recovery.data_dir import commit_log, database_path, inspect_log, log_files, set_aside
@@ -38,6 +39,15 @@ def read_environment_file(path: Path) -> dict[str, str]:
             except ValueError as error:
                 raise ConfigError([f"{path}: {name}: {error}"]) from error
     return variables
+
+
+def require_valid_certificates(settings: Mapping[str, str]) -> None:
+    """Raise ConfigError if the member with these ETCD_* variables would start with an expired certificate."""
+    for prefix in ("ETCD", "ETCD_PEER"):
+        if path := settings.get(f"{prefix}_CERT_FILE"):
+            roots = settings.get(f"{prefix}_TRUSTED_CA_FILE")
+            name = f"etcd member {settings['ETCD_NAME']} ({path})"
+            require_valid(file_dates(name, Path(path), Path(roots) if roots else None))
 
 
 def read_overrides(state_dir: Path) -> dict[str, str]:

@@ -15,6 +15,7 @@ import msgspec
 from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry
 
+from gtm.federation.identity.expiry import CertificateExpired, etcd_dates, require_valid
 from gtm.files.atomic import replacing, sync_to_disk
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.lineage import Lineage
@@ -124,6 +125,10 @@ async def open_client(member: SiteMember) -> AsyncIterator[MemberClient]:
             yield MemberClient(store)
         except grpc.aio.AioRpcError as error:
             text = f"{member.site}: {error.details()}"
+            if config.tls and "CERTIFICATE_VERIFY_FAILED" in text:
+                dates = await etcd_dates(config.endpoints[0], config.tls.certificate, config.tls.key)
+                if dates:
+                    require_valid([msgspec.structs.replace(dates, name=f"etcd member {member.site}")])
             if error.code() is grpc.StatusCode.PERMISSION_DENIED or "CERTIFICATE_VERIFY_FAILED" in text:
                 raise _Denied([f"{text}; check etcd's certificate and the `root` identity"]) from error
             raise StoreUnavailable(text) from error
@@ -143,18 +148,25 @@ async def probe(member: SiteMember, timeout_s: float, prefix: str = keys.EPOCH) 
                 has_quorum = True
             listing = await client.read(prefix, keys.HISTORY_PREFIXES if voters else ())
             return MemberState(listing=listing, voters=voters, responds=True, has_quorum=has_quorum)
-    except _Denied:
+    except (_Denied, CertificateExpired):
         raise
     except (GtmError, TimeoutError):
         return None
 
 
-async def probe_others(site: RecoverySite) -> dict[str, MemberState]:
-    """Return the state of each other site's member that responds. A lost site cannot make this fail."""
+async def probe_others(site: RecoverySite, expired: list[str] | None = None) -> dict[str, MemberState]:
+    """Return the state of each other site's member that responds. A lost site cannot make this fail.
+
+    `expired` receives a message for each member that responds with an expired certificate.
+    """
 
     async def probe_other(member: SiteMember) -> MemberState | None:
-        with suppress(_Denied):
-            return await probe(member, site.probe_timeout_s)
+        try:
+            with suppress(_Denied):
+                return await probe(member, site.probe_timeout_s)
+        except CertificateExpired as error:
+            if expired is not None:
+                expired.extend(error.faults)
         return None
 
     states = await asyncio.gather(*map(probe_other, site.others))
@@ -191,13 +203,25 @@ async def read_log_state(site: RecoverySite) -> LogState:
 
 async def retry(site: RecoverySite, goal: str, attempt: Callable[[], Awaitable[_T]]) -> _T:
     """Repeat a request that fails while a member starts or catches up."""
+
+    async def unless_expired() -> _T | CertificateExpired:
+        try:
+            return await attempt()
+        except CertificateExpired as error:
+            return error
+
     try:
-        return await Backoff(0.05, 0.25).call(attempt, retry_on=GtmError, timeout_s=site.start_timeout_s)
+        result = await Backoff(0.05, 0.25).call(
+            unless_expired, retry_on=GtmError, timeout_s=site.start_timeout_s
+        )
     except GtmError as error:
         raise RecoveryError(
             f"the etcd member of {site.host.site} did not {goal} within {site.start_timeout_s:g} s "
             f"({error}). Check its log, and run the command again"
         ) from error
+    if isinstance(result, CertificateExpired):
+        raise result
+    return result
 
 
 async def wait_for_quorum(site: RecoverySite, *, alone: bool = False) -> None:

@@ -53,7 +53,8 @@ async def plan_rejoin(site: RecoverySite) -> RejoinPlan:
     """Raises StoreUnavailable without a quorum, and GuardRefused if the site's store is not superseded."""
     name = site.host.site
     journal = await read_journal(site.host)
-    own, others = await asyncio.gather(own_state(site), probe_others(site))
+    expired: list[str] = []
+    own, others = await asyncio.gather(own_state(site), probe_others(site, expired))
     is_isolated = journal is not None and own is not None and len(own.voters) == 1
     states = {**others, name: own} if own and not is_isolated else others
     current = {
@@ -61,6 +62,8 @@ async def plan_rejoin(site: RecoverySite) -> RejoinPlan:
         for member_site, state in states.items()
         if state.has_quorum and not any(other.lineage.supersedes(state.lineage) for other in states.values())
     }
+    if not current and expired:
+        raise StoreUnavailable("\n".join(sorted(expired)))
     if not current:
         raise StoreUnavailable(
             f"{name} has nothing to join, because no current etcd member with a quorum responds. Start the "

@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm import __version__
 from gtm.model import single_active
 from gtm.model.errors import FatalError, StaleWrite
+from gtm.model.expiry import CertificateDates
 from gtm.model.vote import DroppedDnsAddresses, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
@@ -50,6 +51,7 @@ class HeartbeatLease:
         self.roles: tuple[str, ...] = ()
         self.identity_validity_s: tuple[float, float] | None = None
         """The validity period of the SVID in use, as Unix times."""
+        self.overdue_certificates: tuple[CertificateDates, ...] = ()
         self.identity_error = ""
         """Why the latest SVID files were rejected."""
         self.unserved_since_s: Callable[[], float | None] = lambda: None
@@ -182,6 +184,7 @@ class HeartbeatLease:
             roles=self.roles or UNSET,
             identity_from_s=since_s,
             identity_until_s=until_s,
+            overdue_certificates=self.overdue_certificates or UNSET,
             identity_fault=self.identity_error or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
             local_answers=self.local_answers[:_MAX_LISTED] or UNSET,

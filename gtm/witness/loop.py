@@ -10,6 +10,7 @@ import operator
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
@@ -18,6 +19,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.checks.settings import CheckSettings
 from gtm.health.quorum import clusters_probed_by
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
+from gtm.model.expiry import CertificateDates
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.vote import TargetVotes, Vantage
 from gtm.model.world import World
@@ -79,6 +81,8 @@ class WitnessLoop:
         self._settings = settings
         self._identity = identity
         self._other_identities = identities_to_monitor
+        self.certificate_files: dict[Path, Path] = {}
+        """Further certificates to monitor, each with the file of its roots."""
         self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
         self.heartbeat_lease.roles = process_roles
         self._record_identity()
@@ -188,6 +192,24 @@ class WitnessLoop:
         if connected != was_connected or self._pending_vote_writes():
             self._wake.set()
 
+    def certificates(self) -> list[CertificateDates]:
+        """Return the dates of this process's certificates, and of their roots."""
+        if self._identity is None:
+            return []
+        from gtm.federation.identity.expiry import chain_dates, file_dates  # lazy: `gtm up` has none
+
+        found: list[CertificateDates] = []
+        for files in (self._identity, *self._other_identities):
+            is_main = files is self._identity
+            if is_main or files.is_loaded:
+                identity = files.current()
+                name = self._name if is_main else f"{self._name} ({files.directory})"
+                found += chain_dates(name, identity.chain_pem, identity.bundle_pem)
+        for chain, bundle in self.certificate_files.items():
+            if chain != self._identity.svid_path:
+                found += file_dates(f"{self._name} ({chain})", chain, bundle)
+        return found
+
     def _record_identity(self) -> None:
         """Record the SVID's validity period and file errors for the next heartbeat."""
         if self._identity is None:
@@ -195,6 +217,9 @@ class WitnessLoop:
         identity = self._identity.current()
         errors = [files.last_error for files in (self._identity, *self._other_identities) if files.last_error]
         self.heartbeat_lease.identity_error = "; ".join(errors)
+        self.heartbeat_lease.overdue_certificates = tuple(
+            dates for dates in self.certificates() if dates.needs_attention(time.time())
+        )
         self.heartbeat_lease.identity_validity_s = (
             identity.not_before.timestamp(),
             identity.not_after.timestamp(),

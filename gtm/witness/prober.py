@@ -4,6 +4,7 @@
 import asyncio
 import ssl
 from collections.abc import Collection, Iterable, Mapping
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import structlog
@@ -68,6 +69,13 @@ class Prober:
         errors = {
             target: result.failure_reason for target, result in results.items() if result.is_local_error
         }
+        if self._identity and not self._identity.current().is_valid(datetime.now(UTC)):
+            # Healthy peers reject this process too, so these failures must not become votes.
+            errors |= {
+                target: "this process's certificate has expired or is not valid yet"
+                for target, result in results.items()
+                if not result.ok and isinstance(self._probes.get(target), ReadyConnection)
+            }
         for error in set(errors.values()) - set(self.local_errors.values()):
             _log.warning("probe_not_run", error=error, kept="the last result")
         self.local_errors = errors

@@ -13,6 +13,7 @@ from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import etcd_database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.views.outage import quorum_facts_of
 from gtm.model.errors import StoreUnavailable
 from gtm.store.protocol import Member
 
@@ -55,6 +56,7 @@ class Doctor:
             etcd_members=await self._members(),
             database=etcd_database_of(manager),
             etcd_exposure=await self._exposure(),
+            certificates=quorum_facts_of(manager).certificates,
             etcd_connected=manager.connected,
             is_client_waiting=lambda: request.transport is not None,
         )

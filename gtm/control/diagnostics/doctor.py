@@ -8,7 +8,6 @@ failure: losses that would go undetected or leave a service unserved, and creden
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from functools import cached_property
 from math import ceil
 
@@ -27,7 +26,9 @@ from gtm.control.diagnostics.service_health import (
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
+from gtm.incidents.certificates import overdue_certificates
 from gtm.model.document import Cluster
+from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.world import World
@@ -38,8 +39,6 @@ from gtm.store.etcd.space import Database
 from gtm.store.protocol import Member
 
 MAX_CLOCK_SKEW_S = 5.0
-RENEWAL_LIFETIME_DIVISOR = 6
-"""A certificate in the last sixth of its lifetime should already have been renewed."""
 
 
 class Risk(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,6 +68,8 @@ class DoctorInput:
     """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
     etcd_connected: bool = True
     etcd_exposure: EtcdExposure | None = None
+    certificates: Sequence[CertificateDates] = ()
+    """This process's certificates, and those of etcd's members."""
 
     def active_clusters(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
@@ -357,21 +358,10 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """Certificates are renewed in time."""
-    for name, heartbeat in sorted(fleet.world.heartbeats.items()):
-        if not heartbeat.identity_until_s or not heartbeat.identity_from_s:
-            continue
-        lifetime_s = heartbeat.identity_until_s - heartbeat.identity_from_s
-        left_s = heartbeat.identity_until_s - fleet.now_s
-        if left_s < lifetime_s / RENEWAL_LIFETIME_DIVISOR:
-            until = datetime.fromtimestamp(heartbeat.identity_until_s, UTC)
-            problem = (
-                f"the certificate of {name} expires at {until:%Y-%m-%d %H:%M} UTC and has not been renewed"
-            )
-            yield (
-                problem,
-                "renew it with `gtm ca issue`, or check why automatic renewal fails; no restart is needed",
-            )
+    """The certificates of processes, etcd members and roots are renewed in time."""
+    heartbeats = fleet.world.heartbeats if fleet.etcd_connected else {}
+    for dates in overdue_certificates(heartbeats, fleet.certificates, fleet.now_s):
+        yield dates.problem(fleet.now_s), dates.fix(fleet.now_s)
 
 
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

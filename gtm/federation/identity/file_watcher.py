@@ -2,12 +2,13 @@
 """Polls an SVID's files for changes and exports its expiry as metrics. renewal.py renews SVIDs."""
 
 import asyncio
+import time
 from collections.abc import Callable
-from datetime import UTC, datetime
 
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
+from gtm.federation.identity.expiry import chain_dates
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.waiting import until_tick_s
@@ -15,7 +16,6 @@ from gtm.waiting import until_tick_s
 log = structlog.get_logger()
 
 POLL_S = 1.0
-EXPIRY_ALERT_DIVISOR = 6
 
 
 class IdentityMetrics:
@@ -34,6 +34,12 @@ class IdentityMetrics:
             ["folder"],
             registry=registry,
         )
+        self._root_expires = Gauge(
+            "gtm_identity_root_expires_seconds",
+            "Unix time at which the root that signed the identity in use expires",
+            ["folder"],
+            registry=registry,
+        )
         self._failures = Gauge(
             "gtm_identity_read_failures",
             "Invalid updates to the identity's files since the process started",
@@ -45,6 +51,8 @@ class IdentityMetrics:
         self._expires.labels(str(files.directory)).set(identity.not_after.timestamp())
         lifetime = identity.not_after - identity.not_before
         self._lifetime.labels(str(files.directory)).set(lifetime.total_seconds())
+        for root in chain_dates("", identity.chain_pem, identity.bundle_pem)[1:]:
+            self._root_expires.labels(str(files.directory)).set(root.until_s)
         self._failures.labels(str(files.directory)).set(files.failures)
 
 
@@ -58,10 +66,10 @@ async def watch_identity(
     """Call `on_change` within about `poll_s` seconds of each valid SVID update, until cancelled.
 
     The initial SVID is not reported. An invalid update is logged and counted, and the last known good SVID
-    stays in use. An error is logged once if an SVID reaches the last sixth of its lifetime.
+    stays in use. An error is logged once when an SVID's renewal is overdue, and once when it expires.
     """
     previous = _read(files)
-    alerted: Identity | None = None
+    logged = ""
     while True:
         await asyncio.sleep(until_tick_s(poll_s))
         identity = _read(files)
@@ -73,9 +81,12 @@ async def watch_identity(
             previous = identity
             log.info("identity_changed", spiffe_id=str(identity.spiffe_id), expires=str(identity.not_after))
             on_change(identity)
-        if identity is not alerted and _about_to_expire(identity):
-            alerted = identity
-            log.error("identity_expires_soon", folder=str(files.directory), expires=str(identity.not_after))
+        now_s = time.time()
+        dates = chain_dates(str(identity.spiffe_id), identity.chain_pem)[0]
+        if dates.needs_attention(now_s) and (reason := dates.message(now_s)) != logged:
+            logged = reason
+            event = "identity_expires_soon" if dates.is_valid(now_s) else "identity_not_valid"
+            log.error(event, folder=str(files.directory), expires=str(identity.not_after), reason=reason)
 
 
 def _read(files: IdentityFiles) -> Identity | None:
@@ -83,8 +94,3 @@ def _read(files: IdentityFiles) -> Identity | None:
         return files.current()
     except ConfigError:
         return None
-
-
-def _about_to_expire(identity: Identity) -> bool:
-    lifetime_s = (identity.not_after - identity.not_before).total_seconds()
-    return identity.remaining_s(datetime.now(UTC)) < lifetime_s / EXPIRY_ALERT_DIVISOR

@@ -5,7 +5,9 @@ The last known good SVID stays in use while the files are being replaced, and ke
 are written by `write_identity`, SPIRE or cert-manager.
 """
 
+import shlex
 import threading
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from gtm.federation.bundle import Bundle, bundle_from_pem
 from gtm.federation.key_files import require_private, resolve_data_directory
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.spiffe_id import OPERATOR, PERSON, SpiffeId
 from gtm.federation.svid import (
     SECRET_NAMES,
     SVID_FILE_NAMES,
@@ -27,6 +29,7 @@ from gtm.federation.svid import (
 )
 from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError, WireError
+from gtm.model.expiry import RENEW_ADVICE
 
 READ_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
@@ -49,6 +52,9 @@ class Identity:
     key_path: Path
     """Paths of a matching chain and key, which stay consistent while the directory is being updated."""
 
+    def is_valid(self, now: datetime) -> bool:
+        return self.not_before <= now <= self.not_after
+
     def remaining_s(self, now: datetime) -> float:
         """Return the seconds until expiry, which are negative after it."""
         return (self.not_after - now).total_seconds()
@@ -59,9 +65,14 @@ class Identity:
 
 
 class IdentityFiles:
-    """The directory of one SVID. Thread-safe, because gRPC calls it from its own threads."""
+    """The directory of one SVID. Thread-safe, because gRPC calls it from its own threads.
 
-    def __init__(self, directory: Path | str) -> None:
+    With `allow_expired`, the first SVID may be outside its validity period, so that a server can start and
+    serve its saved state. Peers still reject that SVID.
+    """
+
+    def __init__(self, directory: Path | str, *, allow_expired: bool = False) -> None:
+        self._allow_expired = allow_expired
         self.directory = Path(directory)
         self._paths_by_layout = {
             names: [self.directory / name for name in names] for names in (SVID_FILE_NAMES, SECRET_NAMES)
@@ -73,6 +84,10 @@ class IdentityFiles:
         self.failures = 0
         self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
+
+    @property
+    def is_loaded(self) -> bool:
+        return self._current is not None
 
     @property
     def _names(self) -> tuple[str, str, str]:
@@ -100,14 +115,17 @@ class IdentityFiles:
         Raises ConfigError with every problem found: a missing or unreadable file, a key that other users can
         read, a leaf that is not a currently valid X509-SVID, or a key or bundle that does not match it.
         """
+        return self._load(check_dates=True)
+
+    def _load(self, *, check_dates: bool) -> Identity:
         for _ in range(READ_ATTEMPTS - 1):
             before = self._stamp()
             try:
-                return self._read()
+                return self._read(check_dates)
             except ConfigError:
                 if before == self._stamp():
                     break
-        return self._read()
+        return self._read(check_dates)
 
     def current(self) -> Identity:
         """Return the last known good SVID, after reloading the files if they have changed.
@@ -119,7 +137,7 @@ class IdentityFiles:
         with self._lock:
             stamp = self._stamp()
             if self._current is None:
-                self._current = self.load()
+                self._current = self._load(check_dates=not self._allow_expired)
             elif stamp != self._last_stamp or (self.last_error and monotonic() >= self._retry_at):
                 self._reload(self._current, files_unchanged=stamp == self._last_stamp)
             self._last_stamp = stamp
@@ -148,7 +166,7 @@ class IdentityFiles:
     def _stamp(self) -> SvidFileStamps:
         return tuple(map(file_change_stamp, self._paths_by_layout[self._names]))
 
-    def _read(self) -> Identity:
+    def _read(self, check_dates: bool) -> Identity:
         errors: list[str] = []
         names = self._names
         data_directory = resolve_data_directory(self.directory, names)
@@ -161,7 +179,7 @@ class IdentityFiles:
         key_pem = b"" if errors else self._read_file(data_directory, names[1], errors)
         if errors:
             raise ConfigError(errors)
-        return self._validate(data_directory, chain_pem, key_pem, bundle_pem)
+        return self._validate(data_directory, chain_pem, key_pem, bundle_pem, check_dates)
 
     def _read_file(self, data_directory: Path, file_name: str, errors: list[str]) -> bytes:
         try:
@@ -175,7 +193,7 @@ class IdentityFiles:
         return b""
 
     def _validate(
-        self, data_directory: Path, chain_pem: bytes, key_pem: bytes, bundle_pem: bytes
+        self, data_directory: Path, chain_pem: bytes, key_pem: bytes, bundle_pem: bytes, check_dates: bool
     ) -> Identity:
         try:
             chain = load_pem_chain(chain_pem)
@@ -188,7 +206,15 @@ class IdentityFiles:
             raise ConfigError(
                 [f"{self.bundle_path}: {error}; put the trust domain's CA certificates in this file"]
             ) from error
-        errors = [*self._key_errors(chain[0], key_pem), *self._trust_errors(chain, bundle)]
+        errors = self._key_errors(chain[0], key_pem)
+        roots = [load_certificate(der) for der in bundle.x509_authorities]
+        if not chains_to_anchor(chain, roots):
+            errors.append(
+                f"{self.svid_path}: does not chain to a CA in {self.bundle_path.name}; get both "
+                f"files from the CA of {bundle.trust_domain}"
+            )
+        if check_dates:
+            errors += self._date_errors(spiffe_id, chain, roots)
         if errors:
             raise ConfigError(errors)
         return Identity(
@@ -212,23 +238,29 @@ class IdentityFiles:
             return [f"{self.key_path}: key does not match {self.svid_path.name}; reissue the identity"]
         return []
 
-    def _trust_errors(self, chain: list[x509.Certificate], bundle: Bundle) -> list[str]:
+    def _date_errors(
+        self, spiffe_id: SpiffeId, chain: list[x509.Certificate], roots: list[x509.Certificate]
+    ) -> Iterator[str]:
         now = datetime.now(UTC)
-        leaf = chain[0]
-        errors = []
-        if now > leaf.not_valid_after_utc:
-            when = f"{leaf.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
-            errors.append(f"{self.svid_path}: expired at {when}; renew it, for example with `gtm ca issue`")
-        if now < leaf.not_valid_before_utc:
-            when = f"{leaf.not_valid_before_utc:%Y-%m-%dT%H:%M:%SZ}"
-            errors.append(f"{self.svid_path}: valid only from {when}; check this machine's clock")
-        ca_certificates = [load_certificate(der) for der in bundle.x509_authorities]
-        valid = [ca for ca in ca_certificates if now <= ca.not_valid_after_utc]
-        if ca_certificates and not valid:
-            errors.append(f"{self.bundle_path}: every CA certificate has expired; update the trust bundle")
-        elif not chains_to_anchor(chain, valid):
-            errors.append(
-                f"{self.svid_path}: does not chain to a CA in {self.bundle_path.name}; get both "
-                f"files from the CA of {bundle.trust_domain}"
-            )
-        return errors
+        if now > (end := min(certificate.not_valid_after_utc for certificate in chain)):
+            advice = self._renewal_advice(spiffe_id)
+            yield f"{self.svid_path}: expired at {end:%Y-%m-%dT%H:%M:%SZ}; {advice}"
+        if now < (start := chain[0].not_valid_before_utc):
+            yield f"{self.svid_path}: valid only from {start:%Y-%m-%dT%H:%M:%SZ}; check this machine's clock"
+        valid = [root for root in roots if now <= root.not_valid_after_utc]
+        if roots and not valid:
+            yield f"{self.bundle_path}: every CA certificate has expired; update the trust bundle"
+        elif valid != roots and chains_to_anchor(chain, roots) and not chains_to_anchor(chain, valid):
+            yield f"{self.svid_path}: its root has expired; {self._renewal_advice(spiffe_id)}"
+
+    def _renewal_advice(self, spiffe_id: SpiffeId) -> str:
+        kind, name = spiffe_id.role() or ("", "")
+        if kind not in (OPERATOR, PERSON):
+            return RENEW_ADVICE
+        arguments = [
+            "root" if (kind, name) == (OPERATOR, "root") else kind,
+            name,
+            "--out",
+            str(self.directory),
+        ]
+        return f"renew it with `gtm ca issue CA_DIR {shlex.join(arguments)}`"

@@ -36,6 +36,7 @@ METHOD = "/SpiffeWorkloadAPI/FetchX509SVID"
 HEADER = (("workload.spiffe.io", "true"),)
 """Protects against server-side request forgery (SPIFFE Workload Endpoint section 4.2)."""
 RETRY_S = 1.0
+_EXPIRED_WAIT_S = 5.0
 MAX_RETRY_S = 30.0
 
 OwnSvidSelector = Callable[[SpiffeId], bool]
@@ -96,15 +97,21 @@ class WorkloadSource:
     async def wait_for_svids(self) -> None:
         """Wait until every directory has a valid SVID, from an earlier run or from the socket.
 
-        Raises ConfigError with the reason after `timeout_s`.
+        Raises ConfigError with the reason after `timeout_s`. If an earlier run left expired SVIDs, the wait
+        is short and never fails, so that the process can serve its saved state.
         """
         if all(map(_has_valid_svid, self._matchers)):
             return
+        has_saved = all(_has_valid_svid(directory, allow_expired=True) for directory in self._matchers)
         stream_task = asyncio.create_task(self.run())
         try:
-            async with asyncio.timeout(self._timeout_s):
+            async with asyncio.timeout(
+                min(self._timeout_s, _EXPIRED_WAIT_S) if has_saved else self._timeout_s
+            ):
                 await self._complete.wait()
         except TimeoutError as error:
+            if has_saved:
+                return
             message = f"{self._socket}: no identity within {self._timeout_s:g} s: {self._failure_reason}"
             raise ConfigError([message]) from error
         finally:
@@ -158,9 +165,9 @@ def own_svid_selector(*kinds: str, required_identity_name: str = "") -> OwnSvidS
     return matches
 
 
-def _has_valid_svid(directory: Path) -> bool:
+def _has_valid_svid(directory: Path, *, allow_expired: bool = False) -> bool:
     try:
-        IdentityFiles(directory).load()
+        IdentityFiles(directory, allow_expired=allow_expired).current()
     except ConfigError:
         return False
     return True

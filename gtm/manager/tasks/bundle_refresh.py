@@ -96,7 +96,14 @@ class BundleRefresh:
     @property
     def faults(self) -> list[str]:
         """Alerts about stale or expiring bundles and failed fetches."""
-        alerts = list(status.trust_bundle_alerts(self.bundle_statuses()))
+        with_incident = {
+            dates.name
+            for heartbeat in self._follower.world.heartbeats.values()
+            for dates in heartbeat.overdue_certificates or ()
+            if dates.is_root
+        }
+        others = [row for row in self.bundle_statuses() if row.trust_domain not in with_incident]
+        alerts = list(status.trust_bundle_alerts(others))
         if self._election.leading or self._election.holder is None:
             return [*alerts, *self._own_alerts()]
         return [*alerts, *self._election.holder.notes]

@@ -9,6 +9,7 @@ import typer
 
 from gtm.cli.output import command, dial_address, duration_s, emit, invalid_value
 from gtm.federation.ca_file import read_ca_file
+from gtm.federation.identity.expiry import require_valid_etcd
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
@@ -26,11 +27,12 @@ _EtcdCaOption = Annotated[
 ]
 
 
-def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
+async def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
     address = dial_address("--endpoint", endpoint)
     identity = IdentityFiles(identity_dir).load()
     with invalid_value("--etcd-ca"):
         roots = read_ca_file(etcd_ca) if etcd_ca else identity.bundle_pem
+    await require_valid_etcd([address], identity.svid_path, identity.key_path)
     return EtcdChannel(address, grpc.ssl_channel_credentials(roots, identity.key_pem, identity.chain_pem))
 
 
@@ -46,7 +48,7 @@ async def remove(
 
     Example: gtm bootstrap remove-agent eu --endpoint etcd-1:2379 --identity root/
     """
-    connection = _connect_etcd(endpoint, identity, etcd_ca)
+    connection = await _connect_etcd(endpoint, identity, etcd_ca)
     try:
         result = await remove_agent(connection.channel, cluster)
     finally:
@@ -80,7 +82,7 @@ async def etcd(
     """
     timeout_s = duration_s("--wait", wait)
     configure_logging("warning")  # each change is also logged, at level info
-    connection = _connect_etcd(endpoint, identity, etcd_ca)
+    connection = await _connect_etcd(endpoint, identity, etcd_ca)
     try:
         result = await bootstrap_etcd(
             connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
