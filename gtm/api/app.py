@@ -23,6 +23,7 @@ from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
 from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
+from gtm.api.handlers.recovery_status import RecoveryReads
 from gtm.api.handlers.rollback import AuditLog, Rollbacks
 from gtm.api.handlers.rollouts import RolloutHandlers
 from gtm.api.handlers.single_active import SwitchoverHandlers
@@ -98,6 +99,7 @@ def api_application(
         FederationChanges(manager, federator),
         GatewayLogLevelHandlers(manager),
         RolloutHandlers(manager),
+        RecoveryReads(manager),
         DrillReads(manager),
         DrillChanges(manager, local_drills),
     ]

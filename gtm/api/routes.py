@@ -21,6 +21,7 @@ from gtm.api.handlers.federations import FederationChanges, FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
+from gtm.api.handlers.recovery_status import RecoveryReads
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
 from gtm.api.handlers.single_active import SwitchoverHandlers
 from gtm.api.handlers.switchover import Switches
@@ -44,6 +45,7 @@ from gtm.drill.records import State
 from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.plan import RoutingPlan
+from gtm.model.readiness import RecoveryStatus
 from gtm.routing.simulation.impact import Loss, Outlook
 from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
 
@@ -159,6 +161,7 @@ ROUTES: tuple[ApiRoute, ...] = (
              rollback.Rollback, (_REASON_IF_FORCED,), wait_for_earlier_changes_s=rollback.BULK_CATCH_UP_S),
     ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,
              max_body_bytes=MAX_MANIFEST_BYTES),
+    ApiRoute("GET", "recovery", RecoveryReads.status, VIEWER, RecoveryStatus),
     ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),
 
     ApiRoute("GET", "publications", publications.PublicationReads.publications, VIEWER,

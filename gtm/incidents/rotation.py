@@ -22,6 +22,7 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
+from gtm.recovery_plans.readiness.standbys import idle_standbys
 from gtm.routing.eligibility import ACCESSES, DELIBERATE_ABSENCES
 from gtm.routing.inputs.service import overrides_by_cluster
 from gtm.routing.timing.overload import overloaded_peers
@@ -59,7 +60,7 @@ def rotation_incidents(
         for cluster in incident.clusters:
             failed_before.setdefault(cluster, []).append(affected)
     groups: dict[tuple[str, str], dict[str, _OutOfRotationState]] = {}
-    unconfirmed = _services_with_failed_first_check(world)
+    unconfirmed, idle = _services_with_failed_first_check(world), idle_standbys(world)
     for key in dict.fromkeys([*world.service_ledgers, *sorted(unconfirmed)]):
         name, ledger = str(key), world.service_ledgers.get(key, ServiceLedger())
         if key not in services or name not in plan.services:
@@ -67,7 +68,7 @@ def rotation_incidents(
         spec, service = services[key].spec, plan.services[name]
         for cluster in _clusters_to_check(world, plan, spec, service, ledger, check_all=key in unconfirmed):
             active_overrides = resolve_overrides(overrides.get(cluster, ()), name, world.clock)
-            if active_overrides.drains or active_overrides.force_down:
+            if active_overrides.drains or active_overrides.force_down or (name, cluster) in idle:
                 continue
             if active_overrides.force_up and fails_health_checks(world, plan, name, cluster):
                 continue  # `gtm.incidents.forced_up` reports it.

@@ -29,6 +29,7 @@ from gtm.model.document import (
 )
 from gtm.model.document.istio.destination_rule import apply_locality_rules
 from gtm.model.document.target import ServiceTargetPart
+from gtm.model.hook import HookInventory
 from gtm.model.ids import (
     ClusterName,
     DocumentKey,
@@ -47,6 +48,7 @@ from gtm.model.ids import (
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
+from gtm.model.readiness import ReadinessRecord
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
@@ -141,6 +143,9 @@ class World:
     """The active cluster of each single-active service."""
     recovery_runs: Map[ServiceKey, RecoveryRun] = field(default_factory=Map)
     """The latest run of each RecoveryPlan, by the plan's namespace and name."""
+    readiness: Map[ServiceKey, ReadinessRecord] = field(default_factory=Map)
+    """The periodic checks of each RecoveryPlan."""
+    hook_inventories: Map[ClusterName, HookInventory] = field(default_factory=Map)
     trust: Map[TrustDomainName, StoredBundleJson] = field(default_factory=Map)
     """Trust bundles by trust domain."""
     revisions: Map[StoreKey, StoreRevision] = field(default_factory=Map)

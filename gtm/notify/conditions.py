@@ -18,6 +18,7 @@ from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.notify.message import NotificationMessage, distinct_lines, one_line
+from gtm.recovery_plans.readiness.standbys import idle_standbys
 
 MAX_SERVICES = 1000
 """The most service names in one message."""
@@ -211,10 +212,22 @@ def _conditions(
         for cluster, impairment in (ledger.impaired or {}).items():
             if impairment.is_confirmed:
                 active[ClusterAlertCondition(ConditionKind.IMPAIRED, cluster)].add(name)
-    return (
-        {condition: frozenset(names) for condition, names in active.items()},
-        {condition: frozenset(names) for condition, names in failed.items()},
-    )
+    idle = idle_standbys(world)
+    return _without_idle(active, idle, before), _without_idle(failed, idle, before)
+
+
+def _without_idle(
+    conditions: Mapping[ClusterAlertCondition, set[str]],
+    idle: set[tuple[str, str]],
+    before: FleetAlertConditions,
+) -> ServicesByAlertCondition:
+    """A standby that is scaled to zero has neither failed nor recovered."""
+    result = {condition: frozenset(names) for condition, names in conditions.items()}
+    for name, cluster in idle:
+        out = ClusterAlertCondition(ConditionKind.OUT, cluster)
+        if out in result and name not in before.active.get(out, _NONE):
+            result[out] -= {name}
+    return {condition: names for condition, names in result.items() if names}
 
 
 def _cluster_of(failed_destination_id: str, service: str, world: World, plan: RoutingPlan) -> str:

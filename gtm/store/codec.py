@@ -20,10 +20,12 @@ from gtm.model.calendar import Calendar
 from gtm.model.document import KINDS, Document
 from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
+from gtm.model.hook import HookInventory
 from gtm.model.ids import ProcessInstanceId, Sentence, ServiceKey, StoreRevision
 from gtm.model.ledger import ClusterLedger, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
+from gtm.model.readiness import ReadinessRecord
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
@@ -83,6 +85,8 @@ StoreRecord = (
     | RolloutRecord
     | ActiveRecord
     | RecoveryRun
+    | ReadinessRecord
+    | HookInventory
     | Calendar
     | Epoch
     | DeletionApproval
@@ -112,6 +116,8 @@ class StoreKeyKind(StrEnum):
     ROLLOUT = "rollout"
     ACTIVE = "active"
     RECOVERY = "recovery"
+    READINESS = "readiness"
+    HOOKS = "hooks"
     TRUST = "trust"
     CLOCK = "clock"
     CALENDAR = "calendar"
@@ -149,6 +155,8 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
     ("active/*/*", StoreKeyKind.ACTIVE, ActiveRecord),
     ("recoveries/*/*", StoreKeyKind.RECOVERY, RecoveryRun),
+    ("readiness/*/*", StoreKeyKind.READINESS, ReadinessRecord),
+    ("clusters/*/hooks", StoreKeyKind.HOOKS, HookInventory),
     ("trust/*", StoreKeyKind.TRUST, None),
     ("clock", StoreKeyKind.CLOCK, float),
     ("ledger/_/clock/calendar", StoreKeyKind.CALENDAR, Calendar),

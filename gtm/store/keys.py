@@ -13,6 +13,7 @@ CALENDAR = "ledger/_/clock/calendar"
 """Every planner may write under `ledger/`, and older releases ignore a key of this depth."""
 EPOCH = "epoch"
 CONFIRM = "confirm"
+ACCEPTED_RISKS = "accepted-risks"
 OVERRIDES_REVISION = "overrides/_revision"
 OVERRIDES_LOCK = "lock/overrides"
 DRILLS_STOPPED = "drills/_stop"
@@ -120,6 +121,10 @@ def active(service: ServiceKey) -> str:
 
 def recovery_run(plan: ServiceKey) -> str:
     return f"recoveries/{plan.namespace}/{plan.name}"
+
+
+def readiness(plan: ServiceKey) -> str:
+    return f"readiness/{plan.namespace}/{plan.name}"
 
 
 def trust(trust_domain: str) -> str:

@@ -18,7 +18,7 @@ from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey, StoreKey, StoreRevision
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.store import codec, keys
+from gtm.store import codec, hook_keys, keys
 from gtm.store.codec import StoreRecord
 from gtm.store.fold import restore_world
 
@@ -196,6 +196,8 @@ def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     yield from ((keys.rollout(key), record) for key, record in world.rollouts.items())
     yield from ((keys.active(key), record) for key, record in world.active.items())
     yield from ((keys.recovery_run(key), record) for key, record in world.recovery_runs.items())
+    yield from ((keys.readiness(key), record) for key, record in world.readiness.items())
+    yield from ((hook_keys.inventory(name), record) for name, record in world.hook_inventories.items())
     yield from ((keys.trust(domain), text) for domain, text in world.trust.items())
     for service, reports in world.services.items():
         yield from ((keys.service_report(cluster, service), report) for cluster, report in reports.items())

@@ -33,9 +33,16 @@ _FIELDS: dict[StoreKeyKind, str] = {
     StoreKeyKind.ROLLOUT: "rollouts",
     StoreKeyKind.ACTIVE: "active",
     StoreKeyKind.RECOVERY: "recovery_runs",
+    StoreKeyKind.READINESS: "readiness",
+    StoreKeyKind.HOOKS: "hook_inventories",
     StoreKeyKind.TRUST: "trust",
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
+
+_NEVER_PENDING = frozenset(
+    {StoreKeyKind.HEARTBEAT, StoreKeyKind.SIGNALS, StoreKeyKind.READINESS, StoreKeyKind.HOOKS}
+)
+"""The absence of these records moves no traffic."""
 
 _NestedMapKeys = tuple[object] | tuple[object, object]
 
@@ -50,7 +57,13 @@ def _world_map_keys(parsed_key: ParsedKey) -> _NestedMapKeys:
             return (ServiceKey(names[1], names[2]), names[0])
         case StoreKeyKind.ENDPOINTS:
             return (ServiceKey(names[1], names[2]), (names[0], names[3]))
-        case StoreKeyKind.SERVICE_LEDGER | StoreKeyKind.ROLLOUT | StoreKeyKind.ACTIVE | StoreKeyKind.RECOVERY:
+        case (
+            StoreKeyKind.SERVICE_LEDGER
+            | StoreKeyKind.ROLLOUT
+            | StoreKeyKind.ACTIVE
+            | StoreKeyKind.RECOVERY
+            | StoreKeyKind.READINESS
+        ):
             return (ServiceKey(*names),)
         case StoreKeyKind.VANTAGE | StoreKeyKind.LOAD | StoreKeyKind.SIGNALS | StoreKeyKind.GATEWAY:
             return (names[0], names[1])
@@ -108,12 +121,12 @@ class WorldBuilder:
             self._drop("created", _world_map_keys(parsed_key))
 
     def mark_pending_deletion(self, key: str, revision: int) -> None:
-        """Mark a deletion as pending. Heartbeats, signals and keys without a valid record are removed."""
+        """Mark a deletion as pending. `_NEVER_PENDING` and keys without a valid record are removed."""
         parsed_key = codec.parse_store_key(key)
         if (
             parsed_key is None
             or parsed_key.kind not in _FIELDS
-            or parsed_key.kind in {StoreKeyKind.HEARTBEAT, StoreKeyKind.SIGNALS}
+            or parsed_key.kind in _NEVER_PENDING
             or not self.has(parsed_key)
         ):
             self.remove(key)

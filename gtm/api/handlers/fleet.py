@@ -27,6 +27,7 @@ from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
 from gtm.control.views.outage import explain_outage, mark_stale_clusters, single_active_rows
+from gtm.control.views.readiness import observer_of
 from gtm.control.views.share_history import ShareHistory
 from gtm.control.writes.transactions import overrides_lock_text
 from gtm.incidents.wording import alert_text
@@ -36,6 +37,9 @@ from gtm.model.ids import ClusterName, RequestsPerSecond, ServiceKey, ServiceNam
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
+from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.recovery_plans.readiness.evidence import Observer
+from gtm.recovery_plans.readiness.sites import with_recoveries
 from gtm.routing import explain
 from gtm.routing.compute import replan
 from gtm.routing.simulation import scenarios
@@ -222,14 +226,12 @@ class FleetHandlers:
             demand = {
                 name: {**expected.get(name, {}), **demand.get(name, {})} for name in {*expected, *demand}
             }
-        connected = self._manager.connected
+        observer = observer_of(self._manager)
         if lost_cluster_sets:
             return await _stream_loss_forecasts(
-                request, world, lost_cluster_sets, demand, body.within_s, etcd_connected=connected
+                request, world, lost_cluster_sets, demand, body.within_s, observer
             )
-        return json_response(
-            await asyncio.to_thread(_forecast, world, body, demand, etcd_connected=connected)
-        )
+        return json_response(await asyncio.to_thread(_forecast, world, body, demand, observer))
 
     async def documents(self, request: web.Request) -> web.Response:
         """List the stored resources, optionally filtered by kind, namespace and name."""
@@ -342,7 +344,7 @@ def _validate_whatif(body: WhatIf, known_clusters: Sequence[str]) -> None:
 
 
 def _forecast(
-    world: World, body: WhatIf, assumed_demand: scenarios.RpsByServiceAndSource, *, etcd_connected: bool
+    world: World, body: WhatIf, assumed_demand: scenarios.RpsByServiceAndSource, observer: Observer
 ) -> fleet.ApiJsonObject:
     after = scenarios.with_demand(world, assumed_demand) if assumed_demand else world
     if body.cut:
@@ -351,9 +353,10 @@ def _forecast(
         after = scenarios.with_drain(after, name)
     planned = replan(None, world)
     loss = after_loss(
-        after, replan(planned.plan_cache, after), body.without, is_store_reachable=etcd_connected
+        after, replan(planned.plan_cache, after), body.without, is_store_reachable=observer.is_current
     )
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
+    outlook = with_recoveries(outlook, fleet_readiness(after, observer).values(), body.without)
     result: fleet.ApiJsonObject = fleet.to_json_value(
         msgspec.structs.replace(outlook, undetected=loss.undetected_loss_warnings or msgspec.UNSET)
     )
@@ -366,8 +369,7 @@ async def _stream_loss_forecasts(
     lost_cluster_sets: Sequence[Sequence[str]],
     assumed_demand: scenarios.RpsByServiceAndSource,
     time_limit_s: float,
-    *,
-    etcd_connected: bool,
+    observer: Observer,
 ) -> web.StreamResponse:
     """Stream the forecast of each loss, one line of a single JSON object each, busiest first.
 
@@ -380,13 +382,15 @@ async def _stream_loss_forecasts(
     planned = await asyncio.to_thread(replan, None, world)
     baseline = await asyncio.to_thread(forecast_baseline, world, planned.plan)
     loads = load_by_cluster(baseline)
+    readiness = await asyncio.to_thread(fleet_readiness, world, observer)
     lost_cluster_sets = sorted(
         lost_cluster_sets, key=lambda names: (len(names), -sum(loads.get(name, 0.0) for name in names))
     )
 
     def loss_of(lost_clusters: Sequence[str]) -> bytes:
-        after = after_loss(world, planned, lost_clusters, is_store_reachable=etcd_connected)
+        after = after_loss(world, planned, lost_clusters, is_store_reachable=observer.is_current)
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
+        outlook = with_recoveries(outlook, readiness.values(), lost_clusters)
         outlook = msgspec.structs.replace(outlook, undetected=after.undetected_loss_warnings or msgspec.UNSET)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)

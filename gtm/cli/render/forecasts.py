@@ -64,6 +64,7 @@ def show_addresses(forecast: Row, console: Console) -> None:
 def problems_of(forecast: Row, impact: Row) -> list[tuple[str, str]]:
     """Return (kind, description) for each problem that a change causes, most severe first."""
     problems = [("not detected", description) for description in forecast.get("undetected", ())]
+    problems += [("needs recovery", plan["summary"]) for plan in forecast.get("recoveries", ())]
     problems += [("no target", description) for description in forecast["outcomes"]]
     problems += [("no capacity", f"{name}: {lost:.0f}/s") for name, lost in forecast["unserved"].items()]
     return problems + [("over its limit", description) for description in impact["over_limit"]]

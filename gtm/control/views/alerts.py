@@ -21,6 +21,7 @@ from gtm.control.diagnostics.service_health import services_failing_open
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.local_answers import local_answer_deviations_of
 from gtm.control.views.outage import outage_checks_of, quorum_facts_of
+from gtm.control.views.readiness import readiness_metrics
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
@@ -183,6 +184,7 @@ class FleetMetrics:
         for service in services_failing_open(self._manager.plan):
             fails_open.add_metric([service], 1)
         yield from (silent, out, fails_open)
+        yield from readiness_metrics(self._manager)
         incidents = active_incidents(self._manager)
         by_kind = GaugeMetricFamily(
             "gtm_incidents", "Active incidents; absent if there are none", labels=["kind", "severity"]

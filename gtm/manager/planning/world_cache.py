@@ -227,6 +227,8 @@ _CONTENT_FIELDS = (
     "rollouts",
     "active",
     "recovery_runs",
+    "readiness",
+    "hook_inventories",
     "trust",
     "rejected",
     "held",

@@ -17,6 +17,7 @@ from gtm.health.fleet import view_fleet
 from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
 from gtm.model.plan import Route, RoutingPlan, SourceKind
+from gtm.model.readiness import NeededRecovery
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
@@ -57,6 +58,8 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
     addresses: tuple[AddressChange, ...] | msgspec.UnsetType = msgspec.UNSET
     """The changes to the answers of services with targets. Absent if there are none."""
+    recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
 
 
 class Loss(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +73,8 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     impact: Impact
     undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
+    recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
 
 
 class _LatencyAndEgressTotals(NamedTuple):

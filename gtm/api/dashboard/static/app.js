@@ -11,6 +11,7 @@ import * as drills from "/dashboard/drills.js";
 import * as gateways from "/dashboard/gateways.js";
 import * as graph from "/dashboard/graph.js";
 import { headline } from "/dashboard/incidents.js";
+import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
 import { clock, duration } from "/dashboard/words.js";
@@ -29,6 +30,7 @@ const VIEWS = {
   drain: ["Drain", drain],
   rollouts: ["Rollouts", rollouts],
   drills: ["Drills", drills],
+  recovery: ["Recovery", recovery],
 };
 const MAX_ENTRIES = 500;
 const NOT_MORE_OFTEN_MS = 700;
@@ -77,7 +79,7 @@ function draw() {
       (error) => { choose({ refused: error.message }); return false; });
     render($("main"), state.fault && h("p", { class: "alarm", role: "alert" }, state.fault),
       !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step.")),
-      view({ status, entries, ready, path, data: shown()?.data, choice: choices[name] ?? {}, choose, act, mayAct: mayAct(), width }));
+      view({ status, entries, ready, path, data: shown()?.data, choice: choices[name] ?? {}, choose, act, mayAct: mayAct(), width, stale: Boolean(state.fault) || Date.now() - dataTime() > 1000 * STALE_S }));
     // If rendering removed the focused element, move the focus to the heading, which describes the new content.
     if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
     const count = status.incidents.length;

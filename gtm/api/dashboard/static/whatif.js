@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The what-if page: the effect of losing or draining clusters. It is read-only.
 
-import { h } from "/dashboard/dom.js";
+import { h, prose } from "/dashboard/dom.js";
 import { duration, number, table, tag } from "/dashboard/words.js";
 
 const WAYS = { without: "is lost", drain: "is drained" };
@@ -51,9 +51,10 @@ export function view({ status, data, choice, choose }) {
   ];
 }
 
-function verdictOf({ totals, unserved, outcomes }) {
+function verdictOf({ totals, unserved, outcomes, recoveries = [] }) {
   const missing = Object.values(unserved).reduce((sum, rate) => sum + rate, 0);
   if (outcomes.length || missing > 0.5) return ["bad", missing > 0.5 ? `${number(missing)} requests/s exceed capacity` : "some traffic is not served"];
+  if (recoveries.length) return ["held", `needs the recovery of ${recoveries.map(({ plan }) => plan).join(", ")}`];
   if (!totals.some((row) => row.limit)) return ["idle", "all services stay available; capacity is unknown"];
   const full = totals.filter((row) => row.limit && row.after > 0.9 * row.limit);
   return full.length ? ["held", `${full.map((row) => row.cluster).join(", ")} nearly full`] : ["good", "enough capacity remains"];
@@ -92,6 +93,7 @@ export function outcome(result, lost, progress = 1) {
   const moved = result.shares.filter((row) => row.before !== row.after);
   return h("div", { class: "rows" },
     h("p", {}, tag(...verdictOf(result)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
+    result.recoveries?.map(({ summary }) => h("p", { class: "alarm held" }, prose(summary))),
     result.outcomes.map((text) => h("p", { class: "alarm" }, text)),
     totals.map((row) => {
       const tone = row.limit && row.after > row.limit ? "bad" : row.limit && row.after > 0.9 * row.limit ? "held" : "";

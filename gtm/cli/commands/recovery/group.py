@@ -5,6 +5,12 @@ import typer
 
 from gtm.cli.lazy_commands import CommandTable, group_of
 
-VERBS: CommandTable = {}
+VERBS: CommandTable = {
+    "status": (
+        "commands.recovery.status",
+        "status",
+        "Show whether each site can be lost now, and whether each recovery plan is ready.",
+    ),
+}
 
 app = typer.Typer(cls=group_of(VERBS), no_args_is_help=True)

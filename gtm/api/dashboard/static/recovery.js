@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// The recovery page: whether each site can be lost, and each recovery plan's evidence. It is read-only.
+
+import { h, prose } from "/dashboard/dom.js";
+import { duration, number, table, tag } from "/dashboard/words.js";
+
+const TONES = { ready: "good", unknown: "held", running: "held" };
+const ANSWERS = { ready: "yes", "not-ready": "no" };
+
+export const load = (api) => api.get("recovery");
+
+export function view({ data, stale }) {
+  // A page that has lost its manager must not keep saying "ready".
+  const verdict = (state, text) => (stale ? tag("held", "unknown") : tag(TONES[state] ?? "bad", text));
+  return [
+    h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Can we lose a site now?"),
+      h("p", { class: "quiet" }, "The managers check each standby regularly. Missing or old evidence counts as unknown.")),
+    !data ? h("p", { class: "quiet" }, "Loading…") : [
+      h("section", { class: "card", "aria-label": "Sites" }, table("Losing one site at a time", ["Site", "Can be lost", "Details"],
+        data.sites.map((site) => [site.site, verdict(site.state, ANSWERS[site.state] ?? "unknown"), [
+          site.reasons.map((reason) => h("p", {}, prose(reason))),
+          site.commands.map((command) => h("p", {}, "After fencing it: ", h("code", {}, command)))]]))),
+      data.plans.map((plan) => planCard(plan, verdict(plan.state, plan.state.replace("-", " ")))),
+      !data.plans.length && h("p", { class: "quiet" }, "There is no RecoveryPlan."),
+      data.without_plan.length > 0 && h("section", { class: "card", "aria-label": "Without a plan" },
+        table("Single-active services without a plan", ["Service", "Mode", "Active cluster"],
+          data.without_plan.map((row) => [row.service, row.mode, row.active || "none"]))),
+    ],
+  ];
+}
+
+const against = (seconds, objective) =>
+  `${seconds === null ? "unknown" : duration(seconds)} (${objective === null ? "no objective" : `objective ${duration(objective)}`})`;
+
+function spare({ scaled_to_zero: idle, spare_rps: rate }) {
+  if (idle) return "scaled to zero until a run";
+  return rate === null ? "unknown" : `${number(Math.abs(rate))} requests/s${rate < 0 ? " short" : ""}`;
+}
+
+function planCard(plan, verdict) {
+  const date = new Date(1000 * plan.rehearsed_s).toLocaleDateString([], { dateStyle: "medium" });
+  const facts = [
+    ["Active → standby", plan.active ? `${plan.active} → ${plan.standby}` : "unknown"],
+    ["Data age", against(plan.data_age_s, plan.data_loss_objective_s)],
+    ["Last check", plan.checked_ago_s === null ? "none" : `${duration(plan.checked_ago_s)} ago`],
+    ["Missing hooks", Object.entries(plan.missing_hooks).map(([cluster, hooks]) => `${cluster}: ${hooks.join(", ")}`).join("; ") || "none"],
+    ["Last rehearsal", plan.rehearsed_s === null ? "never" : `${date}, outage ${against(plan.rehearsal_outage_s, plan.outage_objective_s)}`],
+  ];
+  return h("section", { class: "card", "data-key": plan.plan, "aria-label": plan.plan },
+    h("div", { class: "head" }, h("h2", {}, plan.plan), verdict),
+    plan.reasons.map((reason) => h("p", { class: `alarm ${TONES[plan.state] ?? ""}` }, prose(reason))),
+    h("dl", { class: "facts" }, facts.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, text)))),
+    plan.capacity.length > 0 && table(`Capacity for ${plan.plan}`, ["Service", `Healthy in ${plan.active}`, `Healthy in ${plan.standby}`, "Spare capacity"],
+      plan.capacity.map((row) => [row.service, String(row.healthy_at_active), String(row.healthy), spare(row)])));
+}

@@ -1,0 +1,215 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Evaluates the readiness of recovery plans. A plan is ready only if current evidence shows it."""
+
+from collections.abc import Iterator, Mapping
+
+from gtm.health.liveness import liveness
+from gtm.model.document import RecoveryPlan
+from gtm.model.hook import HookRole
+from gtm.model.ids import ServiceKey
+from gtm.model.plan import Liveness
+from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord, StandbyCapacity
+from gtm.model.recovery_run import RecoveryState
+from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.world import World
+from gtm.recovery_plans.readiness.capacity import FleetCapacity, move_obstacles
+from gtm.recovery_plans.readiness.evidence import (
+    ANY_OBSERVER,
+    Observer,
+    age_s,
+    applicable_evidence,
+    max_age_s,
+)
+from gtm.recovery_plans.readiness.standbys import active_cluster, scalable_services
+from gtm.switchover.observation import Group, observe_groups
+
+NOT_CURRENT = "this process has no current state from etcd; see `gtm status`"
+Finding = tuple[Readiness, str]
+"""A reason, and the state that it leads to."""
+
+
+def fleet_readiness(world: World, observer: Observer = ANY_OBSERVER) -> dict[ServiceKey, PlanReadiness]:
+    plans = world.recovery_plans()
+    if not plans:
+        return {}
+    groups = {name: group for group in observe_groups(world) for name in group.services}
+    capacity = FleetCapacity(world)
+    return {key: _Evaluation(world, plan, observer, groups, capacity).result() for key, plan in plans.items()}
+
+
+def hook_problem(world: World, plan: RecoveryPlan, cluster: str, hook: str, role: HookRole) -> str:
+    """Return why a hook cannot run in a cluster, or ''."""
+    inventory = world.hook_inventories.get(cluster)
+    if inventory is None:
+        return f"the agent of {cluster} cannot run hooks"
+    problem = inventory.problem(plan.plan_key.namespace, hook, role)
+    return f"in {cluster}, {problem}" if problem else ""
+
+
+def is_agent_live(world: World, cluster: str) -> bool:
+    return cluster in world.heartbeats and liveness(world, cluster) is Liveness.FRESH
+
+
+def worst_state(findings: list[Finding]) -> Readiness:
+    return max((state for state, _ in findings), key=list(Readiness).index, default=Readiness.READY)
+
+
+class _Evaluation:
+    def __init__(
+        self,
+        world: World,
+        plan: RecoveryPlan,
+        observer: Observer,
+        groups: Mapping[str, Group],
+        capacity: FleetCapacity,
+    ) -> None:
+        self._world, self._plan, self._observer, self._capacity = world, plan, observer, capacity
+        databases = [str(plan.service_key(step.service)) for step in plan.spec.switchovers]
+        self._groups = {name: groups.get(name) for name in databases}
+        self._active = active_cluster(world, plan)
+        self._standby = plan.spec.other_cluster(self._active) if self._active else ""
+        self._run = world.recovery_runs.get(plan.plan_key)
+        self._evidence = applicable_evidence(world, plan)
+        self._ages = {name: age_s(world, result.order, observer) for name, result in self._evidence.items()}
+
+    def result(self) -> PlanReadiness:
+        plan, spec = self._plan, self._plan.spec
+        missing_hooks, hook_problems = self._hooks()
+        capacity, move_problems = self._moves()
+        findings = self._findings([*hook_problems, *move_problems])
+        services = [name for group in self._groups.values() if group for name in group.services]
+        services += [str(plan.service_key(name)) for name in spec.moved_services]
+        rehearsal = self._run.last_rehearsal if self._run else None
+        return PlanReadiness(
+            plan=str(plan.plan_key),
+            clusters=spec.clusters,
+            active=self._active,
+            standby=self._standby,
+            services=tuple(dict.fromkeys(services)),
+            state=worst_state(findings),
+            reasons=tuple(dict.fromkeys(reason for _, reason in findings)),
+            data_age_s=self._data_age_s(),
+            checked_ago_s=round(max(self._ages.values()), 1) if self._ages else None,
+            data_loss_objective_s=spec.objectives.data_loss,
+            outage_objective_s=spec.objectives.outage,
+            missing_hooks=missing_hooks,
+            capacity=tuple(capacity)
+            if self._observer.is_current and is_agent_live(self._world, self._standby)
+            else (),
+            rehearsed_s=rehearsal.date if rehearsal else None,
+            rehearsal_outage_s=rehearsal.outage_s if rehearsal else None,
+        )
+
+    def _findings(self, problems: list[str]) -> list[Finding]:
+        run = self._run
+        if not self._observer.is_current:
+            return [(Readiness.UNKNOWN, NOT_CURRENT)]
+        if run and run.state is RecoveryState.RUNNING:
+            return [(Readiness.RUNNING, f"{run.owner} is moving it to {run.target}")]
+        if run and run.state is RecoveryState.STOPPED:
+            return [(Readiness.NOT_READY, f"the run to {run.target} has stopped: {run.message}")]
+        findings = [*self._standby_findings()]
+        findings += [(Readiness.NOT_READY, text) for text in (*self._database_problems(), *problems)]
+        findings += self._check_findings()
+        record = self._world.readiness.get(self._plan.plan_key, ReadinessRecord())
+        if run and record.protected_after_run != run.id and not self._have_checks_passed():
+            if run.state is RecoveryState.SUCCEEDED and self._standby:
+                fix = f"the database in {self._standby} must replicate from {self._active}"
+                findings.append((Readiness.UNPROTECTED, f"{fix}; rebuild it if it cannot"))
+            findings += [
+                (Readiness.NOT_READY, f"an aborted run may have left {service} read-only in {cluster}")
+                for service, cluster in run.left_demoted
+            ]
+        return findings
+
+    def _have_checks_passed(self) -> bool:
+        return sum(bool(result.passed) for result in self._evidence.values()) == len(self._groups)
+
+    def _standby_findings(self) -> Iterator[Finding]:
+        world, standby = self._world, self._standby
+        if not standby:
+            return
+        resource, ledger = world.clusters().get(standby), world.cluster_ledgers.get(standby)
+        if standby in world.agentless_clusters() and not self._plan.spec.hooks:
+            return
+        if resource is None or resource.spec.state != "active":
+            yield Readiness.NOT_READY, f"{standby} is not an active Cluster"
+        elif ledger and (ledger.lost or ledger.sides):
+            yield Readiness.NOT_READY, f"witnesses cannot reach {standby}"
+        elif not is_agent_live(world, standby):
+            yield Readiness.UNKNOWN, f"the agent of {standby} is silent"
+        elif (gateways := world.gateways.get(standby)) and not any(
+            status.connected for status in gateways.values()
+        ):
+            yield Readiness.NOT_READY, f"no gateway of {standby} is connected to its agent"
+
+    def _database_problems(self) -> Iterator[str]:
+        for name, group in self._groups.items():
+            if group is None or group.mode != "manual":
+                yield f"{name} is not a GlobalService with routing.singleActive: manual"
+            elif group.record.switchover:
+                yield f"the switchover of {name} is unfinished"
+            elif not group.is_current:
+                yield f"the active cluster of {name} is unconfirmed since a takeover or restore"
+            elif not self._standby:
+                cluster = group.record.cluster or "no cluster"
+                yield f"the plan has no single active cluster: {name} is active in {cluster}"
+            elif (state := group.cluster(self._standby)).cannot_open:
+                yield state.cannot_open
+            elif not state.is_reachable:
+                yield f"no endpoint of {name} responds in {self._standby}"
+
+    def _hooks(self) -> tuple[dict[str, tuple[str, ...]], list[str]]:
+        """Both clusters need every hook, because the plan must also work on the way back."""
+        missing: dict[str, tuple[str, ...]] = {}
+        problems = []
+        for cluster in self._plan.spec.clusters:
+            for hook, role in self._plan.spec.hooks:
+                if problem := hook_problem(self._world, self._plan, cluster, hook, HookRole(role)):
+                    missing[cluster] = (*missing.get(cluster, ()), hook)
+                    problems.append(problem)
+        return missing, problems
+
+    def _moves(self) -> tuple[list[StandbyCapacity], list[str]]:
+        rows, problems = [], []
+        scalable = scalable_services(self._plan)
+        for key in map(self._plan.service_key, self._plan.spec.moved_services):
+            if (service := self._capacity.service(key)) is None:
+                problems.append(f"there is no service {key}")
+            elif self._standby:
+                row = self._capacity.at_standby(
+                    service, self._active, self._standby, is_scalable=key in scalable
+                )
+                rows.append(row)
+                problems += move_obstacles(service, self._standby, row, is_scalable=key in scalable)
+        return rows, problems
+
+    def _check_findings(self) -> Iterator[Finding]:
+        objective_s = self._plan.spec.objectives.data_loss
+        for step in self._plan.spec.switchovers if self._standby else ():
+            result, check = self._evidence.get(step.service), f"{step.check} in {self._standby}"
+            if result is None:
+                yield Readiness.UNKNOWN, f"{check} has no result yet"
+            elif (age := self._ages[step.service]) > max_age_s(self._plan):
+                yield Readiness.UNKNOWN, f"the last result of {check} is {humanize_duration(age)} old"
+            elif result.passed is None:
+                yield Readiness.UNKNOWN, f"{check} gave no result: {result.problem}"
+            elif not result.passed:
+                yield Readiness.NOT_READY, f"{check} failed: {result.problem}"
+            elif result.data_age_s is None:
+                yield Readiness.UNKNOWN, f"{check} printed no `gtm-data-age: SECONDS` line"
+            elif objective_s is not None and result.data_age_s > objective_s:
+                data = f"the data of {self._plan.service_key(step.service)} in {self._standby}"
+                ages = humanize_duration(result.data_age_s), humanize_duration(objective_s)
+                yield Readiness.NOT_READY, f"{data} is {ages[0]} old, above the objective of {ages[1]}"
+
+    def _data_age_s(self) -> float | None:
+        """Return the age of the database that lags most, if all ages are known."""
+        ages = [
+            result.data_age_s
+            for name, result in self._evidence.items()
+            if result.data_age_s is not None and self._ages[name] <= max_age_s(self._plan)
+        ]
+        return (
+            max(ages, default=None) if self._observer.is_current and len(ages) == len(self._groups) else None
+        )

@@ -1,0 +1,195 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Answers for each site whether every service could be restored after its loss."""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from math import ceil
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from gtm.model.ids import ServiceKey
+from gtm.model.plan import Route, RoutingPlan
+from gtm.model.readiness import (
+    NeededRecovery,
+    PlanReadiness,
+    Readiness,
+    RecoveryStatus,
+    SiteReadiness,
+    UnplannedService,
+)
+from gtm.model.world import World
+from gtm.recovery_plans.readiness.capacity import FleetCapacity
+from gtm.recovery_plans.readiness.evaluate import (
+    NOT_CURRENT,
+    Finding,
+    fleet_readiness,
+    is_agent_live,
+    worst_state,
+)
+from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER, Observer
+from gtm.routing.simulation.impact import Outlook
+from gtm.routing.simulation.plan_diff import Comparison
+from gtm.routing.single_active.following import single_active_groups
+
+_MAX_REASONS = 20
+_Forecast = TypeVar("_Forecast", bound=Comparison)
+
+
+def recovery_status(world: World, routing: RoutingPlan, observer: Observer = ANY_OBSERVER) -> RecoveryStatus:
+    plans, unplanned = tuple(fleet_readiness(world, observer).values()), unplanned_services(world)
+    declared = world.clusters()
+    site_of = {name: declared[name].site if name in declared else name for name in world.cluster_names()}
+    stranded = _stranded_services(world, routing, site_of)
+    sites = []
+    for site in sorted(set(site_of.values())):
+        lost = {name for name in site_of if site_of[name] == site}
+        affected = [plan for plan in plans if _is_affected(plan, lost)]
+        covered = {name for plan in affected for name in plan.services}
+        findings = [
+            *_plan_findings(affected, lost),
+            *(_unplanned_finding(entry) for entry in unplanned if entry.active in {"", *lost}),
+            *_manager_findings(world, site),
+            *(finding for name, finding in stranded.get(site, {}).items() if name not in covered),
+        ]
+        if not observer.is_current:
+            findings = [(Readiness.UNKNOWN, NOT_CURRENT)]
+        reasons = [reason for _, reason in findings]
+        if len(reasons) > _MAX_REASONS:
+            reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more"]
+        commands = tuple(_command(plan) for plan in affected if plan.standby not in {"", *lost})
+        sites.append(
+            SiteReadiness(site=site, state=worst_state(findings), reasons=tuple(reasons), commands=commands)
+        )
+    return RecoveryStatus(sites=tuple(sites), plans=plans, without_plan=unplanned)
+
+
+def unplanned_services(world: World) -> tuple[UnplannedService, ...]:
+    """Return the single-active services that no plan switches over, alone or with their group."""
+    services = world.global_services()
+    named = {
+        plan.service_key(step.service)
+        for plan in world.recovery_plans().values()
+        for step in plan.spec.switchovers
+    }
+    return tuple(
+        UnplannedService(
+            service=str(key),
+            mode=services[key].spec.routing.single_active or "",
+            active=world.active[key].cluster if key in world.active else "",
+        )
+        for group in single_active_groups(services)
+        if named.isdisjoint(group)
+        for key in group
+    )
+
+
+def with_recoveries(forecast: Outlook, plans: Iterable[PlanReadiness], lost: Collection[str]) -> Outlook:
+    """Add the plans to run to the forecast of a loss, in place of the outages that they would end."""
+    needed = _needed_recoveries(plans, lost)
+    restored = {name for plan in needed if plan.state is Readiness.READY for name in plan.services}
+    return replace(without_outages_of(forecast, restored), recoveries=needed) if needed else forecast
+
+
+def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) -> tuple[NeededRecovery, ...]:
+    """Return the plans that an operator would have to run after the loss of these clusters."""
+    needed = []
+    for plan in plans:
+        if plan.active not in lost:
+            continue
+        state, summary = plan.state, describe(plan)
+        if plan.standby in lost:
+            state, summary = Readiness.NOT_READY, f"{plan.plan} would lose both its clusters"
+        elif state is Readiness.READY:
+            summary += f"; expect an outage of {', '.join(plan.services)} until you run `{_command(plan)}`"
+        needed.append(NeededRecovery(plan=plan.plan, state=state, services=plan.services, summary=summary))
+    return tuple(needed)
+
+
+def without_outages_of(forecast: _Forecast, services: Collection[str]) -> _Forecast:
+    """Remove the outages and the unserved requests of these services from a forecast."""
+    return replace(
+        forecast,
+        outcomes=tuple(text for text in forecast.outcomes if text.partition(" ")[0] not in services),
+        unserved={name: rate for name, rate in forecast.unserved.items() if name not in services},
+    )
+
+
+def describe(plan: PlanReadiness) -> str:
+    """For example `the recovery plan shop/shop is not ready: db-check in us failed`."""
+    text = f"the recovery plan {plan.plan} is {plan.state.replace('-', ' ')}"
+    if plan.state is Readiness.UNKNOWN:
+        text = f"the readiness of the recovery plan {plan.plan} is unknown"
+    elif plan.state is Readiness.UNPROTECTED:
+        text = f"{plan.plan} is unprotected"
+    return f"{text}: {plan.reasons[0]}" if plan.reasons else text
+
+
+def _command(plan: PlanReadiness) -> str:
+    return f"gtm recovery run {plan.plan} --to {plan.standby} --fenced {plan.active}"
+
+
+def _is_affected(plan: PlanReadiness, lost: set[str]) -> bool:
+    if not plan.active:
+        return True  # Its databases can be anywhere.
+    return not lost.isdisjoint(plan.clusters) if plan.state is Readiness.RUNNING else plan.active in lost
+
+
+def _plan_findings(plans: Sequence[PlanReadiness], lost: set[str]) -> Iterator[Finding]:
+    for plan in plans:
+        if lost.issuperset(plan.clusters):
+            yield Readiness.NOT_READY, f"both clusters of {plan.plan} are at this site"
+        elif plan.state in (Readiness.UNKNOWN, Readiness.RUNNING):
+            yield Readiness.UNKNOWN, describe(plan)
+        elif plan.state is not Readiness.READY:
+            yield Readiness.NOT_READY, describe(plan)
+
+
+def _unplanned_finding(entry: UnplannedService) -> Finding:
+    if entry.mode == "manual":
+        return Readiness.NOT_READY, f"{entry.service} has no recovery plan"
+    return (
+        Readiness.UNKNOWN,
+        f"{entry.service} depends on its database's own election, which gtm cannot check",
+    )
+
+
+def _manager_findings(world: World, site: str) -> Iterator[Finding]:
+    witnesses = world.witnesses()
+    managers = [name for name, heartbeat in world.heartbeats.items() if "manager" in (heartbeat.roles or ())]
+    if managers and all(name in witnesses and witnesses[name].site == site for name in managers):
+        yield Readiness.NOT_READY, "no manager is running at another site"
+
+
+def _stranded_services(
+    world: World, routing: RoutingPlan, site_of: dict[str, str]
+) -> dict[str, dict[str, Finding]]:
+    """Return, by site and name, the ordinary services that the other sites might not carry."""
+    capacity = FleetCapacity(world)
+    reporting = {name for name in site_of if is_agent_live(world, name)} | world.agentless_clusters()
+    stranded: dict[str, dict[str, Finding]] = {site: {} for site in site_of.values()}
+    for name, service in sorted(routing.services.items()):
+        if service.active or (inputs := capacity.service(ServiceKey.parse(name))) is None:
+            continue
+        choices = {_usable_clusters(route) for route in service.routes}
+        usable = frozenset[str]().union(*choices)
+        for site in {site_of[cluster] for cluster in usable}:
+            others = {cluster for cluster in usable if site_of[cluster] != site}
+            remaining = [choice & others for choice in choices if not choice <= others]
+            spare_rps = capacity.spare_rps(inputs, others)
+            if not all(remaining):
+                stranded[site][name] = Readiness.NOT_READY, f"{name} cannot fail over to another site"
+            elif spare_rps is not None and spare_rps < 0:
+                stranded[site][name] = (
+                    Readiness.NOT_READY,
+                    f"the other sites lack capacity for {ceil(-spare_rps)} requests/s of {name}",
+                )
+            elif any(reporting.isdisjoint(choice) for choice in remaining):
+                stranded[site][name] = (
+                    Readiness.UNKNOWN,
+                    f"the agents of the other clusters of {name} are silent",
+                )
+    return stranded
+
+
+def _usable_clusters(route: Route) -> frozenset[str]:
+    return frozenset([*route.weights, *(fallback.cluster for fallback in route.fallbacks)])
