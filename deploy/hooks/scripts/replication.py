@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Measures PostgreSQL replication through psql, whose PG* variables name the local server.
+
+The standby's site writes the standby's own time to the primary, and reads it back once it is replicated.
+The data's age therefore depends on one clock, and keeps growing while replication is down.
+"""
+
+import subprocess
+import time
+
+from hook import HookError, UnavailableError, is_fenced, log, seconds, setting, wait_for
+
+_QUERY_TIMEOUT_S = 20
+_HEARTBEAT_INTERVAL_S = 2
+_WRITE_HEARTBEAT = """
+    insert into public.gtm_heartbeat values (:'site', to_timestamp(:'time'))
+    on conflict (site) do update set written_at = excluded.written_at
+"""
+_NOW = "select extract(epoch from clock_timestamp())"
+
+
+def query(sql: str, *, server: str = "", **variables: str) -> str:
+    command = ["psql", "-XAtqw", "--set=ON_ERROR_STOP=1"]
+    command += [f"--set={name}={value}" for name, value in variables.items()]
+    if server:
+        command.append(f"--dbname={server}")
+    try:
+        ran = subprocess.run(
+            command, input=sql, capture_output=True, text=True, timeout=_QUERY_TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        raise UnavailableError(f"PostgreSQL did not respond within {_QUERY_TIMEOUT_S} s") from None
+    if ran.returncode:
+        raise UnavailableError(" ".join(ran.stderr.split()))
+    return ran.stdout.strip()
+
+
+def is_standby() -> bool:
+    return query("select pg_is_in_recovery()") == "t"
+
+
+def require_site(variable: str) -> None:
+    if setting("SITE") != setting(variable):
+        raise HookError(f"SITE is {setting('SITE')}, but this hook was started for {setting(variable)}")
+
+
+def heartbeat() -> None:
+    site, peer = setting("SITE"), setting("PEER")
+    last_state = ""
+    while True:
+        try:
+            state = "idle, because the local server is a primary"
+            if now := query(f"{_NOW} where pg_is_in_recovery()"):
+                query(f"set synchronous_commit = local; {_WRITE_HEARTBEAT}", server=peer, site=site, time=now)
+                state = "writing heartbeats"
+        except UnavailableError as error:
+            state = f"cannot write a heartbeat: {error}"
+        if state != last_state:
+            log(state)
+            last_state = state
+        time.sleep(_HEARTBEAT_INTERVAL_S)
+
+
+def _read_heartbeat() -> str:
+    sql = "select extract(epoch from written_at) from public.gtm_heartbeat where site = :'site'"
+    return query(sql, site=setting("SITE"))
+
+
+def _log_data_age() -> None:
+    written_at = _read_heartbeat()
+    # The age is unknown if the clock was set back.
+    if written_at and (age_s := float(query(_NOW)) - float(written_at)) >= 0:
+        log(f"gtm-data-age: {age_s:.3f}")
+
+
+def check() -> None:
+    require_site("GTM_TO")
+    limit_s = seconds("CHECK_SECONDS", 30)
+    wait_for("the local server", lambda: query("select 1"), limit_s=limit_s)
+    if not is_standby():
+        raise HookError(f"this database is a primary. Rebuild it as a standby of {setting('GTM_FROM')}")
+    first = _read_heartbeat()
+    try:
+        # A fenced primary sends nothing, and waiting for it would lengthen the outage.
+        wait_for(
+            f"a heartbeat to replicate from {setting('GTM_FROM')}",
+            lambda: _read_heartbeat() != first,
+            limit_s=1 if is_fenced() else limit_s,
+        )
+    except HookError as error:
+        raise HookError(f"{error}. See the logs of PostgreSQL and of this site's heartbeat") from None
+    finally:
+        _log_data_age()
+
+
+def require_same_database(system_id: str) -> None:
+    if query("select system_identifier from pg_control_system()") != system_id:
+        raise HookError("this server is not a copy of the demoted database, so it was not promoted")
+
+
+def wait_for_replay_past(lsn: str) -> None:
+    wait_for(
+        f"the standby to replay the old primary's final position {lsn}",
+        lambda: query("select pg_last_wal_replay_lsn() > :'lsn'", lsn=lsn) == "t",
+    )
+
+
+def wait_for_write() -> None:
+    wait_for(
+        "a write to succeed",
+        lambda: query(f"{_WRITE_HEARTBEAT} returning site", site=setting("SITE"), time=query(_NOW)),
+    )
+    log("the database takes writes")

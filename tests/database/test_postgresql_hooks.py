@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The shipped PostgreSQL hooks, with two real servers and without gtm."""
+
+import time
+
+import pytest
+
+from tests.support import postgres
+from tests.support.ports import free_port
+from tests.support.postgres import running_postgres
+from tests.support.postgres_hooks import postgres_hooks, printed
+from tests.support.waiting import until_answered
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.skipif(postgres.BIN is None, reason="PostgreSQL is not installed"),
+]
+INSERT, COUNT = "insert into orders default values", "select count(*) from orders"
+IS_STANDBY = "select pg_is_in_recovery()"
+
+
+@pytest.fixture
+async def hooks():
+    async with (
+        running_postgres("127.0.0.1", free_port()) as eu,
+        running_postgres("127.0.0.1", free_port(), standby_of=eu) as us,
+    ):
+        await connect(eu, us)
+        await eu.query("create table orders ()")
+        async with postgres_hooks({"eu": eu, "us": us}) as installed:
+            await wait_for_row(us, "select 1 from pg_tables where tablename = 'gtm_heartbeat'")
+            succeeds(await installed.run("check", to="us"))
+            yield installed
+
+
+def succeeds(ran):
+    assert ran.code == 0, ran.out + ran.err
+    return ran
+
+
+def fails(ran, message):
+    assert ran.code == 1, ran.out + ran.err
+    assert message in ran.err
+    return ran
+
+
+async def wait_for_row(server, sql):
+    await until_answered(lambda: server.query(sql), pause_s=0.2)
+
+
+async def connect(server, primary):
+    await server.follow(primary)
+    await server.run("pg_ctl", "reload")
+
+
+async def disconnect(server):
+    await server.query("alter system set primary_conninfo = ''")
+    await server.run("pg_ctl", "reload")
+    await wait_for_row(server, "select 1 where not exists (select from pg_stat_wal_receiver)")
+
+
+async def restart(server):
+    await server.run("pg_ctl", "restart", "--mode=immediate", "--log", server.data_dir.parent / "server.log")
+
+
+async def demote(hooks, to):
+    return printed(succeeds(await hooks.run("demote", to=to)), "gtm-output")
+
+
+async def test_a_move_and_its_return_keep_every_row_despite_reboots_and_repeated_hooks(hooks):
+    for rows, target in enumerate(["us", "eu"], start=1):
+        old, new = hooks.servers[hooks.other(target)], hooks.servers[target]
+        await old.query(INSERT)
+        position = await demote(hooks, target)
+        await restart(old)
+        assert await old.query(IS_STANDBY) == "t"
+        succeeds(await hooks.run("promote", to=target, GTM_DEMOTE_OUTPUT=position))
+        assert (await new.query(IS_STANDBY), await new.query(COUNT)) == ("f", str(rows))
+        await restart(new)
+        assert await demote(hooks, target) == position
+        succeeds(await hooks.run("promote", to=target, GTM_DEMOTE_OUTPUT=position))
+        succeeds(await hooks.run("check", to=hooks.other(target)))
+
+
+@pytest.mark.faults
+async def test_a_disconnected_standby_fails_its_check_and_is_promoted_only_after_it_catches_up(hooks):
+    eu, us = hooks.servers.values()
+    await disconnect(us)
+    await eu.query(INSERT)
+    checked = fails(await hooks.run("check", to="us", CHECK_SECONDS="3"), "a heartbeat to replicate from eu")
+    assert float(printed(checked, "gtm-data-age")) >= 3
+    position = await demote(hooks, "us")
+    fails(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=position, WAIT_SECONDS="1"), "final position")
+    assert await us.query(IS_STANDBY) == "t"
+    await connect(us, eu)
+    succeeds(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=position))
+    assert await us.query(COUNT) == "1"
+
+
+@pytest.mark.faults
+async def test_after_a_loss_the_age_covers_the_lost_row_and_the_old_primary_is_not_ready(hooks):
+    eu, us = hooks.servers.values()
+    await disconnect(us)
+    written_at = time.monotonic()
+    await eu.query(INSERT)
+    await eu.run("pg_ctl", "stop", "--mode=immediate")
+    row_age_s = time.monotonic() - written_at
+    assert float(printed(await hooks.run("check", to="us", GTM_FENCED="true"), "gtm-data-age")) >= row_age_s
+    succeeds(await hooks.run("promote", to="us", GTM_FENCED="true"))
+    assert await us.query(COUNT) == "0"
+
+    await restart(eu)
+    fails(await hooks.run("check", to="eu"), "Rebuild it as a standby of us")
+    position = await demote(hooks, "us")
+    fails(await hooks.run("check", to="eu", CHECK_SECONDS="5"), "a heartbeat to replicate from us")
+    fails(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=position), "promoted before")
+
+
+@pytest.mark.faults
+async def test_a_crashed_primary_is_demoted_with_its_last_commit(hooks):
+    eu, us = hooks.servers.values()
+    await disconnect(us)
+    await eu.query(INSERT)
+    await eu.run("pg_ctl", "stop", "--mode=immediate")
+    fails(await hooks.run("demote", to="us"), "did not shut down cleanly")
+    await restart(eu)
+    position = await demote(hooks, "us")
+    fails(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=position, WAIT_SECONDS="1"), "final position")
+    await connect(us, eu)
+    succeeds(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=position))
+    assert await us.query(COUNT) == "1"
+
+
+@pytest.mark.faults
+async def test_wrong_input_changes_neither_server(hooks):
+    eu, us = hooks.servers.values()
+    for output, message in [
+        ("", "neither demoted nor fenced"),
+        ("done", "not a position"),
+        ("1:1:0/1", "not a copy"),
+    ]:
+        fails(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=output), message)
+    fails(await hooks.run("promote", to="us", GTM_FENCED="true", GTM_HOOK_ROLE="check"), "the role check")
+    fails(await hooks.run("demote", to="us", GTM_FROM="ap"), "SITE is eu")
+    await disconnect(eu)
+    fails(await hooks.run("demote", to="us"), "primary_conninfo is empty")
+    assert not (eu.data_dir / "standby.signal").exists()
+    assert (await eu.query(IS_STANDBY), await us.query(IS_STANDBY)) == ("f", "t")
+
+
+@pytest.mark.faults
+async def test_promote_fails_while_the_database_rejects_writes(hooks):
+    us = hooks.servers["us"]
+    await us.query("alter system set default_transaction_read_only = on")
+    await us.run("pg_ctl", "reload")
+    await us.run("pg_ctl", "promote")
+    fails(await hooks.run("promote", to="us", GTM_FENCED="true", WAIT_SECONDS="1"), "read-only transaction")
