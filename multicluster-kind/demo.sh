@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 # Demonstrates and measures failover. Callers in each cluster keep sending requests while the backends of eu fail and
-# recover, a drill runs, and the whole cluster eu fails and recovers. Exits with 0 only if all checks pass.
+# recover, a drill runs, and the whole cluster eu fails and recovers. Finally, a recovery plan moves an application
+# to its standby. Exits with 0 only if all checks pass.
 #
 #   demo.sh --kubeconfig EU US AP [--lose COMMAND --return COMMAND]
 #
@@ -11,6 +12,8 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=fleet.sh
 . "$here/fleet.sh"
+# shellcheck source=recovery.sh
+. "$here/recovery.sh"
 need kubectl "https://kubernetes.io/docs/tasks/tools/"
 need gtm "pip install . in this tree, in a virtual environment"
 need curl "https://curl.se/download.html"
@@ -32,6 +35,7 @@ restore() {
     if $is_lost; then bash -c "$return" || true; fi
     if $backends_stopped; then shop 0 scale deployment/web --replicas 1 || true; fi
     stop_all_calls
+    remove_billing
 }
 trap restore EXIT
 
@@ -123,5 +127,7 @@ if [ -n "$lose" ]; then
     stop_calls 1
     expect "callers in us meanwhile" "$(<"$work/calls-1")" '"failed": 0, .*"us": [0-9]+'
 fi
+
+recover_billing
 [ "$wrong" = 0 ] || fail "some checks failed. See the output above"
 say "All checks passed"

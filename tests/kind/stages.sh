@@ -34,16 +34,22 @@ fi
 . "$root/tests/kind/tie_breaker_stages.sh"
 # shellcheck source=../../tests/kind/gitops_stages.sh
 . "$root/tests/kind/gitops_stages.sh"
+# shellcheck source=../../tests/kind/cloudnative_pg_stages.sh
+. "$root/tests/kind/cloudnative_pg_stages.sh"
+# shellcheck source=../../tests/kind/recovery_stages.sh
+. "$root/tests/kind/recovery_stages.sh"
 
 old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
-background_pid="" is_paused=false
+background_pid="" is_paused=false diagnose=true
 
 clean_up() {
+    local status=$?
     if $is_paused; then $eu_nodes | xargs docker unpause; fi
     [ -z "$background_pid" ] || kill "$background_pid" 2>/dev/null || true
     stop_all_calls
     stop_syncing
+    [ "$status" = 0 ] || "$diagnose" || true
 }
 trap clean_up EXIT
 
@@ -287,7 +293,8 @@ stage_down() {
 run_stages() {
     local stage started
     for stage in "$@"; do
-        started=$SECONDS
+        started=$SECONDS diagnose=true
+        case $stage in cnpg-* | recovery-*) diagnose=diagnose_shop ;; esac
         "stage_${stage//-/_}"
         say "Stage $stage passed in $((SECONDS - started)) s"
     done

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+# One site's database. cloudnative_pg_stages.sh fills in the words in capitals. The time limits suit a busy machine.
+apiVersion: postgresql.cnpg.io/v1
+kind: Cluster
+metadata: {name: db}
+spec:
+  instances: 1
+  imageName: gtm.test/postgresql:15
+  storage: {size: 1Gi}
+  resources: {requests: {cpu: 50m}}
+  bootstrap: BOOTSTRAP
+  replica: {self: SITE, source: OTHER, primary: PRIMARY}
+  externalClusters:
+    - {name: eu, connectionParameters: {host: EU_ADDRESS, port: "30432", user: replicator, dbname: postgres, sslmode: require}}
+    - {name: us, connectionParameters: {host: US_ADDRESS, port: "30432", user: replicator, dbname: postgres, sslmode: require}}
+  postgresql:
+    parameters: {shared_buffers: 32MB, jit: "off", wal_sender_timeout: 60s, wal_receiver_timeout: 60s}
+    pg_hba:
+      - host replication,postgres replicator all trust
+      - host app app all trust
+  monitoring: {disableDefaultQueries: true}
+  smartShutdownTimeout: 10
+  primaryLease: {leaseDurationSeconds: 150, renewDeadlineSeconds: 120, retryPeriodSeconds: 5}
+  probes:
+    startup: {periodSeconds: 5, timeoutSeconds: 30, failureThreshold: 200}
+    readiness: {periodSeconds: 5, timeoutSeconds: 30, failureThreshold: 6}
+    liveness: {periodSeconds: 30, timeoutSeconds: 30, failureThreshold: 30, isolationCheck: {enabled: false}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: db-replication}
+spec:
+  type: NodePort
+  selector: {cnpg.io/cluster: db, cnpg.io/instanceRole: primary}
+  ports: [{port: 5432, nodePort: 30432}]
+---
+# The heartbeat has its own Service, so that a test can cut replication alone.
+apiVersion: v1
+kind: Service
+metadata: {name: db-peer}
+spec:
+  type: NodePort
+  selector: {cnpg.io/cluster: db, cnpg.io/instanceRole: primary}
+  ports: [{port: 5432, nodePort: 30433}]

@@ -1,0 +1,227 @@
+# SPDX-License-Identifier: Apache-2.0
+# shellcheck shell=bash disable=SC2154,SC2034
+# The stages that recover a front end, an API and a CloudNativePG database with a RecoveryPlan. The standby's front end and
+# API are scaled to zero. `recovery` runs them all, and creates its clusters.
+
+# Each line is one acknowledged order: its ID, the time of the response, the gateway's site, and the response.
+orders=$work/orders
+
+now_ms() { date +%s%3N; }
+
+# Sends orders to both sites' gateways in turn, as clients with current and outdated DNS answers do.
+send_orders() {
+    local index id response gateways deadline=$((SECONDS + 1800))
+    mapfile -t gateways <"$work/gateways"
+    while [ $SECONDS -lt $deadline ]; do
+        for index in 0 1; do
+            id=$(now_ms)
+            if response=$(curl -fsS --noproxy '*' --connect-timeout 1 --max-time 20 -H 'Host: front.shop.gtm.test' \
+                --data '' "http://${gateways[index]}/$id" 2>"$orders.error-${sites[index]}"); then
+                echo "$id $(now_ms) gateway=${sites[index]} $response" >>"$orders"
+            fi
+            sleep 0.3
+        done
+    done
+}
+
+start_orders() {
+    : >"$orders"
+    send_orders &
+    background_pid=$!
+}
+
+stop_orders() {
+    kill "$background_pid"
+    wait "$background_pid" || true
+    background_pid=""
+}
+
+# print_orders_since TIME
+print_orders_since() {
+    awk -v since="$1" '$1 > since' "$orders" | tail -n 10
+    cat "$orders".error-*
+}
+
+# wait_for_order SITE [GATEWAY-SITE]
+wait_for_order() {
+    wait_for "$1 to store an order from the gateway of ${2:-$1}" \
+        prints "gateway=${2:-$1} front=$1 api=$1 stored" print_orders_since "$(now_ms)"
+}
+
+# find_missing_orders INDEX: writes the acknowledged orders that this database lacks to $orders.missing.
+find_missing_orders() {
+    sql "$1" app "select 0 union select id from orders" >"$orders.stored"
+    awk 'NR == FNR {stored[$1]; next} !($1 in stored)' "$orders.stored" "$orders" >"$orders.missing"
+    say "${sites[$1]} lacks $(wc -l <"$orders.missing") of $(wc -l <"$orders") acknowledged orders"
+}
+
+require_all_orders() {
+    find_missing_orders "$1"
+    [ ! -s "$orders.missing" ] || fail "acknowledged orders were lost. See $orders.missing"
+}
+
+print_readiness() {
+    GTM_OUTPUT=json gtm recovery status | jq -r '.plans[] | "\(.standby) is \(.state): \(.reasons)"'
+}
+
+# wait_for_readiness STANDBY STATE
+wait_for_readiness() { wait_for "the standby $1 to be $2" prints "^$1 is $2:" print_readiness; }
+
+scale_to_zero() {
+    shop "$1" scale deployment/{front,api} --replicas 0
+    wait_for "${sites[$1]} to have no pods" prints 'No resources found' shop "$1" get pods --selector 'app in (front, api)'
+}
+
+# move_under_load TARGET-INDEX
+move_under_load() {
+    scale_to_zero "$1"
+    wait_for_readiness "${sites[$1]}" ready
+    start_orders
+    wait_for_order "${sites[1 - $1]}"
+    gtm recovery run shop/shop --to "${sites[$1]}" --yes
+    wait_for_order "${sites[$1]}"
+    stop_orders
+    require_all_orders "$1"
+}
+
+# require_rejected_run TARGET PATTERN
+require_rejected_run() {
+    if gtm recovery run shop/shop --to "$1" --yes 2>&1 | tee "$work/run.log"; then fail "the run to $1 succeeded"; fi
+    tr -s ' \n' ' ' <"$work/run.log" | grep -E "$2" >/dev/null || fail "the run failed for another reason"
+}
+
+print_primary_state() {
+    sql 0 postgres "select pg_postmaster_start_time(), pg_is_in_recovery()"
+    database_field 0 .metadata.generation
+}
+
+stage_recovery() {
+    run_stages two-sites-clusters cnpg recovery-{fleet,application,there,back,cut,kill,restore,loss,boot,rejoin,rebuild}
+}
+
+stage_recovery_fleet() { apply_fleet 0 1; }
+
+stage_recovery_application() {
+    local index tier
+    for index in 0 1; do node_address "$index"; done >"$work/gateways"
+    wait_for "the managers to accept the plan" gtm apply -f "$recovery_files/plan.yaml" --reason shop
+    for index in 0 1; do
+        apply_generated "$index" rolebinding gtm-hooks --clusterrole gtm-hook-runner --serviceaccount gtm:edge-agent
+        apply_generated "$index" configmap shop --from-file "$recovery_files/tier.py"
+        shop "$index" apply -f "$root/deploy/hooks/cloudnative-pg-export.yaml"
+        for tier in front api; do
+            sed "s/TIER/$tier/; s/SITE/${sites[index]}/; s/REPLICAS/$((1 - index))/" "$recovery_files/tier.yaml" |
+                shop "$index" apply -f -
+        done
+    done
+    wait_for "eu to become active" gtm switchover shop/db --to eu --yes
+    start_orders
+    wait_for_order eu
+    stop_orders
+    wait_for_readiness us ready
+}
+
+stage_recovery_there() { move_under_load 1; }
+
+stage_recovery_back() { move_under_load 0; }
+
+stage_recovery_cut() {
+    local before session
+    allow_replication_from 0
+    scale_to_zero 1
+    wait_for_readiness us ready
+    before=$(print_primary_state)
+    # Closing the service even briefly would end this session.
+    session=session-$RANDOM
+    shop 0 exec deployment/api -- sh -c \
+        "sleep 900 2>/dev/null | psql 'host=gtm-db user=app application_name=$session' >/dev/null 2>&1 &"
+    wait_for "a session through the gateway" prints "^$session$" sql 0 app "select application_name from pg_stat_activity"
+    cut_replication_from 0
+    wait_for_readiness us not-ready
+    require_rejected_run us 'heartbeat to replicate'
+    [ "$(print_primary_state)" = "$before" ] || fail "the rejected run changed the primary"
+    prints "^$session$" sql 0 app "select application_name from pg_stat_activity" || fail "the rejected run closed eu"
+    allow_replication_from 0
+}
+
+# Replication fails shortly before the site does, so that some acknowledged orders are certainly lost.
+stage_recovery_kill() {
+    allow_replication_from 0
+    scale_to_zero 1
+    wait_for_readiness us ready
+    start_orders
+    wait_for_order eu
+    cut_replication_from 0
+    wait_for_order eu
+    site_nodes 0 running | xargs docker kill
+    now_ms >"$work/killed-at"
+    stop_orders
+    cp "$orders" "$orders.before-kill"
+}
+
+# The operator's machine has only the kubeconfig of us.
+stage_recovery_restore() {
+    local home operator
+    home=$(mktemp -d)
+    cp "${configs[1]}" "$home/kubeconfig"
+    operator=(env -i -C "$home" "PATH=$PATH" "HOME=$home" "TMPDIR=$home" "KUBECONFIG=$home/kubeconfig")
+    start_orders
+    "${operator[@]}" gtm fleet use --context kind-gtm-us
+    "${operator[@]}" GTM_OUTPUT=json gtm recovery run shop/shop --to us --fenced eu --accept-data-loss --yes |
+        tee "$work/recovery.json"
+    wait_for_order us
+    stop_orders
+    require_all_orders 1
+    say "Writes resumed $((($(awk '{print $2; exit}' "$orders") - $(<"$work/killed-at")) / 1000)) s after the kill"
+}
+
+stage_recovery_loss() {
+    local lost_ms loss
+    cp "$orders.before-kill" "$orders"
+    find_missing_orders 1
+    [ -s "$orders.missing" ] || fail "no order was lost, so the reported loss was not tested"
+    lost_ms=$(($(<"$work/killed-at") - $(awk '{print $2; exit}' "$orders.missing")))
+    loss=$(jq -ces '[.. | .losses? // empty | .[]] | last' "$work/recovery.json")
+    say "The oldest lost order was acknowledged $lost_ms ms before the kill. gtm reported $loss"
+    jq -e ".until_now_s * 1000 >= $lost_ms" <<<"$loss" || fail "more was lost than gtm reported"
+}
+
+require_no_order_in_eu() {
+    prints '^0$' sql 0 app "select count(*) from orders where id > $(<"$work/killed-at")" ||
+        fail "the old primary got writes"
+}
+
+stage_recovery_boot() {
+    start_orders
+    site_nodes 0 exited | xargs --no-run-if-empty docker start
+    [ "$(node_address 0)" = "$(sed -n 1p "$work/gateways")" ] || fail "Docker gave eu another address"
+    return_site 0
+    wait_for "the old primary to start" prints '^f$' sql 0 app "select pg_is_in_recovery()"
+    wait_for "the API in eu to start" shop 0 exec deployment/api -- psql "host=db-rw user=app" -c "select 1"
+    # A client within eu may fail or reach us, but must not reach the old primary.
+    shop 0 exec deployment/api -- \
+        psql "host=gtm-db user=app connect_timeout=10" -c "insert into orders values ($(now_ms))" || true
+    wait_for_order us
+    stop_orders
+    require_all_orders 1
+    require_no_order_in_eu
+}
+
+stage_recovery_rejoin() {
+    start_orders
+    gtm rejoin eu --yes
+    gtm override clear eu --cluster-wide
+    wait_for_order us eu
+    wait_for "the check in eu to fail" prints '^eu is unprotected:.*db-check.* failed' print_readiness
+    require_rejected_run eu 'Rebuild it as a standby'
+    stop_orders
+    require_all_orders 1
+    require_no_order_in_eu
+}
+
+stage_recovery_rebuild() {
+    delete_database 0
+    create_database 0 1
+    wait_for_readiness eu ready
+    require_all_orders 0
+}
