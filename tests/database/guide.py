@@ -14,9 +14,11 @@ def _blocks(language, text=TEXT):
     return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
-SERVICE, PATRONI_CHECK = map(yaml.safe_load, _blocks("yaml"))
+SERVICE, PLAN, PATRONI_CHECK = map(yaml.safe_load, _blocks("yaml"))
 (PROMOTION_SCRIPT,) = _blocks("bash")
-OPENING_COMMANDS, SWITCHOVER_COMMANDS = (block.splitlines() for block in _blocks("sh"))
+OPENING_COMMANDS, PLAN_COMMANDS, MOVE_COMMANDS, SWITCHOVER_COMMANDS = (
+    block.splitlines() for block in _blocks("sh")
+)
 
 
 def redis_check():
