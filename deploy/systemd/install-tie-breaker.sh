@@ -10,7 +10,7 @@ fail() {
   exit 1
 }
 
-[ -f witness.yaml ] || fail "run the copy of this script that gtm fleet apply wrote"
+[ -d witness ] || fail "run the copy of this script that gtm fleet apply wrote"
 [ "$(id -u)" = 0 ] || fail "run this script as root"
 [ -x /opt/gtm/bin/gtm ] || fail "install gtm in the virtual environment /opt/gtm"
 version=$(sed -n 's/^GTM_ETCD_VERSION=//p' etcd.env)

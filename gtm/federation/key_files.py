@@ -7,10 +7,11 @@ import secrets
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from fnmatch import fnmatch
 from pathlib import Path
 
-from gtm.files.atomic import replacing, write_file
+from gtm.files.owned_directory import OwnedDirectory, open_directory
 from gtm.model.errors import ConfigError
 
 DATA = "..data"
@@ -22,24 +23,38 @@ def replace_files_atomically(
     """Atomically replace a set of files in `directory`, given as name: (content, mode). Raises OSError.
 
     Each name is a symlink through `..data`, which is swapped by a rename. A reader that resolves it first
-    with `resolve_data_directory` never sees a mix of versions. One previous version is kept.
+    with `resolve_data_directory` never sees a mix of versions. One previous version is kept. Existing files
+    keep their owner and mode.
     """
-    new_version = directory / f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
-    new_version.mkdir(mode=0o700)
+    with open_directory(directory) as opened:
+        swap_files(opened, content_and_mode_by_name)
+
+
+def swap_files(directory: OwnedDirectory, content_and_mode_by_name: Mapping[str, tuple[bytes, int]]) -> None:
+    """Like `replace_files_atomically`. Locks the directory until it is closed."""
+    fcntl.flock(directory.descriptor, fcntl.LOCK_EX)
+    new_version, previous_version = _version_name(), directory.link_target(DATA)
     try:
-        for name, (content, mode) in content_and_mode_by_name.items():
-            write_file(new_version / name, content, mode)
-        previous_version = os.path.realpath(directory / DATA)
-        _relink(directory / DATA, new_version.name)
+        with directory.new_subdirectory(new_version) as version:
+            for name, (content, mode) in content_and_mode_by_name.items():
+                version.create(name, content, directory.permissions_for(name, mode))
+        if not previous_version:
+            with suppress(FileNotFoundError):  # `scp -r` turns the symlink into a directory.
+                directory.rename(DATA, _version_name())
+        directory.link(DATA, new_version)
     except BaseException:
-        shutil.rmtree(new_version, ignore_errors=True)
+        shutil.rmtree(new_version, ignore_errors=True, dir_fd=directory.descriptor)
         raise
     for name in content_and_mode_by_name:
-        if not (directory / name).is_symlink():
-            _relink(directory / name, f"{DATA}/{name}")
-    for old in directory.glob("..[0-9]*"):
-        if old != new_version and str(old) != previous_version and os.path.realpath(old) != previous_version:
-            shutil.rmtree(old, ignore_errors=True)
+        if directory.link_target(name) != f"{DATA}/{name}":
+            directory.link(name, f"{DATA}/{name}")
+    for name in os.listdir(directory.descriptor):
+        if fnmatch(name, "..[0-9]*") and name not in (new_version, previous_version):
+            shutil.rmtree(name, ignore_errors=True, dir_fd=directory.descriptor)
+
+
+def _version_name() -> str:
+    return f"..{time.time_ns():020d}.{secrets.token_hex(4)}"
 
 
 @contextmanager
@@ -68,11 +83,6 @@ def _read_symlink(path: Path) -> str:
         return os.readlink(path)
     except OSError:
         return ""
-
-
-def _relink(path: Path, target: str) -> None:
-    with replacing(path) as temporary:
-        temporary.symlink_to(target)
 
 
 def require_private(path: Path, max_mode: int) -> None:

@@ -110,6 +110,10 @@ def _renewal_values(fleet: FleetFile, spec: FleetCluster) -> HelmValues:
     values: HelmValues = {"enabled": True}
     if not spec.is_tie_breaker:
         values["extraSecrets"] = ["gtm-operator-identity"]
+        agent = merge_values(fleet.values.agent, spec.values.agent)
+        if _needs_agent_renewal(fleet, agent):
+            secrets = (agent.get("identity") or {}).get("secrets") or {}
+            values["agentSecret"] = secrets.get("control") or f"{AGENT.name}-control"
     if fleet.tie_breaker and fleet.tie_breaker.address:
         values["tieBreaker"] = f"{fleet.tie_breaker.name}={fleet.tie_breaker.address}"
     return values

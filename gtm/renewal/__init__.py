@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Renews the certificates in a Kubernetes installation's Secrets, without cert-manager (ADR 0042)."""
+"""Renews the certificates from gtm's CA, in Kubernetes Secrets (ADR 0042) and on VMs (ADR 0050)."""

@@ -13,13 +13,11 @@ from pathlib import Path
 
 import structlog
 
-from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
-from gtm.renewal.connections import DirectorySecrets, KubernetesSecrets, open_etcd
 from gtm.renewal.identity_secret import DEFAULT_LIFETIME, parse_lifetime
 from gtm.renewal.job import SecretRenewalSettings, renew_tie_breaker, run_renewal
+from gtm.renewal.signer.client import renew_machine
 from gtm.renewal.tie_breaker_request import TieBreakerHost
-from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.telemetry.log import configure_logging
 
@@ -43,7 +41,7 @@ def _parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     place = parser.add_mutually_exclusive_group(required=True)
     place.add_argument("--namespace", help="the namespace of all Secrets")
-    place.add_argument("--directory", type=Path, help="on a tie-breaker's VM, the parent of its identities")
+    place.add_argument("--directory", type=Path, help="on a VM, the parent of its identities")
     add("--tie-breaker", type=_tie_breaker, metavar="SITE=ADDRESS", help="also sign the requests of this VM")
     add("--kubeconfig", type=Path, help="defaults to the pod's service account")
     add("--lifetime", type=_lifetime, default=DEFAULT_LIFETIME, help="of new certificates, such as 30d")
@@ -52,10 +50,16 @@ def _parse_arguments() -> argparse.Namespace:
     add("--manager-secret", default="", help="sign the agents' requests, and read them with this identity")
     add("--agent-secret", default="", help="an agent's control plane identity, to renew through etcd")
     add("--control-ca-secret", default="", help="the control plane's trust bundle")
-    add("--etcd-endpoint", action="append", required=True, help="host:port of an etcd member")
+    add(
+        "--etcd-endpoint",
+        action="append",
+        help="host:port of an etcd member; without it, a VM uses its signers",
+    )
     add("--etcd-prefix", default=DEFAULT_PREFIX)
     add("--etcd-ca", type=Path, help="the CA of etcd's server certificates; defaults to the control plane's")
     arguments = parser.parse_args()
+    if not arguments.directory and not arguments.etcd_endpoint:
+        parser.error("--namespace requires --etcd-endpoint")
     if (arguments.identity_secret or arguments.manager_secret) and not arguments.ca_secret:
         parser.error("--identity-secret and --manager-secret require --ca-secret")
     if arguments.agent_secret and not arguments.control_ca_secret:
@@ -63,7 +67,25 @@ def _parse_arguments() -> argparse.Namespace:
     return arguments
 
 
+async def _run_with_signers(directory: Path) -> list[str]:
+    try:
+        report = await renew_machine(directory)
+    except ConfigError as error:
+        return list(error.faults)
+    for result in report.renewed:
+        structlog.get_logger().info("identity_renewed", result=result)
+    for warning in report.warnings:
+        structlog.get_logger().warning("signer_unavailable", reason=warning)
+    return report.errors
+
+
 async def _run(arguments: argparse.Namespace) -> list[str]:
+    if not arguments.etcd_endpoint:
+        return await _run_with_signers(arguments.directory)
+    from gtm.kubernetes.client import KubernetesApi  # lazy: signers need no HTTP or gRPC client
+    from gtm.renewal.connections import DirectorySecrets, KubernetesSecrets, open_etcd
+    from gtm.store.etcd.channel import EtcdClientConfig
+
     settings = SecretRenewalSettings(
         ca_secret_name=arguments.ca_secret,
         identity_secret_names=tuple(arguments.identity_secret),

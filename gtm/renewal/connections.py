@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 from prometheus_client import CollectorRegistry
 
+from gtm.federation.key_files import replace_files_atomically
 from gtm.files.atomic import replace_files
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
@@ -71,7 +72,7 @@ class DirectorySecrets:
     async def write(self, name: str, data: Mapping[str, bytes]) -> None:
         directory = self._directory / name
         try:
-            replace_files([(directory / file, content, 0o600) for file, content in data.items()])
+            replace_files_atomically(directory, {file: (content, 0o600) for file, content in data.items()})
             if PENDING_KEY not in data:
                 (directory / PENDING_KEY).unlink(missing_ok=True)
         except OSError as error:

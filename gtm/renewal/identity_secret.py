@@ -115,11 +115,21 @@ class IdentitySecret:
         not_before = self.chain[0].not_valid_before_utc
         return (now - not_before) / max(self.not_after - not_before, timedelta(seconds=1))
 
+    def is_old(self, now: datetime) -> bool:
+        """Return whether the certificate is old enough to renew."""
+        return self.lifetime_used(now) >= RENEW_AFTER
+
+    def starts_after(self, now: datetime) -> bool:
+        """Return whether the chain is not valid yet, as when a clock was ahead while it was issued."""
+        return any(now < certificate.not_valid_before_utc for certificate in self.chain)
+
     def is_due(self, ca: CaSecret, now: datetime) -> bool:
-        """Return whether the certificate is old enough to renew, or the signing root has changed."""
+        """Return whether the certificate is old or not valid yet, or the signing root has changed."""
         if not chains_to_anchor(self.chain, ca.roots[:1]):
             return True
-        return self.lifetime_used(now) >= RENEW_AFTER and self.not_after < ca.not_after
+        if self.starts_after(now):
+            return now >= ca.roots[0].not_valid_before_utc  # Otherwise, the caller's clock is behind.
+        return self.is_old(now) and self.not_after < ca.not_after
 
     def is_synced(self, ca: CaSecret) -> bool:
         """Return whether the identity has the CA's bundle and a certificate from its signing root."""

@@ -55,7 +55,7 @@ class SecretRenewalSettings:
     manager_secret_name: str = ""
     """The identity that reads the agents' requests from etcd, for `ca_secret_name` to sign."""
     agent_secret_name: str = ""
-    """The agent's control plane identity, which is renewed through etcd."""
+    """The agent's control plane identity, which is renewed through etcd unless the CA key is local."""
     control_ca_secret_name: str = ""
     """The control plane's trust bundle, for `agent_secret_name`."""
     lifetime: timedelta = DEFAULT_LIFETIME
@@ -100,6 +100,7 @@ class _Requester:
     build_request: Callable[[IdentitySecret], bytes]
     requirement: str
     """The condition under which the managers' sites respond."""
+    reissue_advice: str
 
 
 class _RenewalRun:
@@ -177,6 +178,10 @@ class _RenewalRun:
         name = self._settings.agent_secret_name
         stored = await self._read(name)
         cluster = agent_request.cluster_of_agent_identity(stored)
+        if control_plane_trust_bundle.key:
+            renewed = stored.renew_if_due(control_plane_trust_bundle, self._now, self._settings.lifetime)
+            await self._save(name, stored, renewed)
+            return
         identity = await self._save(name, stored, stored.with_bundle(control_plane_trust_bundle))
         requester = _Requester(
             site=cluster,
@@ -184,6 +189,7 @@ class _RenewalRun:
             etcd_identity=identity,
             build_request=_agent_request,
             requirement=f"Cluster {cluster} exists",
+            reissue_advice="run `gtm fleet apply`",
         )
         await self._renew_through_etcd(name, identity, control_plane_trust_bundle, requester)
 
@@ -199,6 +205,7 @@ class _RenewalRun:
             etcd_identity=await self._read(IDENTITY_DIRS[DNS]),  # A member has no etcd user.
             build_request=tie_breaker_request.build_signing_request,
             requirement=f"{site} is the fleet file's tie_breaker",
+            reissue_advice=tie_breaker_request.REISSUE_ADVICE,
         )
         await self._renew_through_etcd(name, identity, await self.read_ca(name), requester)
 
@@ -208,7 +215,14 @@ class _RenewalRun:
         if not identity.is_due(bundle, self._now):
             return
         if self._now >= identity.not_after:
-            raise WireError("the certificate has expired, so etcd rejects its renewal; issue it again")
+            raise WireError(
+                "the certificate has expired, so etcd rejects its renewal; "
+                f"to issue it again, {requester.reissue_advice}"
+            )
+        if identity.starts_after(self._now):
+            raise WireError(
+                f"the certificate is not valid yet; if the clock is right, {requester.reissue_advice}"
+            )
         async with self._open_store(requester.etcd_identity) as store:
             entry = await _read_certificate_exchange(store, requester.key)
             if entry is not None:

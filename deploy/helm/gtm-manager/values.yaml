@@ -111,6 +111,8 @@ identity:
     caSecret: ""
     # -- More identity Secrets of this CA to renew, for example an operator's.
     extraSecrets: []
+    # -- Secret with the control plane identity of the agent in this namespace, to renew it without an etcd quorum.
+    agentSecret: ""
     # -- Also sign the renewals of a tie-breaker on a VM, given as `SITE=ADDRESS`.
     tieBreaker: ""
     # -- Lifetime of new certificates, including the agents' control plane certificates. They are renewed after a third of it.

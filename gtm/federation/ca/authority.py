@@ -12,6 +12,9 @@ from pathlib import Path
 from typing import Protocol, Self
 
 import msgspec
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from gtm.federation.bundle import DEFAULT_REFRESH_HINT_S, Bundle, render_bundle
@@ -23,16 +26,21 @@ from gtm.federation.ca.certificates import (
     new_intermediate,
     new_leaf,
     new_root,
+    renewed_leaf,
 )
 from gtm.federation.ca.key_store import CaKeyStore
 from gtm.federation.ca.root_rotation import AuthorityMetadata, RootRotation
-from gtm.federation.key_files import replace_files_atomically
+from gtm.federation.key_files import swap_files
 from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.svid import check_leaf
+from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError
 
 ROOT_LIFETIME_S = 10 * 365 * 86400
 INTERMEDIATE_LIFETIME_S = 365 * 86400
 DEFAULT_TTL_S = 3600
+RESPONSE_CONTEXT = b"gtm signer response\0"
+"""Precedes a signed response, so that its signature cannot serve as a certificate's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,16 +119,7 @@ class Authority:
         domain, an ID without a path, a name that is invalid in a certificate, or a TTL that is not positive.
         """
         self._check_request(spiffe_id, common_name, ttl_s)
-        if ttl_s > self._key_store.state.longest_ttl_s:
-            with self._key_store.locked():
-                self._key_store.save(msgspec.structs.replace(self._key_store.state, longest_ttl_s=ttl_s))
-        self._advance_rotation()
-        self._renew_intermediate_if_due(ttl_s)
-        now = _now()
-        not_before = now - timedelta(seconds=min(BACKDATE_S, ttl_s / 4))
-        not_after = min(
-            now + timedelta(seconds=ttl_s), self._key_store.intermediate.certificate.not_valid_after_utc
-        )
+        not_before, not_after = self._prepare_to_sign(ttl_s)
         try:
             subject = build_subject(common_name)
             names = alternative_names(spiffe_id, dns_names, ip_addresses)
@@ -136,6 +135,35 @@ class Authority:
             not_before=leaf.certificate.not_valid_before_utc,
             not_after=leaf.certificate.not_valid_after_utc,
         )
+
+    def renew(self, original: x509.Certificate) -> bytes:
+        """Return a new PEM chain with an SVID's key, names and lifetime. Raises ConfigError or WireError."""
+        validity_s = (original.not_valid_after_utc - original.not_valid_before_utc).total_seconds()
+        ttl_s = validity_s - min(BACKDATE_S, validity_s / 5)  # The original was backdated too.
+        self._check_request(check_leaf(original), "", ttl_s)
+        not_before, not_after = self._prepare_to_sign(ttl_s)
+        issuer = self._key_store.intermediate
+        leaf = renewed_leaf(original, issuer, not_before, not_after)
+        return leaf.public_bytes(Encoding.PEM) + issuer.certificate.public_bytes(Encoding.PEM)
+
+    def sign_response(self, response: bytes) -> bytes:
+        """Sign with the root, so that a machine can verify a new trust bundle with its current one."""
+        return self._key_store.root.key.sign(RESPONSE_CONTEXT + response, ec.ECDSA(hashes.SHA256()))
+
+    def _prepare_to_sign(self, ttl_s: float) -> tuple[datetime, datetime]:
+        """Bring the signing keys up to date, and return the start and end of a new SVID."""
+        store = self._key_store
+        if ttl_s > store.state.longest_ttl_s:
+            with store.locked():
+                store.save(msgspec.structs.replace(store.state, longest_ttl_s=ttl_s))
+        self._advance_rotation()
+        if _now() < (start := store.root.certificate.not_valid_before_utc):
+            problem = f"the root CA is valid only from {start:%Y-%m-%d %H:%M} UTC"
+            raise ConfigError([f"{store.directory}: {problem}; check this machine's clock"])
+        self._renew_intermediate_if_due(ttl_s)
+        now = _now()
+        not_after = min(now + timedelta(seconds=ttl_s), store.intermediate.certificate.not_valid_after_utc)
+        return now - timedelta(seconds=min(BACKDATE_S, ttl_s / 4)), not_after
 
     def renew_intermediate(self) -> None:
         """Replace the intermediate CA. Certificates signed by the old one stay valid until they expire."""
@@ -216,6 +244,8 @@ class Authority:
 
     def _is_intermediate_due(self, svid_ttl_s: float) -> bool:
         certificate = self._key_store.intermediate.certificate
+        if _now() < certificate.not_valid_before_utc:
+            return True  # It was created while the clock was ahead.
         end = certificate.not_valid_after_utc
         lifetime = end - certificate.not_valid_before_utc
         min_remaining = max(lifetime / 6, min(timedelta(seconds=svid_ttl_s), lifetime / 2))
@@ -262,20 +292,20 @@ def write_identity(directory: Path, identity: IdentityPem) -> None:
     """Atomically replace `svid.pem`, `key.pem` (0600) and `bundle.pem` in `directory`. Raises ConfigError.
 
     As in a Kubernetes Secret volume, the files are symlinks into a directory that is swapped by a rename. The
-    previous directory is kept until the next write, for concurrent readers.
+    previous directory is kept until the next write, for concurrent readers. The files keep their owner.
     """
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_files_atomically(
-            directory,
-            {
-                "bundle.pem": (identity.bundle_pem, 0o644),
-                "key.pem": (identity.key_pem, 0o600),
-                "svid.pem": (identity.chain_pem, 0o644),
-            },
-        )
+        with open_directory(directory, create=True) as opened:
+            swap_files(
+                opened, identity_file_contents(identity.chain_pem, identity.key_pem, identity.bundle_pem)
+            )
     except OSError as error:
         raise ConfigError([f"{directory}: the identity can't be written: {error}"]) from error
+
+
+def identity_file_contents(chain: bytes, key: bytes, bundle: bytes) -> dict[str, tuple[bytes, int]]:
+    """Return the content and default mode of an identity's files, by name."""
+    return {"bundle.pem": (bundle, 0o644), "key.pem": (key, 0o600), "svid.pem": (chain, 0o644)}
 
 
 def _now() -> datetime:

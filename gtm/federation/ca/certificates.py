@@ -20,6 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from gtm.federation.spiffe_id import ETCD, SpiffeId
 
 BACKDATE_S = 300
+_INTERMEDIATE_NAME = "gtm intermediate"
 _ETCD_PEER_NAME = re.compile(r"((etcd|\*)\.gtm\.internal|gtm-etcd\.[^.]+\.svc)\.?", re.IGNORECASE)
 """Every spelling of ETCD_MEMBER_NAME that etcd accepts, and the installer's name for cert-manager."""
 
@@ -45,7 +46,9 @@ def new_intermediate(
     domain_id: SpiffeId, root: CertificateKeyPair, now: datetime, not_after: datetime
 ) -> CertificateKeyPair:
     """Create an intermediate CA under `root` that can sign only leaf certificates."""
-    builder = _authority_builder(build_subject(f"gtm intermediate {token_hex(4)}"), domain_id, path_length=0)
+    builder = _authority_builder(
+        build_subject(f"{_INTERMEDIATE_NAME} {token_hex(4)}"), domain_id, path_length=0
+    )
     return _sign(builder, root, now - timedelta(seconds=BACKDATE_S), not_after)
 
 
@@ -67,6 +70,28 @@ def new_leaf(
         .add_extension(names, critical=not list(subject))
     )
     return _sign(builder, issuer, not_before, not_after)
+
+
+def renewed_leaf(
+    original: x509.Certificate, issuer: CertificateKeyPair, not_before: datetime, not_after: datetime
+) -> x509.Certificate:
+    """Return a copy of an X509-SVID, with its key and names, under a new issuer and validity period."""
+    builder = x509.CertificateBuilder(
+        issuer_name=issuer.certificate.subject,
+        subject_name=original.subject,
+        public_key=original.public_key(),
+        serial_number=x509.random_serial_number(),
+    )
+    for extension in original.extensions:
+        if not isinstance(extension.value, x509.AuthorityKeyIdentifier):
+            builder = builder.add_extension(extension.value, extension.critical)
+    builder = builder.add_extension(_authority_key(issuer), critical=False)
+    return builder.not_valid_before(not_before).not_valid_after(not_after).sign(issuer.key, hashes.SHA256())
+
+
+def is_from_builtin_ca(leaf: x509.Certificate) -> bool:
+    """Return whether the issuer's name is that of a CA directory's intermediate. Verifies nothing."""
+    return leaf.issuer.rfc4514_string().startswith(f"CN={_INTERMEDIATE_NAME} ")
 
 
 def build_subject(common_name: str) -> x509.Name:
@@ -104,6 +129,11 @@ def _authority_builder(subject: x509.Name, domain_id: SpiffeId, path_length: int
     )
 
 
+def _authority_key(issuer: CertificateKeyPair) -> x509.AuthorityKeyIdentifier:
+    identifier = issuer.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
+
+
 def _key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not is_ca,
@@ -134,7 +164,6 @@ def _sign(
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
     if issuer is not None:
-        identifier = issuer.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-        authority_key = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
-        builder = builder.issuer_name(issuer.certificate.subject).add_extension(authority_key, critical=False)
+        builder = builder.issuer_name(issuer.certificate.subject)
+        builder = builder.add_extension(_authority_key(issuer), critical=False)
     return CertificateKeyPair(builder.sign(issuer.key if issuer else key, hashes.SHA256()), key)

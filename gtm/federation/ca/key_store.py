@@ -18,8 +18,8 @@ from gtm.federation.ca.certificates import CertificateKeyPair
 from gtm.federation.ca.root_rotation import AuthorityMetadata
 from gtm.federation.key_files import lock_directory, require_private
 from gtm.federation.svid import load_pem_chain
-from gtm.files.atomic import replace_file, replace_files
 from gtm.files.changes import file_change_stamp
+from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError
 
 _STATE = "authority.json"
@@ -113,7 +113,7 @@ class CaKeyStore:
 
     def save(self, state: AuthorityMetadata) -> None:
         """Write a new state and rebuild the bundle."""
-        replace_file(self.directory / _STATE, msgspec.json.encode(state), 0o600)
+        _write(self.directory, {_STATE: (msgspec.json.encode(state), 0o600)})
         self.state = state
         self.bundle = self._build_bundle()
         self._state_stamp = file_change_stamp(self.directory / _STATE)
@@ -131,7 +131,7 @@ class CaKeyStore:
         next_root = _read_key_pair(self.directory, "next-root")
         if self.root.certificate != next_root.certificate:
             former = self.root.certificate.public_bytes(Encoding.PEM)
-            replace_file(self.directory / _FORMER_ROOT_FILE, former, 0o644)
+            _write(self.directory, {_FORMER_ROOT_FILE: (former, 0o644)})
             _write_ca_key_pair(self.directory, "root", next_root)
             self.root = next_root
 
@@ -159,12 +159,17 @@ class CaKeyStore:
 
 def _write_ca_key_pair(directory: Path, file_stem: str, key_pair: CertificateKeyPair) -> None:
     certificate = key_pair.certificate.public_bytes(Encoding.PEM)
-    replace_files(
-        [
-            (directory / f"{file_stem}.key", key_pair.key_pem(), 0o600),
-            (directory / f"{file_stem}.pem", certificate, 0o644),
-        ]
+    _write(
+        directory, {f"{file_stem}.key": (key_pair.key_pem(), 0o600), f"{file_stem}.pem": (certificate, 0o644)}
     )
+
+
+def _write(directory: Path, content_and_mode_by_name: dict[str, tuple[bytes, int]]) -> None:
+    try:
+        with open_directory(directory) as opened:
+            opened.replace(content_and_mode_by_name)
+    except OSError as error:
+        raise ConfigError([f"{directory}: the CA can't be written: {error}"]) from error
 
 
 def _read_key_pair(directory: Path, file_stem: str) -> CertificateKeyPair:

@@ -16,7 +16,7 @@
 {{- if .Values.etcd.member.enabled }}
 {{- $identities = append $identities (include "gtm.etcdSecret" .) }}
 {{- end }}
-{{- $identities = concat $identities (list .Values.etcd.bootstrap.identitySecret) $renewal.extraSecrets | compact | uniq }}
+{{- $identities = concat $identities (list .Values.etcd.bootstrap.identitySecret $renewal.agentSecret) $renewal.extraSecrets | compact | uniq }}
 {{- $etcd := (include "gtm.settings" (dict "root" $ "role" "manager") | fromYaml).etcd }}
 {{- $role := dict "root" $ "role" "renewal" }}
 {{- $name := printf "%s-renewal" .Release.Name }}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm ca`: create trust domains, issue identities and rotate CA keys."""
+"""`gtm ca`: create trust domains, issue and renew identities, and rotate CA keys."""
 
 from pathlib import Path
 from typing import Annotated
@@ -13,8 +13,10 @@ from gtm.cli.output import (
     command,
     duration_s,
     emit,
+    fail,
     invalid_value,
     make_table,
+    print_stderr,
     show,
     sync_command,
 )
@@ -26,10 +28,12 @@ from gtm.federation.ca.operations import (
     init_trust_domain,
     issue_identity,
 )
+from gtm.federation.ca.renewal_list import PROCESS_KINDS, add_certificate
 from gtm.federation.identity.renewal import renew_identities
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
+from gtm.renewal.signer.client import renew_machine
 from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)
@@ -65,17 +69,26 @@ async def issue(
     out: Annotated[
         Path, typer.Option("--out", metavar="DIR", help="The directory to write the identity to.")
     ],
-    ttl: Annotated[str, typer.Option("--ttl", help="The certificate's lifetime.")] = "1h",
+    ttl: Annotated[
+        str | None,
+        typer.Option("--ttl", help="The certificate's lifetime. The default is 1h, or 30d with --renew."),
+    ] = None,
     dns: Annotated[list[str] | None, typer.Option("--dns", help="An additional DNS name.")] = None,
     ip: Annotated[list[str] | None, typer.Option("--ip", help="An additional IP address.")] = None,
     keep: Annotated[
         bool, typer.Option("--keep", help="Keep running, and renew the identity at half its lifetime.")
     ] = False,
+    renew: Annotated[
+        bool,
+        typer.Option(
+            "--renew", help="List the certificate in the CA directory, so that gtm-signer renews it."
+        ),
+    ] = False,
 ) -> None:
     """Issue an identity: svid.pem, key.pem (mode 0600) and bundle.pem.
 
-    Processes reload changed files automatically. For short-lived identities, run this command with --keep
-    next to the process.
+    Processes reload changed files automatically. To renew a process's identity automatically, pass --renew
+    and run gtm-signer, or run this command with --keep next to the process.
 
     Examples: gtm ca issue /etc/gtm/ca operator alice --out ~/.gtm --ttl 12h
 
@@ -83,11 +96,21 @@ async def issue(
 
     gtm ca issue /etc/gtm/ca-eu workload default/order-service --out /run/identity --keep
     """
-    ttl_s = duration_s("--ttl", ttl)
+    if renew and keep:
+        raise ConfigError(["--renew: cannot be combined with --keep"])
+    if renew and kind not in PROCESS_KINDS:
+        raise ConfigError([f"--renew: a signer renews only these kinds: {', '.join(PROCESS_KINDS)}"])
+    default_ttl = "30d" if renew else "1h"
+    ttl_s = duration_s("--ttl", default_ttl if ttl is None else ttl)
     issued = issue_identity(
         directory, kind, name, out, extra_dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
     )
     emit(f"{out}: {issued.spiffe_id} until {issued.not_after:%Y-%m-%d %H:%M:%S} UTC\n")
+    if renew:
+        for other in add_certificate(directory, issued.chain_pem):
+            print_stderr(
+                f"note: {other} lists another key of this identity. If it is no longer in use, delete it."
+            )
     if keep:
         configure_logging()
         domain = IdentityFiles(out).load().spiffe_id.trust_domain
@@ -95,6 +118,29 @@ async def issue(
             domain, kind, name, out, extra_dns_names=dns or (), ip_addresses=ip or (), ttl_s=ttl_s
         )
         await renew_identities(directory, [request])
+
+
+@app.command("renew")
+@command
+async def renew_due_identities(
+    directory: Annotated[
+        Path, typer.Argument(metavar="DIR", help="The directory with the identities and the file `signers`.")
+    ] = Path("/etc/gtm"),
+) -> None:
+    """Renew this machine's due or expired certificates. Exits with 1 if one needs an operator.
+
+    The command asks the signers, as gtm-renewal.timer does, and needs no etcd. Running processes load the
+    new files. On Kubernetes, use `gtm fleet apply`.
+
+    Example: gtm ca renew
+    """
+    report = await renew_machine(directory)
+    for line in sorted(report.renewed + report.unchanged):
+        emit(f"{line}\n")
+    for warning in sorted(report.warnings):
+        print_stderr(f"warning: {warning}")
+    if report.errors:
+        fail(1, *sorted(report.errors))
 
 
 @app.command("show")
@@ -158,3 +204,7 @@ def rotate(
     with invalid_value("--wait"):
         signs_at = ca.change_root(None if wait is None else parse_duration(wait))
     emit(f"{directory}: a new root is published; it signs from {signs_at:%Y-%m-%d %H:%M} UTC\n")
+    print_stderr(
+        "Before then, copy this directory over every other copy of the CA. If etcd trusts this CA, restart "
+        "its members one at a time once their bundle.pem has both roots."
+    )

@@ -20,6 +20,8 @@ from gtm.recovery import systemd
 from gtm.recovery.host import RecoverySite
 from gtm.store.etcd.channel import TlsFiles
 
+_SIGNER_CA = Path("/var/lib/gtm-signer/control")
+
 RootIdentityOption = Annotated[
     Path | None,
     typer.Option(
@@ -95,8 +97,15 @@ def root_tls(directory: Path | None) -> TlsFiles:
     """Raises ConfigError unless the directory holds a valid identity of etcd's user `root`."""
     from cryptography import x509  # lazy: the lab does not need it
 
+    from gtm.federation.ca.operations import ROOT, issue_identity
     from gtm.federation.identity.svid_files import IdentityFiles
 
+    if directory is None and os.access(_SIGNER_CA, os.R_OK):
+        # Nothing renews this identity, so an earlier one has usually expired.
+        try:
+            issue_identity(_SIGNER_CA, ROOT, ROOT, systemd.ROOT_IDENTITY)
+        except ConfigError as error:
+            print_stderr(f"warning: cannot issue etcd's root identity: {error}")
     files = IdentityFiles(directory or systemd.ROOT_IDENTITY)
     advice = f"pass --identity, or run `gtm ca issue CA_DIR root root --out {systemd.ROOT_IDENTITY}`"
     try:

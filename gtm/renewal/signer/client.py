@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One renewal pass over a machine's identities. An error in one identity does not stop the others.
+
+A renewal keeps the key. etcd reads the certificate and the key separately for each handshake, so even an
+atomic swap of both files could give it a mismatched pair.
+"""
+
+import asyncio
+import fcntl
+import os
+import secrets
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+
+from gtm.federation.ca.authority import identity_file_contents
+from gtm.federation.ca.certificates import is_from_builtin_ca
+from gtm.federation.ca.renewal_list import is_process_certificate, key_fingerprint
+from gtm.federation.key_files import swap_files
+from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES, load_pem_chain
+from gtm.files.encoding import decode_lines
+from gtm.files.owned_directory import OwnedDirectory, open_directory
+from gtm.model.errors import ConfigError, WireError
+from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
+from gtm.renewal.signer.offers import Offer, apply_offers, missing_roots, verify_response
+from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
+from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
+from gtm.settings.address import DialAddress
+
+_CHAIN_FILE = SVID_FILE_NAMES[0]
+_MAX_DEPTH = 3
+
+
+@dataclass(slots=True)
+class RenewalReport:
+    """Messages about one pass. Each starts with an identity's directory."""
+
+    renewed: list[str] = field(default_factory=list)
+    unchanged: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
+
+
+async def renew_machine(directory: Path) -> RenewalReport:
+    """Renew the due identities under `directory`, through the signers in its file `signers`.
+
+    Raises ConfigError if that file is invalid, or there is no identity.
+    """
+    signers = _read_signers(directory / "signers")
+    paths = list(_identity_directories(directory, _MAX_DEPTH))
+    if not paths:
+        raise ConfigError([f"{directory}: has no identity that this user can read"])
+    report = RenewalReport()
+
+    async def renew(path: Path) -> None:
+        try:
+            await _renew_identity(path, signers, report)
+        except (OSError, WireError) as error:
+            report.errors.append(f"{path}: not renewed: {error}")
+
+    await asyncio.gather(*map(renew, paths))
+    return report
+
+
+def _read_signers(path: Path) -> list[DialAddress]:
+    advice = "list the machines that run gtm-signer, one HOST or HOST:PORT on each line"
+    try:
+        lines = decode_lines(path.read_bytes()).splitlines()
+        signers = [_signer_address(word) for line in lines for word in line.partition("#")[0].split()]
+    except FileNotFoundError as error:
+        if (path.parent / "witness" / CHAIN).exists():
+            advice = (
+                f"this tie-breaker renews through etcd. If its certificates have expired, {REISSUE_ADVICE}"
+            )
+        else:
+            advice += ". Without a signer, repeat `gtm ca issue` for each identity"
+        raise ConfigError([f"{path}: missing; {advice}"]) from error
+    except OSError as error:
+        raise ConfigError([f"{path}: can't be read: {error.strerror}"]) from error
+    except ValueError as error:
+        raise ConfigError([f"{path}: {error}; {advice}"]) from error
+    if not signers:
+        raise ConfigError([f"{path}: is empty; {advice}"])
+    return signers
+
+
+def _signer_address(text: str) -> DialAddress:
+    has_port = ":" in text.rpartition("]")[2]
+    return DialAddress.check(text if has_port else f"{text}:{DEFAULT_PORT}")
+
+
+def _identity_directories(directory: Path, depth: int) -> Iterator[Path]:
+    if not os.access(directory, os.R_OK | os.X_OK) or not directory.is_dir():
+        return  # For example, the timer's user cannot read an operator's identity.
+    for path in sorted(directory.iterdir()):
+        if path.name == _CHAIN_FILE:
+            yield directory
+        elif depth and not path.name.startswith("."):
+            yield from _identity_directories(path, depth - 1)
+
+
+async def _renew_identity(path: Path, signers: Sequence[DialAddress], report: RenewalReport) -> None:
+    with open_directory(path) as directory:
+        leaf = load_pem_chain(directory.read(_CHAIN_FILE))[0]
+        if not is_from_builtin_ca(leaf) or not is_process_certificate(leaf):
+            report.unchanged.append(f"{path}: skipped, because it is not a process identity from `gtm ca`")
+            return
+        stored = _read_files(directory)
+        identity = IdentitySecret.from_data(stored)
+        offers = await _collect_offers(path, identity, signers, report)
+        if not offers:
+            return
+        updated = apply_offers(identity, offers, datetime.now(UTC))
+        if (files := updated.to_data()) != identity.to_data():
+            fcntl.flock(directory.descriptor, fcntl.LOCK_EX)
+            if _read_files(directory) != stored:
+                report.unchanged.append(f"{path}: another command has just updated it")
+                return
+            swap_files(directory, identity_file_contents(files[CHAIN], stored[KEY], files[BUNDLE]))
+    expiry = f"{updated.not_after:%Y-%m-%d %H:%M:%S} UTC"
+    if updated.chain == identity.chain:
+        report.unchanged.append(f"{path}: valid until {expiry}")
+    else:
+        report.renewed.append(f"{path}: renewed until {expiry}")
+
+
+def _read_files(directory: OwnedDirectory) -> dict[str, bytes]:
+    return dict(zip(SECRET_NAMES, map(directory.read, SVID_FILE_NAMES), strict=True))
+
+
+async def _collect_offers(
+    path: Path, identity: IdentitySecret, signers: Sequence[DialAddress], report: RenewalReport
+) -> list[Offer]:
+    """Ask even when nothing is due, to learn of a new root and to report a broken setup early."""
+    request = encode_line(
+        RenewalRequest(
+            identity.spiffe_id.trust_domain, key_fingerprint(identity.chain[0]), secrets.token_hex(16)
+        )
+    )
+    responses = await asyncio.gather(*(_ask(signer, request) for signer in signers))
+    now = datetime.now(UTC)
+    offer_by_signer: dict[str, Offer] = {}
+    reasons = []
+    for signer, response in zip(signers, responses, strict=True):
+        if response.error:
+            reasons.append(f"signer {signer}: {response.error[:500]}")
+            continue
+        try:
+            offer_by_signer[signer] = verify_response(identity, request, response, now)
+        except WireError as error:
+            report.errors.append(f"{path}: signer {signer}: {error}")
+    offers = list(offer_by_signer.values())
+    report.errors += [
+        f"{path}: signer {signer} lacks the newest root; copy the rotated CA directory to it"
+        for signer, offer in offer_by_signer.items()
+        if missing_roots(offer, identity, offers)
+    ]
+    if not offers and (identity.is_old(now) or identity.starts_after(now)):
+        report.errors += [f"{path}: not renewed: {reason}" for reason in reasons]
+    elif not offers:
+        report.warnings += [f"{path}: {reason}" for reason in reasons]
+    return offers
+
+
+async def _ask(signer: DialAddress, request: bytes) -> RenewalResponse:
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            reader, writer = await asyncio.open_connection(*signer.pair)
+            with closing(writer):
+                writer.write(request)
+                return msgspec.json.decode(await reader.readline(), type=RenewalResponse)
+    except OSError as error:
+        return RenewalResponse(
+            error=f"unreachable ({str(error) or 'timed out'}); check gtm-signer.service there"
+        )
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return RenewalResponse(error="invalid response; check the address, and gtm-signer.service there")

@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Verifies the signers' responses, and chooses the files to install. Reads no clock or file."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+import msgspec
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from gtm.federation.ca.authority import RESPONSE_CONTEXT
+from gtm.federation.svid import chains_to_anchor, check_leaf, check_validity, load_pem_chain
+from gtm.model.errors import WireError
+from gtm.renewal.identity_secret import IdentitySecret
+from gtm.renewal.signer.protocol import Renewal, RenewalResponse, signed_content
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """A signer's verified response."""
+
+    chain: tuple[x509.Certificate, ...]
+    roots: tuple[x509.Certificate, ...]
+    signing_root: x509.Certificate
+
+
+def verify_response(
+    identity: IdentitySecret, request_line: bytes, response: RenewalResponse, now: datetime
+) -> Offer:
+    """Raises WireError unless a trusted root signed the response, and its certificate is usable now."""
+    root = _signing_root(identity, signed_content(request_line, response.renewal), response.signature)
+    renewal = msgspec.json.decode(response.renewal, type=Renewal)
+    chain, roots = load_pem_chain(renewal.chain_pem), load_pem_chain(renewal.bundle_pem)
+    if check_leaf(chain[0]) != identity.spiffe_id or chain[0].public_key() != identity.key.public_key():
+        raise WireError("it sent the certificate of another identity")
+    if not chains_to_anchor(chain, roots):
+        raise WireError("its intermediate does not match its root; copy the CA directory to it again")
+    try:
+        for certificate in chain:
+            check_validity(certificate, now)
+    except WireError as error:
+        raise WireError(f"its clock and this machine's disagree: {error}") from error
+    return Offer(tuple(chain), tuple(roots), root)
+
+
+def missing_roots(offer: Offer, identity: IdentitySecret, offers: Sequence[Offer]) -> list[x509.Certificate]:
+    """Return the new roots that a signer lacks, because its copy of the CA missed a rotation."""
+    known = [*load_pem_chain(identity.trust_bundle_pem), *(root for other in offers for root in other.roots)]
+    return [
+        root
+        for root in dict.fromkeys(known)
+        if root not in offer.roots and root.not_valid_before_utc > offer.signing_root.not_valid_before_utc
+    ]
+
+
+def apply_offers(identity: IdentitySecret, offers: Sequence[Offer], now: datetime) -> IdentitySecret:
+    """Return the identity with the latest trust bundle, and with a new certificate if one is due."""
+    best = max(
+        offers,
+        key=lambda offer: (
+            not missing_roots(offer, identity, offers),
+            offer.signing_root.not_valid_before_utc,
+            -len(offer.roots),
+            # If the signers' clocks differ, the earliest fresh certificate is valid for the most peers.
+            not replace(identity, chain=offer.chain).is_old(now),
+            now - offer.chain[0].not_valid_before_utc,
+        ),
+    )
+    roots = [*best.roots, *missing_roots(best, identity, offers)]
+    is_unusable = identity.starts_after(now) or not chains_to_anchor(identity.chain, roots)
+    is_extended = identity.is_old(now) and best.chain[0].not_valid_after_utc > identity.not_after
+    return replace(
+        identity,
+        chain=best.chain if is_unusable or is_extended else identity.chain,
+        trust_bundle_pem=b"".join(root.public_bytes(Encoding.PEM) for root in roots),
+    )
+
+
+def _signing_root(identity: IdentitySecret, content: bytes, signature: bytes) -> x509.Certificate:
+    for root in load_pem_chain(identity.trust_bundle_pem):
+        key = root.public_key()
+        if isinstance(key, ec.EllipticCurvePublicKey):
+            with suppress(InvalidSignature):
+                key.verify(signature, RESPONSE_CONTEXT + content, ec.ECDSA(hashes.SHA256()))
+                return root
+    raise WireError(
+        "no root in bundle.pem signed its response; after a missed root rotation, copy the current CA "
+        "directory to every signer, and a current bundle.pem to this identity"
+    )
