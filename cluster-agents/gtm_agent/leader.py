@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The agent's components that write to etcd: the witness, the reports and the drills. A standby has none."""
+"""The agent's components that write to etcd: the witness, reports, drills and hooks. A standby has none."""
 
 import asyncio
+import os
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -23,6 +24,10 @@ from gtm_agent.drills.orders import DrillOrderExecutor
 from gtm_agent.gateways.config_merger import MANAGER_NAME
 from gtm_agent.gateways.drains import follow_drains
 from gtm_agent.health.summary import EndpointHealthState
+from gtm_agent.hooks.executor import HookExecutor
+from gtm_agent.hooks.kubernetes import KubernetesRunner
+from gtm_agent.hooks.local import ProcessRunner, SystemdRunner
+from gtm_agent.hooks.runner import HookRunner
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
@@ -88,6 +93,9 @@ class Leader:
             lambda: local_cluster.gates.reports,
         )
         self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
+        self._hooks = HookExecutor(
+            settings.cluster, store, identities.control, self._open_hook_runner(), self._publisher.want
+        )
 
     def tasks(self) -> Iterator[Task]:
         local = self._local
@@ -125,10 +133,20 @@ class Leader:
 
     def _tasks_after_first_report(self) -> Iterator[Task]:
         signals = self._local.gateway_server.signal_tracker
+        yield Task("hooks", self._hooks.run)
         yield Task("region", self._follow_region)
         yield Task("signals", partial(signals.run, self._settings.cluster, self._publisher))
         if self._drill_orders:
             yield Task("drill orders", self._drill_orders.run)
+
+    def _open_hook_runner(self) -> HookRunner:
+        settings = self._settings
+        if settings.hooks.process_dir:
+            return ProcessRunner(settings.hooks.process_dir, settings.state_dir / "hooks")
+        if self._local.kubernetes:
+            namespace = os.environ.get("POD_NAMESPACE", settings.lease.namespace if settings.lease else "")
+            return KubernetesRunner(self._local.kubernetes, self._store, namespace)
+        return SystemdRunner()
 
     def _open_drill_orders(self, registry: CollectorRegistry) -> DrillOrderExecutor:
         settings, local, heartbeat = self._settings, self._local, self._witness.heartbeat_lease
@@ -172,6 +190,7 @@ class Leader:
         await local.gateway_addresses.refresh()
         await local.balancers.refresh()
         reporter.restore()
+        self._hooks.restore(publisher.stored())
         reporter.publish_profile()  # must precede reports that name its gateways
         if self._drill_orders:
             self._drill_orders.restore()

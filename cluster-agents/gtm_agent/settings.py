@@ -26,6 +26,7 @@ from gtm.settings.sections import (
     StreamListenSettings,
     WitnessSettings,
 )
+from gtm_agent.hook_settings import HookSettings
 from gtm_agent.kubernetes_settings import KubernetesSourceSettings
 from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.signal_settings import SignalQueries
@@ -260,6 +261,8 @@ class AgentSettings(SettingsPart):
     """Sources and size limits of WasmPlugin modules."""
     drills: DrillSettings = DrillSettings()
     """Fault injection for failover drills."""
+    hooks: HookSettings = HookSettings()
+    """Hooks of recovery plans."""
     log: LogSettings = LogSettings()
     """Logging."""
 

@@ -12,7 +12,7 @@ their backoff.
 
 import builtins
 import socket
-from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeVar
@@ -140,6 +140,12 @@ class KubernetesApi:
         headers = {"Accept": accept_header, "Content-Type": content_type}
         async with self._request(method, path, headers, body, _TIMEOUT_S) as response:
             return _decode(await response.read(), response_type, response.status, path)
+
+    async def stream(self, path: str, on_chunk: Callable[[bytes], None]) -> None:
+        """Read a response of any size and format, such as a pod's log."""
+        async with self._request("GET", path, {"Accept": "*/*"}, None, _TIMEOUT_S) as response:
+            async for chunk in response.content.iter_any():
+                on_chunk(chunk)
 
     @asynccontextmanager
     async def watch(

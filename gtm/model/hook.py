@@ -10,7 +10,6 @@ PERMIT_PURPOSE = "hook order"
 START_WITHIN_S = 30
 """An order expires unless an agent claims it within this time."""
 DEFAULT_TIMEOUT_S = 300
-MAX_OUTPUT_BYTES = 4096
 ROLE_LABEL = "gtm.internal/hook-role"
 
 
@@ -83,6 +82,8 @@ class HookResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Why the hook did not succeed. It never quotes the hook's log."""
     timeout_s: float = 0.0
     """The deadline of a running hook."""
+    claimant: str = ""
+    """The nonce of the agent that claimed a running hook."""
     data_age_s: float | None = None
     output: str = ""
     log_tail: str = ""

@@ -80,6 +80,10 @@ class LabPaths:
         """The socket where drills ask for faults; its path must stay short."""
         return self.data_dir / "faults.sock"
 
+    def hooks(self, cluster: str) -> Path:
+        """The directory of a cluster's recovery hooks."""
+        return self.root / "hooks" / cluster
+
     def backend_control(self, process_name: str) -> Path:
         """A backend's control socket; its path must stay short."""
         return self.data_dir / f"{process_name}.sock"
@@ -317,6 +321,7 @@ def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterLayout)
         "gateways": [_gateway_settings(identity / "public", gateway) for gateway in cluster.gateways],
         "witness": _WITNESS,
         "wasm": {"modules_dir": str(paths.wasm_modules)},
+        "hooks": {"process_dir": str(paths.hooks(cluster.name))},
         # The lab injects process faults itself.
         "drills": {"allow": ["freeze", "delay", "error", "cut"]},
     }

@@ -1,0 +1,65 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Extracts the data age, the output and the last lines from a hook's log, in bounded memory. Pure."""
+
+import codecs
+import math
+import re
+
+MAX_OUTPUT_BYTES = 4096
+_MAX_LINE_BYTES = 2 * MAX_OUTPUT_BYTES
+_TAIL_BYTES, _TAIL_LINES = 4096, 40
+_AGE, _OUTPUT = b"gtm-data-age:", b"gtm-output:"
+_UNPRINTABLE = re.compile(r"\x1b\[[0-9;]*[A-Za-z]|[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+
+
+class LogScanner:
+    def __init__(self, role: str) -> None:
+        self._role = role
+        self._partial_line = b""
+        self._last_line = b""
+        self._age: bytes | None = None
+        self._output: bytes | None = None
+        self._tail = b""
+
+    def feed(self, chunk: bytes) -> None:
+        *lines, rest = (self._partial_line + chunk).split(b"\n")
+        self._partial_line = rest[:_MAX_LINE_BYTES]
+        for line in lines:
+            self._scan(line)
+
+    def result(self, failure: str) -> dict[str, object]:
+        """Return the fields of a `HookResult`. `failure` is empty if the hook exited with 0."""
+        self.feed(b"\n")
+        tail = "\n".join(self._tail.decode(errors="replace").splitlines()[-_TAIL_LINES:])
+        fields: dict[str, object] = {"log_tail": _UNPRINTABLE.sub("", tail)}
+        if self._role == "check":
+            fields["data_age_s"] = _seconds(self._last_line if self._age is None else self._age)
+        if self._role == "demote" and self._output and not failure:
+            text = self._output.decode(errors="ignore")
+            if len(self._output) > MAX_OUTPUT_BYTES:
+                failure = f"the hook's output is longer than {MAX_OUTPUT_BYTES} bytes"
+            elif "\0" in text or text.encode() != self._output:
+                failure = "the hook's output is not UTF-8 text"
+            else:
+                fields["output"] = text
+        return {**fields, "state": "failed" if failure else "succeeded", "reason": failure}
+
+    def _scan(self, line: bytes) -> None:
+        line = line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r")
+        marked = line.lstrip()
+        if marked.startswith(_OUTPUT):
+            text = marked.removeprefix(_OUTPUT).removeprefix(b" ")
+            self._output = (text if self._output is None else self._output + b"\n" + text)[:_MAX_LINE_BYTES]
+        elif marked:
+            self._last_line = line
+            self._tail = (self._tail + line + b"\n")[-_TAIL_BYTES:]
+            if marked.startswith(_AGE):
+                self._age = marked.removeprefix(_AGE)
+
+
+def _seconds(text: bytes) -> float | None:
+    try:
+        seconds = float(text)
+    except ValueError:
+        return None
+    return seconds if math.isfinite(seconds) and seconds >= 0 else None
