@@ -23,6 +23,7 @@ from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
 from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
+from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
 from gtm.api.handlers.recovery_status import RecoveryReads
 from gtm.api.handlers.rollback import AuditLog, Rollbacks
 from gtm.api.handlers.rollouts import RolloutHandlers
@@ -86,6 +87,7 @@ def api_application(
         ChangeHandlers(manager),
         Switches(manager),
         SwitchoverHandlers(manager),
+        RecoveryRunHandlers(manager),
         AnalyzeHandler(manager),
         ClientMapReads(manager),
         Doctor(manager, federator),

@@ -21,6 +21,7 @@ from gtm.api.handlers.federations import FederationChanges, FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
+from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
 from gtm.api.handlers.recovery_status import RecoveryReads
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
 from gtm.api.handlers.single_active import SwitchoverHandlers
@@ -46,6 +47,8 @@ from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.plan import RoutingPlan
 from gtm.model.readiness import RecoveryStatus
+from gtm.model.recovery_run import RecoveryRun
+from gtm.recovery_plans.run.messages import HookLog, RecoveryPreview, RecoveryProgress, RecoveryRequest
 from gtm.routing.simulation.impact import Loss, Outlook
 from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
 
@@ -72,6 +75,7 @@ _PAGE = ("limit", "after")
 _SELECTION = ("kind", "namespace", "name", "implied", *_PAGE)
 _SERVICE = "services/{namespace}/{name}"
 _ROLLOUT = "rollouts/{namespace}/{name}"
+_RECOVERY_RUN = "recovery-runs/{namespace}/{name}"
 _LOG = "gateways/{cluster}/{name}/log"
 _Ack = dict[str, bool]
 VIEWER, OPERATOR, ADMIN = Role.VIEWER, Role.OPERATOR, Role.ADMIN
@@ -198,6 +202,12 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "drills/{id}/approve", DrillChanges.approve, OPERATOR, _Ack, drills.Why),
     ApiRoute("POST", "drills/stop", DrillChanges.stop, OPERATOR, out.Removed, drills.Why, needs_state=False),
     ApiRoute("DELETE", "drills/stop", DrillChanges.allow, OPERATOR, _Ack, drills.Why),
+
+    ApiRoute("GET", "recovery-runs", RecoveryRunHandlers.runs, VIEWER, list[RecoveryRun]),
+    ApiRoute("GET", _RECOVERY_RUN, RecoveryRunHandlers.progress, VIEWER, RecoveryProgress),
+    ApiRoute("POST", _RECOVERY_RUN, RecoveryRunHandlers.submit, OPERATOR, RecoveryPreview,
+             RecoveryRequest, (_REASON_IF_FORCED,)),
+    ApiRoute("POST", f"{_RECOVERY_RUN}/log", RecoveryRunHandlers.log, OPERATOR, HookLog, ReasonedRequest),
 
     ApiRoute("GET", "rollouts", RolloutHandlers.rollouts, VIEWER, list[RolloutRow], query_parameters=_PAGE),
     ApiRoute("GET", _ROLLOUT, RolloutHandlers.rollout, VIEWER, RolloutRow),

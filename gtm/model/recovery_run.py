@@ -54,8 +54,12 @@ class RecoveryStep(msgspec.Struct, frozen=True, kw_only=True):
     """The latest order for its hook."""
     attempts: int = 0
     """How often it has started."""
+    may_have_run: bool = False
+    """Whether its hook may have had an effect. A resume or abort adds the attempt that failed."""
     started_at: PlanTime | None = None
     """When its latest attempt started."""
+    applied_at: PlanTime | None = None
+    """When that attempt changed the routing."""
     ended_at: PlanTime | None = None
     """When that attempt ended."""
     dns_expires_at: PlanTime | None = None
@@ -103,6 +107,10 @@ class RecoveryRun(msgspec.Struct, frozen=True, kw_only=True):
     """The reason that the operator gave."""
     request_id: str = ""
     """The ID of that operator's request."""
+    request_number: int = 0
+    """Counts the requests of all runs of the plan."""
+    is_forced: bool = False
+    """Whether that request overrides safety checks."""
     lineage_id: str = ""
     """The store's lineage at that request. A takeover or restore stops the run."""
     fenced: tuple[ClusterName, ...] = ()
@@ -141,6 +149,16 @@ class RecoveryRun(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_fenced(self) -> bool:
         return self.source in self.fenced
+
+    @property
+    def services(self) -> set[ServiceName]:
+        return {service for step in self.steps for service in step.services}
+
+    @property
+    def is_rejected(self) -> bool:
+        """Whether the run has stopped before it changed anything, so that a new run may replace it."""
+        has_acted = any(step.attempts for step in self.steps if step.action != "check")
+        return self.state is RecoveryState.STOPPED and not has_acted
 
     @property
     def position(self) -> int:

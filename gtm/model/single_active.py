@@ -62,6 +62,8 @@ class Switchover(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a command may have promoted the target."""
     reopening: Reopening | msgspec.UnsetType = msgspec.UNSET
     """Absent if only an operator may reopen the previous cluster."""
+    recovery_plan: str | msgspec.UnsetType = msgspec.UNSET
+    """The RecoveryPlan whose run has started it, as `namespace/name`."""
 
 
 class ActiveRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -35,6 +35,11 @@ def advise_switchover(group: Group, target: str) -> str:
 
 def advise_unfinished(group: Group, switchover: Switchover) -> str:
     """Return the sentences that say how to resume and how to abort."""
+    if plan := group.recovery_plan:
+        return (
+            f"It belongs to a recovery plan. To continue, run `gtm recovery resume {plan}`. "
+            f"To cancel instead, run `gtm recovery abort {plan}`."
+        )
     advice, name = _advise_resume_or_abort(group, switchover), group.record.cluster
     is_awaited = switchover.stage is SwitchoverStage.CLOSING and name not in (
         switchover.target,

@@ -67,7 +67,8 @@ def possible_takeovers(group: Group, switchover: Switchover) -> list[str]:
     lease_ends_at = (
         switchover.reopening.lease_ends_at if switchover.reopening else switchover.updated_at + _LEASE_S
     )
-    if group.now <= lease_ends_at or not knows_active_cluster(group):
+    now = group.now + group.calendar.missed_s(lease_ends_at - _LEASE_S)  # Plan time stops without etcd.
+    if now <= lease_ends_at or not knows_active_cluster(group):
         return []
     others = group.clusters.keys() - {group.record.cluster, *switchover.fenced}
     return sorted(name for name in others if group.cluster(name).cannot_confirm)

@@ -2,14 +2,16 @@
 """Reads from the fleet state what is known about a group of single-active services in each cluster."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, view_fleet
 from gtm.health.liveness import liveness
+from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness
+from gtm.model.recovery_run import RecoveryState
 from gtm.model.report import ServiceReport
 from gtm.model.single_active import ActiveRecord, GateReport
 from gtm.model.world import World
@@ -92,6 +94,9 @@ class Group:
     ttl_s: float
     is_http_only: bool
     is_only_observed: bool
+    calendar: Calendar = field(default_factory=Calendar)
+    recovery_plan: str = ""
+    """The RecoveryPlan whose run is moving the group, or has stopped with the group closed."""
 
     def cluster(self, name: str) -> ClusterState:
         return self.clusters.get(name) or _unknown_cluster(name, self.services[0])
@@ -135,10 +140,22 @@ def _observe(world: World, views: Mapping[str, ClusterView], services: Sequence[
         clusters=clusters,
         lineage_id=world.lineage.origin_id,
         now=world.clock,
+        calendar=world.calendar,
         ttl_s=max(service.spec.dns.ttl.max for service in services),
         is_http_only=all(port.is_http for service in services for port in service.spec.ports),
         is_only_observed=all(service.spec.mode == "observe" for service in services),
+        recovery_plan=_recovery_plan(world, str(latest.key), record),
     )
+
+
+def _recovery_plan(world: World, service: str, record: ActiveRecord) -> str:
+    for run in world.recovery_runs.values():
+        if record.switchover:
+            if record.switchover.recovery_plan == run.plan and not run.is_finished:
+                return run.plan
+        elif run.state is RecoveryState.RUNNING and service in run.services:
+            return run.plan
+    return ""
 
 
 def _runs_in(service: ServiceInputs, cluster: str) -> bool:

@@ -10,6 +10,7 @@ from gtm.drill.records import State
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import DocumentName, DrillId, OverrideId, StoreKey, UnixTime, UserName
 from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
+from gtm.model.recovery_run import MOVE_PREFIX
 from gtm.model.rollout import RolloutPhase
 from gtm.model.syntax.quantity import render_duration
 from gtm.model.world import World
@@ -86,6 +87,11 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The stage that the switchover has reached."""
     fenced: tuple[str, ...] = ()
     """The clusters that the operator stated to be fenced."""
+    recovery: str = ""
+    """The ID of a recovery plan's run."""
+    recovery_plan: str = ""
+    events: tuple[str, ...] = ()
+    """What happened in that run."""
 
     def append_reason_to(self, sentence: str) -> str:
         return f"{sentence}: {self.why}" if self.why else sentence
@@ -106,6 +112,8 @@ def add_audit_record_to_timeline(
         removed = record.removed
     if record.documents:
         _record_apply(draft, record)
+    elif record.recovery and record.events:
+        _record_recovery(draft, record)
     elif record.switchover:
         _record_switchover(draft, record)
     elif record.action == "follow-leader":
@@ -132,7 +140,7 @@ def record_overrides(draft: TimelineUpdate, world: World, active_override_ids: s
     """
     for override_id in sorted({*active_override_ids, *world.overrides}):
         override = world.overrides.get(override_id)
-        if draft.is_full or override_id.startswith(DRILL_PREFIX):
+        if draft.is_full or override_id.startswith((DRILL_PREFIX, MOVE_PREFIX)):
             continue
         if override is None:
             _end_override(draft, override_id, draft.now_s, "The override no longer exists", "ended")
@@ -204,7 +212,7 @@ def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
 
 def _active_cluster_event(draft: TimelineUpdate, record: AuditRecord) -> StoredEvent:
     clusters = sorted({record.previous_cluster, record.cluster} - {""})
-    key = f"switchover {record.switchover or record.wall_time_s} {record.services[:1]}"
+    key = f"switchover {record.switchover or record.recovery or record.wall_time_s} {record.services[:1]}"
     return draft.event(key, EventKind.SWITCHOVER, record.wall_time_s, clusters).with_added_services(
         record.services
     )
@@ -226,6 +234,15 @@ def _record_switchover(draft: TimelineUpdate, record: AuditRecord) -> None:
     source = "" if record.previous_cluster in ("", record.cluster) else f" from {record.previous_cluster}"
     summary = f"The switchover of {abbreviate_names(record.services)}{source} to {record.cluster} {state}"
     draft.save(_active_cluster_event(draft, record), record.wall_time_s, [step], summary)
+
+
+def _record_recovery(draft: TimelineUpdate, record: AuditRecord) -> None:
+    state = {"running": "started", "aborted": "was aborted"}.get(record.stage, record.stage)
+    summary = (
+        f"The recovery of {record.recovery_plan} from {record.previous_cluster} to {record.cluster} {state}"
+    )
+    steps = [record.append_reason_to(record.events[0]), *record.events[1:]]
+    draft.save(_active_cluster_event(draft, record), record.wall_time_s, steps, summary)
 
 
 def _override_event(draft: TimelineUpdate, override_id: str, at_s: float) -> tuple[StoredEvent, Action, str]:

@@ -34,6 +34,7 @@ async def begin_switchover(
     world = manager.world
     group = _group_of(world, key)
     _validate(world, group, request)
+    _reject_during_recovery(group)
     if machine.is_owned_by(record := group.record, request.run_id):
         previous, target = (
             (record.cluster, record.switchover.target) if record.switchover else ("", record.cluster)
@@ -64,6 +65,7 @@ async def advance_switchover(
     """
     world = manager.world
     group = _group_of(world, key)
+    _reject_during_recovery(group)
     record, progress = machine.advance(group, step, uuid.uuid4().hex)
     if record != group.record:
         stop_action = "stop" if record.switchover else "abort"
@@ -103,6 +105,15 @@ def _group_of(world: World, key: ServiceKey) -> Group:
     if key not in world.global_services():
         raise NotFound([f"{sanitize_input(str(key))}: there is no such service; see `gtm services`"])
     raise ConfigError([f"{key} does not set routing.singleActive; use `gtm drain` to move its traffic"])
+
+
+def _reject_during_recovery(group: Group) -> None:
+    """Only the run knows whether its hooks have ended."""
+    if plan := group.recovery_plan:
+        raise GuardRefused(
+            f"the recovery plan {plan} is moving {group.services[0]}; "
+            f"use `gtm recovery resume {plan}` or `gtm recovery abort {plan}`"
+        )
 
 
 def _validate(world: World, group: Group, request: SwitchoverRequest) -> None:

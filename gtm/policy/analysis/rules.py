@@ -39,6 +39,7 @@ from gtm.policy.analysis.placement import (
     check_unused_cluster_limits,
     known_regions,
 )
+from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
 from gtm.policy.analysis.residency import residency_gaps
 from gtm.policy.analysis.retries import default_concurrency, load_amplification
 from gtm.policy.analysis.rollouts import invalid_rollouts
@@ -440,6 +441,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     telemetry_unfit,
     wasm_plugin_targets,
     invalid_rollouts,
+    invalid_recovery_plans,
     groups_of_one,
     single_active_services,
     trust_domains_shared,

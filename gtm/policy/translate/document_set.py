@@ -19,6 +19,7 @@ from gtm.model.document import (
     GRPCRoute,
     HTTPRoute,
     PeerAuthentication,
+    RecoveryPlan,
     ReferenceGrant,
     RegionTable,
     RequestAuthentication,
@@ -69,6 +70,7 @@ class DocumentSet:
     federations: Sequence[Federation] = ()
     envoy_filters: Sequence[EnvoyFilter] = ()
     rollouts: Sequence[Rollout] = ()
+    recovery_plans: Sequence[RecoveryPlan] = ()
     sidecars: Sequence[Sidecar] = ()
     workload_identities: Sequence[WorkloadIdentity] = ()
     plugins: Sequence[WasmPlugin] = ()
@@ -145,5 +147,6 @@ def build_document_set(documents: Sequence[Document]) -> DocumentSet:
         plugins=[doc for doc in documents if isinstance(doc, WasmPlugin)],
         envoy_filters=[doc for doc in documents if isinstance(doc, EnvoyFilter)],
         rollouts=[doc for doc in documents if isinstance(doc, Rollout)],
+        recovery_plans=[doc for doc in documents if isinstance(doc, RecoveryPlan)],
         federations=[doc for doc in documents if isinstance(doc, Federation)],
     )

@@ -30,6 +30,8 @@ DRAIN = {"cluster": "eu", "action": "drain", "reason": "test"}
 TEAM_ROUTES = {
     "overrides",
     "failback",
+    "recovery-runs/{namespace}/{name}",
+    "recovery-runs/{namespace}/{name}/log",
     "services/{namespace}/{name}/switchover",
     "services/{namespace}/{name}/switchover/advance",
     *(f"rollouts/{{namespace}}/{{name}}/{verb}" for verb in ("start", "pause", "resume", "promote", "abort")),

@@ -11,6 +11,21 @@ VERBS: CommandTable = {
         "status",
         "Show whether each site can be lost now, and whether each recovery plan is ready.",
     ),
+    "run": (
+        "commands.recovery.run",
+        "run",
+        "Move applications to another cluster. The managers run the plans, so they outlive this command.",
+    ),
+    "resume": (
+        "commands.recovery.run",
+        "resume",
+        "Continue a stopped run by repeating its failed step, or follow a running one.",
+    ),
+    "abort": (
+        "commands.recovery.run",
+        "abort",
+        "End an unfinished run, and reopen the cluster that it has closed. No hook is undone.",
+    ),
 }
 
 app = typer.Typer(cls=group_of(VERBS), no_args_is_help=True)

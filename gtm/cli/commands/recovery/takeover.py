@@ -102,7 +102,7 @@ async def takeover(
     if not endpoint and (lost or etcd_ca or prefix != DEFAULT_PREFIX):
         raise ConfigError(["--lost, --etcd-ca and --prefix need --endpoint"])
     configure_logging("error")
-    actor = Actor(name=_user_name(), reason=reason or f"takeover by {name}", forced=force, auth_method="etcd")
+    actor = Actor(name=user_name(), reason=reason or f"takeover by {name}", forced=force, auth_method="etcd")
     if endpoint:
         tls = root_tls(identity)
         tls = replace(tls, ca=etcd_ca or tls.ca)
@@ -112,7 +112,7 @@ async def takeover(
         if _review(plan, actor, yes=yes, dry_run=dry_run):
             await record_takeover(member, plan, actor)
             await wait_for_processes(member, None, print_progress)
-            _show_result(plan, "gtm rejoin {site}")
+            show_result(plan, "gtm rejoin {site}")
         return
     async with find_site(name, identity) as site:
         if site is None:
@@ -127,7 +127,7 @@ async def takeover(
             await verify_takeover(site, print_progress)
         else:
             await take_over(site, plan, actor, print_progress)
-        _show_result(plan, site.rejoin_command)
+        show_result(plan, site.rejoin_command)
 
 
 async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) -> TakeoverPlan:
@@ -136,7 +136,7 @@ async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) 
     return await plan_takeover(site, await read_backup(backup) if backup else None)
 
 
-def _user_name() -> str:
+def user_name() -> str:
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
     except (KeyError, OSError):  # A container's user may have no name.
@@ -145,7 +145,7 @@ def _user_name() -> str:
 
 def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bool:
     """Show the plan, ask the operator, and return whether to carry it out."""
-    show(None, Output.TABLE, lambda console: _show_plan(plan, actor, console))
+    show(None, Output.TABLE, lambda console: show_plan(plan, actor, console))
     require_force(plan, actor)
     if dry_run:
         print_progress("This was a dry run. Nothing was changed.")
@@ -154,7 +154,7 @@ def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bo
     return not dry_run
 
 
-def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console) -> None:
+def show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recovery: bool = False) -> None:
     decision = plan.decision
     table = make_table("site", "role", "etcd member")
     table.add_row(decision.site, "survivor", _describe_member(plan.own))
@@ -167,7 +167,7 @@ def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console) -> None:
         console.print("The data is unreadable until the member restarts, so gtm cannot forecast the change")
         console.print("or check the lost sites' gateways. All clusters at the lost sites leave rotation.")
     else:
-        _show_traffic(plan.world, decision, actor, console)
+        _show_traffic(plan.world, decision, actor, console, is_recovery=is_recovery)
     _show_lost_changes(plan, console)
     if plan.stage is Stage.UNFINISHED:
         console.print("This finishes an interrupted takeover.")
@@ -204,17 +204,21 @@ def _describe_member(state: MemberState | None) -> str:
     )
 
 
-def _show_traffic(world: World, decision: Decision, actor: Actor, console: Console) -> None:
+def _show_traffic(
+    world: World, decision: Decision, actor: Actor, console: Console, *, is_recovery: bool
+) -> None:
     removed, added = override_changes(world, decision, actor)
     console.print(
         f"Forced out of rotation: {', '.join(clusters_at(world, decision.lost_sites)) or 'no cluster'}"
     )
     for override_id in removed:
         console.print(f"The earlier takeover's force-down of {world.overrides[override_id].cluster} ends.")
+    plans = world.recovery_plans().values() if is_recovery else ()
+    planned = {plan.service_key(step.service) for plan in plans for step in plan.spec.switchovers}
     if names := [
         str(key)
         for key, service in world.global_services().items()
-        if service.spec.routing.single_active in ("manual", "healthCheck")
+        if service.spec.routing.single_active in ("manual", "healthCheck") and key not in planned
     ]:
         console.print(
             f"The takeover opens no cluster for these single-active services: {', '.join(names)}. "
@@ -231,7 +235,7 @@ def _show_traffic(world: World, decision: Decision, actor: Actor, console: Conso
         console.print(f"warning: {outcome}")
 
 
-def _show_result(plan: TakeoverPlan, rejoin_command: str) -> None:
+def show_result(plan: TakeoverPlan, rejoin_command: str) -> None:
     print_progress(f"{plan.decision.site} is in control. Check the fleet with `gtm status`.")
     for name in plan.decision.lost_sites:
         print_progress(f"When {name} is back, run `{rejoin_command.format(site=shlex.quote(name))}`.")

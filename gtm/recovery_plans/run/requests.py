@@ -1,0 +1,213 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides an operator's request to start, resume or abort a run."""
+
+import dataclasses
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from gtm.model.document import RecoveryPlan
+from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.hook import HookState
+from gtm.model.ids import ServiceKey
+from gtm.model.recovery_run import RecoveryRun, RecoveryState
+from gtm.recovery_plans.run import moves, switchovers
+from gtm.recovery_plans.run.messages import RecoveryPreview, RecoveryRequest, describe_step
+from gtm.recovery_plans.run.safety_checks import Inventories, check_run
+from gtm.recovery_plans.run.steps import plan_steps, remaining_work, with_final_result
+from gtm.recovery_plans.run.transition import Evidence, Transition, with_step
+from gtm.recovery_plans.run_advice import advise
+from gtm.switchover import machine
+from gtm.switchover.messages import SwitchoverRequest
+from gtm.switchover.preview import preview
+
+Decision = tuple[RecoveryPreview, Transition | None]
+"""The transition is None if the request changes nothing. Do not write it if the preview has `refused`."""
+
+
+def decide(
+    key: ServiceKey, request: RecoveryRequest, owner: str, evidence: Evidence, inventories: Inventories
+) -> Decision:
+    """The plan must exist unless it has an unfinished run. Raises ConfigError and GuardRefused."""
+    world = evidence.world
+    run = world.recovery_runs.get(key)
+    may_replace = request.action == "start" and key in world.recovery_plans()
+    if run is None or run.is_finished or (run.is_rejected and may_replace):
+        if request.action != "start":
+            state = f"; its last run, to {run.target}, has the state {run.state}" if run else ""
+            raise GuardRefused(f"{key} has no unfinished run to {request.action}{state}")
+        return _start(world.recovery_plans()[key], request, owner, evidence, inventories)
+    if request.action == "abort":
+        return _abort(run, request, owner, evidence)
+    is_running = run.state is RecoveryState.RUNNING and world.lineage.has_all_writes_of(run.lineage_id)
+    # After the loss of a site, the usual command continues a run that was already leaving that site.
+    continues = request.to == run.target and (is_running or run.source in request.fenced)
+    if request.action == "start" and (request.is_rehearsal or not continues):
+        reason = f"its run to {run.target} by {run.owner} is unfinished. {advise(world, run)}"
+        return RecoveryPreview(run=run, refused=(reason,)), None
+    adds_acceptance = request.accept_data_loss and run.is_fenced and not run.accepts_data_loss
+    if is_running and set(request.fenced) <= set(run.fenced) and not (request.skip_step or adds_acceptance):
+        warning = f"{run.owner} has already started this run, and this command only follows it"
+        return RecoveryPreview(run=run, steps=_describe_steps(run), warnings=(warning,)), None
+    return _resume(run, request, owner, evidence, inventories)
+
+
+def _with_request(run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence) -> RecoveryRun:
+    lineage = evidence.world.lineage
+    if not lineage.has_all_writes_of(run.lineage_id):
+        run = replace(run, fenced=(), accepts_data_loss=False, losses=())
+    fenced = tuple(sorted({*run.fenced, *request.fenced}))
+    return replace(
+        run,
+        state=RecoveryState.RUNNING,
+        message="",
+        owner=owner,
+        reason=request.reason or run.reason,
+        request_id=request.request_id,
+        lineage_id=lineage.origin_id,
+        request_number=run.request_number + 1,
+        fenced=fenced,
+        is_forced=request.force,
+        accepts_data_loss=run.accepts_data_loss or (request.accept_data_loss and run.source in fenced),
+        timeout_s=request.timeout_s or run.timeout_s,
+    )
+
+
+def _describe_steps(run: RecoveryRun) -> tuple[str, ...]:
+    return tuple(describe_step(step) for step in run.steps if step.state in ("pending", "running"))
+
+
+def _start(
+    plan: RecoveryPlan, request: RecoveryRequest, owner: str, evidence: Evidence, inventories: Inventories
+) -> Decision:
+    world, spec = evidence.world, plan.spec
+    if request.to not in spec.clusters:
+        raise ConfigError(
+            [f"{plan.plan_key} moves between {' and '.join(spec.clusters)}, not to {request.to}"]
+        )
+    previous = world.recovery_runs.get(plan.plan_key)
+    run = RecoveryRun(
+        id=evidence.nonce,
+        plan=str(plan.plan_key),
+        source=spec.other_cluster(request.to),
+        target=request.to,
+        steps=plan_steps(world, plan, request.to),
+        is_rehearsal=request.is_rehearsal,
+        started_at=evidence.now,
+        outage_objective_s=spec.objectives.outage,
+        data_loss_objective_s=spec.objectives.data_loss,
+        request_number=previous.request_number if previous else 0,
+        last_rehearsal=previous.last_rehearsal if previous else None,
+    )
+    run = remaining_work(world, _with_request(run, request, owner, evidence))
+    if _is_complete(run, previous, evidence):
+        message = f"{run.plan} is already in {run.target}. Nothing was changed."
+        return RecoveryPreview(
+            run=replace(run, state=RecoveryState.SUCCEEDED, steps=(), message=message)
+        ), None
+    refused, warnings = check_run(run, evidence, inventories, is_new=True)
+    warnings += [
+        f"the aborted run may have left {service} read-only in {cluster}, and this run does not promote it"
+        for service, cluster in (previous.left_demoted if previous else ())
+        if cluster == run.target and _is_skipped(run, service)
+    ]
+    return _decision(run, refused, warnings)
+
+
+def _is_skipped(run: RecoveryRun, service: str) -> bool:
+    return any(
+        step.action == "promote" and service in step.services and step.state == "skipped"
+        for step in run.steps
+    )
+
+
+def _is_complete(run: RecoveryRun, previous: RecoveryRun | None, evidence: Evidence) -> bool:
+    """`run` hooks leave no state that gtm can see, so the previous run must not contradict the services."""
+    if previous is None and not run.services:
+        return False
+    if previous and (previous.state, previous.target) != (RecoveryState.SUCCEEDED, run.target):
+        return False
+    return run.target not in run.fenced and all(
+        moves.is_in_place(evidence, run, step) if step.action == "move" else step.state == "skipped"
+        for step in run.steps
+        if step.action != "run"
+    )
+
+
+def _decision(run: RecoveryRun, refused: list[str], warnings: list[str]) -> Decision:
+    steps = _describe_steps(run)
+    shown = RecoveryPreview(run=run, steps=steps, warnings=tuple(warnings), refused=tuple(refused))
+    return shown, Transition(run)
+
+
+def _running_hook(run: RecoveryRun, request: RecoveryRequest, evidence: Evidence) -> Iterator[str]:
+    """A check changes nothing, so it may continue."""
+    step, result = run.current_step, evidence.hook
+    is_running = result is not None and result.state is HookState.RUNNING
+    if step and is_running and step.action != "check" and step.cluster not in request.fenced:
+        yield (
+            f"the hook {step.hook} may still be running in {step.cluster}. Wait until it has ended, or stop "
+            f"it there. If {step.cluster} is lost, fence it and add --fenced {step.cluster}"
+        )
+
+
+def _resume(
+    run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence, inventories: Inventories
+) -> Decision:
+    refused, notes = list(_running_hook(run, request, evidence)), []
+    step, index = run.current_step, run.position
+    run = with_final_result(run, evidence.hook, evidence.now)
+    if request.skip_step and run.position == index:
+        if step and step.state == "failed" and step.action not in ("check", "close", "open"):
+            run = with_step(
+                run, replace(step, state="skipped", may_have_run=True, message=f"skipped by {owner}")
+            )
+            notes.append(f"gtm will not {describe_step(step)}, so you must have done that work")
+        else:
+            refused.append("--skip-step skips only a failed move, or a failed run, demote or promote hook")
+    run = remaining_work(evidence.world, _with_request(run, request, owner, evidence))
+    notes += [
+        f"the hook {pending.hook} may have done some or all of its work, and runs again"
+        for pending in run.steps
+        if pending.state == "pending" and pending.may_have_run and pending.action != "check"
+    ]
+    failed_checks, warnings = check_run(run, evidence, inventories, is_new=False)
+    return _decision(run, refused + failed_checks, notes + warnings)
+
+
+def _abort(run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence) -> Decision:
+    refused = list(_running_hook(run, request, evidence))
+    run = with_final_result(run, evidence.hook, evidence.now)
+    if (step := run.current_step) and step.state == "running":
+        run = with_step(run, replace(step, state="failed", ended_at=evidence.now, message="aborted"))
+    steps, notes, active = ["end the run"], [], {}
+    if (group := switchovers.held_group(evidence.world, run)) and group.record.switchover:
+        own = [step for step in run.steps if step.services and step.services[0] in group.services]
+        started = {step.action for step in own if step.may_have_run or not group.is_current}
+        # Only `promote` can have made the target writable.
+        switchover = replace(group.record.switchover, command_started="promote" in started)
+        group = dataclasses.replace(group, record=replace(group.record, switchover=switchover))
+        abort = SwitchoverRequest(run_id=run.id, action="abort", fenced=request.fenced)
+        refused += preview(group, abort).refused
+        record = machine.begin(group, abort, owner, evidence.nonce)
+        active, service = switchovers.records(group, record), own[0].services[0]
+        if record.cluster:
+            steps.append(f"open {', '.join(group.services)} in {record.cluster} again")
+        else:
+            notes.append(f"{service} stays closed in all clusters, until a run or `gtm switchover` opens one")
+        if started & {"demote", "promote"}:
+            run = replace(run, left_demoted=((service, run.source),))
+            notes.append(f"{service} may have been demoted in {run.source}, so that database needs promoting")
+    if any(step.action in ("run", "open", "move") and step.attempts for step in run.steps):
+        notes.append(f"gtm undoes no step. To move back, run `gtm recovery run {run.plan} --to {run.source}`")
+    run = replace(
+        run,
+        state=RecoveryState.ABORTED,
+        ended_at=evidence.now,
+        owner=owner,
+        request_id=request.request_id,
+        request_number=run.request_number + 1,
+        message=" ".join(f"{note}." for note in notes),
+    )
+    shown = RecoveryPreview(run=run, steps=tuple(steps), warnings=tuple(notes), refused=tuple(refused))
+    return shown, Transition(run, active)
