@@ -9,6 +9,7 @@ call_billing() { curl -fsS --noproxy '*' --max-time 10 -H 'Host: billing.shop.gt
 install_billing() {
     local index hooks=$here/../deploy/hooks
     for index in 0 1; do
+        on "$index" delete namespace demo-billing --ignore-not-found --wait=false
         wait_for "${sites[index]} to have no namespace demo-billing" prints NotFound on "$index" get namespace demo-billing
     done
     has_billing=true
@@ -47,4 +48,5 @@ recover_billing() {
     say "Recovering it in us with one command"
     fleet 1 recovery run demo-billing/billing --to us --reason demo --yes
     wait_for "us to serve it" prints '"cluster": ?"us"' call_billing
+    fleet 1 recovery status || true
 }

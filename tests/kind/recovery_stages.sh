@@ -64,8 +64,7 @@ print_readiness() {
     GTM_OUTPUT=json gtm recovery status | jq -r '.plans[] | "\(.standby) is \(.state): \(.reasons)"'
 }
 
-# wait_for_readiness STANDBY STATE
-wait_for_readiness() { wait_for "the standby $1 to be $2" prints "^$1 is $2:" print_readiness; }
+wait_for_ready_standby() { wait_for "the standby $1 to be ready" prints "^$1 is ready:" print_readiness; }
 
 scale_to_zero() {
     shop "$1" scale deployment/{front,api} --replicas 0
@@ -75,7 +74,7 @@ scale_to_zero() {
 # move_under_load TARGET-INDEX
 move_under_load() {
     scale_to_zero "$1"
-    wait_for_readiness "${sites[$1]}" ready
+    wait_for_ready_standby "${sites[$1]}"
     start_orders
     wait_for_order "${sites[1 - $1]}"
     gtm recovery run shop/shop --to "${sites[$1]}" --yes
@@ -86,7 +85,10 @@ move_under_load() {
 
 # require_rejected_run TARGET PATTERN
 require_rejected_run() {
-    if gtm recovery run shop/shop --to "$1" --yes 2>&1 | tee "$work/run.log"; then fail "the run to $1 succeeded"; fi
+    local status=0
+    gtm recovery run shop/shop --to "$1" --yes 2>&1 | tee "$work/run.log" || status=$?
+    [ "$status" = 3 ] || fail "the run to $1 exited with $status instead of 3"
+    if grep -q 'recovery abort' "$work/run.log"; then gtm recovery abort shop/shop --yes; fi
     tr -s ' \n' ' ' <"$work/run.log" | grep -E "$2" >/dev/null || fail "the run failed for another reason"
 }
 
@@ -96,7 +98,7 @@ print_primary_state() {
 }
 
 stage_recovery() {
-    run_stages two-sites-clusters cnpg recovery-{fleet,application,there,back,cut,kill,restore,loss,boot,rejoin,rebuild}
+    run_stages two-sites-clusters cnpg recovery-{fleet,application,there,back,cut,kill,restore,loss,boot,rejoin,unprotected,rebuild}
 }
 
 stage_recovery_fleet() { apply_fleet 0 1; }
@@ -118,7 +120,7 @@ stage_recovery_application() {
     start_orders
     wait_for_order eu
     stop_orders
-    wait_for_readiness us ready
+    wait_for_ready_standby us
 }
 
 stage_recovery_there() { move_under_load 1; }
@@ -129,7 +131,7 @@ stage_recovery_cut() {
     local before session
     allow_replication_from 0
     scale_to_zero 1
-    wait_for_readiness us ready
+    wait_for_ready_standby us
     before=$(print_primary_state)
     # Closing the service even briefly would end this session.
     session=session-$RANDOM
@@ -137,7 +139,7 @@ stage_recovery_cut() {
         "sleep 900 2>/dev/null | psql 'host=gtm-db user=app application_name=$session' >/dev/null 2>&1 &"
     wait_for "a session through the gateway" prints "^$session$" sql 0 app "select application_name from pg_stat_activity"
     cut_replication_from 0
-    wait_for_readiness us not-ready
+    wait_for "the check in us to fail" prints '^us is not-ready:.*db-check.* failed' print_readiness
     require_rejected_run us 'heartbeat to replicate'
     [ "$(print_primary_state)" = "$before" ] || fail "the rejected run changed the primary"
     prints "^$session$" sql 0 app "select application_name from pg_stat_activity" || fail "the rejected run closed eu"
@@ -148,7 +150,7 @@ stage_recovery_cut() {
 stage_recovery_kill() {
     allow_replication_from 0
     scale_to_zero 1
-    wait_for_readiness us ready
+    wait_for_ready_standby us
     start_orders
     wait_for_order eu
     cut_replication_from 0
@@ -181,7 +183,7 @@ stage_recovery_loss() {
     find_missing_orders 1
     [ -s "$orders.missing" ] || fail "no order was lost, so the reported loss was not tested"
     lost_ms=$(($(<"$work/killed-at") - $(awk '{print $2; exit}' "$orders.missing")))
-    loss=$(jq -ces '[.. | .losses? // empty | .[]] | last' "$work/recovery.json")
+    loss=$(jq -ce '.[0].losses[0]' "$work/recovery.json")
     say "The oldest lost order was acknowledged $lost_ms ms before the kill. gtm reported $loss"
     jq -e ".until_now_s * 1000 >= $lost_ms" <<<"$loss" || fail "more was lost than gtm reported"
 }
@@ -211,6 +213,13 @@ stage_recovery_rejoin() {
     start_orders
     gtm rejoin eu --yes
     gtm override clear eu --cluster-wide
+    wait_for_order us
+    stop_orders
+    require_all_orders 1
+}
+
+stage_recovery_unprotected() {
+    start_orders
     wait_for_order us eu
     wait_for "the check in eu to fail" prints '^eu is unprotected:.*db-check.* failed' print_readiness
     require_rejected_run eu 'Rebuild it as a standby'
@@ -222,6 +231,6 @@ stage_recovery_rejoin() {
 stage_recovery_rebuild() {
     delete_database 0
     create_database 0 1
-    wait_for_readiness eu ready
+    wait_for_ready_standby eu
     require_all_orders 0
 }

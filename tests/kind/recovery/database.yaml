@@ -7,7 +7,7 @@ spec:
   instances: 1
   imageName: gtm.test/postgresql:15
   storage: {size: 1Gi}
-  resources: {requests: {cpu: 50m}}
+  resources: {requests: {cpu: 50m, memory: 64Mi}}
   bootstrap: BOOTSTRAP
   replica: {self: SITE, source: OTHER, primary: PRIMARY}
   externalClusters:
