@@ -135,7 +135,10 @@ def _read_files(directory: OwnedDirectory) -> dict[str, bytes]:
 async def _collect_offers(
     path: Path, identity: IdentitySecret, signers: Sequence[DialAddress], report: RenewalReport
 ) -> list[Offer]:
-    """Ask even when nothing is due, to learn of a new root and to report a broken setup early."""
+    """Return the verified responses, or none unless one of them has a certificate.
+
+    Asks even when nothing is due, to learn of a new root and to report a broken setup early.
+    """
     request = encode_line(
         RenewalRequest(
             identity.spiffe_id.trust_domain, key_fingerprint(identity.chain[0]), secrets.token_hex(16)
@@ -159,11 +162,18 @@ async def _collect_offers(
         for signer, offer in offer_by_signer.items()
         if missing_roots(offer, identity, offers)
     ]
-    if not offers and (identity.is_old(now) or identity.starts_after(now)):
+    if any(offer.chain for offer in offers):
+        return offers
+    reasons += [
+        f"signer {signer} does not list it; copy {_CHAIN_FILE} to a new file in the CA's `renew` directory, "
+        "or use `gtm ca issue --renew`"
+        for signer in offer_by_signer
+    ]
+    if identity.is_old(now) or identity.starts_after(now):
         report.errors += [f"{path}: not renewed: {reason}" for reason in reasons]
-    elif not offers:
+    else:
         report.warnings += [f"{path}: {reason}" for reason in reasons]
-    return offers
+    return []
 
 
 async def _ask(signer: DialAddress, request: bytes) -> RenewalResponse:

@@ -22,7 +22,7 @@ from gtm.renewal.signer.protocol import Renewal, RenewalResponse, signed_content
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """A signer's verified response."""
+    """A signer's verified response. `chain` is empty if the signer does not list the certificate."""
 
     chain: tuple[x509.Certificate, ...]
     roots: tuple[x509.Certificate, ...]
@@ -35,7 +35,10 @@ def verify_response(
     """Raises WireError unless a trusted root signed the response, and its certificate is usable now."""
     root = _signing_root(identity, signed_content(request_line, response.renewal), response.signature)
     renewal = msgspec.json.decode(response.renewal, type=Renewal)
-    chain, roots = load_pem_chain(renewal.chain_pem), load_pem_chain(renewal.bundle_pem)
+    roots = load_pem_chain(renewal.bundle_pem)
+    if not renewal.chain_pem:
+        return Offer((), tuple(roots), root)
+    chain = load_pem_chain(renewal.chain_pem)
     if check_leaf(chain[0]) != identity.spiffe_id or chain[0].public_key() != identity.key.public_key():
         raise WireError("it sent the certificate of another identity")
     if not chains_to_anchor(chain, roots):
@@ -61,7 +64,7 @@ def missing_roots(offer: Offer, identity: IdentitySecret, offers: Sequence[Offer
 def apply_offers(identity: IdentitySecret, offers: Sequence[Offer], now: datetime) -> IdentitySecret:
     """Return the identity with the latest trust bundle, and with a new certificate if one is due."""
     best = max(
-        offers,
+        (offer for offer in offers if offer.chain),
         key=lambda offer: (
             not missing_roots(offer, identity, offers),
             offer.signing_root.not_valid_before_utc,

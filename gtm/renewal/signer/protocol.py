@@ -23,6 +23,7 @@ class RenewalRequest(msgspec.Struct, frozen=True):
 
 class Renewal(msgspec.Struct, frozen=True):
     chain_pem: bytes
+    """Empty if the certificate is not listed. The bundle still reveals a missed root rotation."""
     bundle_pem: bytes
 
 

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 from cryptography import x509
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.renewal.signer.client import renew_machine
-from gtm.renewal.signer.protocol import RenewalRequest, encode_line
+from gtm.renewal.signer.protocol import Renewal, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.signer.server import start_signer
 from gtm.settings.address import ListenAddress
 from tests.support.etcd import EtcdCluster, EtcdTls
@@ -101,6 +102,11 @@ def _request(directory):
     return encode_line(RenewalRequest("control.test", key_fingerprint(_leaf(directory)), "1"))
 
 
+async def _signed_chain(server, directory):
+    response = msgspec.json.decode(await _send(server, _request(directory)), type=RenewalResponse)
+    return msgspec.json.decode(response.renewal, type=Renewal).chain_pem
+
+
 def _certificates(path):
     return x509.load_pem_x509_certificates(path.read_bytes())
 
@@ -160,10 +166,10 @@ async def test_the_signer_rejects_privileged_identities_even_if_they_are_listed(
     add_certificate(ca.directory, root_user.chain_pem)
     async with _signers(machine, "eu") as (signer,):
         for name in ("root", "operator", "person", "root-user"):
-            assert b"not listed" in await _send(signer, _request(machine / name))
+            assert not await _signed_chain(signer, machine / name)
         for invalid in (b"GET / HTTP/1.1\r\n", b"{}\n", b"x" * 2000):
             assert await _send(signer, invalid) == b""
-        assert b"signature" in await _send(signer, _request(machine / "dns"))
+        assert await _signed_chain(signer, machine / "dns")
 
 
 async def test_a_response_to_an_earlier_request_is_rejected(machine):
@@ -209,6 +215,15 @@ async def test_a_root_rotation_reaches_a_machine_despite_an_outdated_signer(mach
     assert "missed root rotation" in (await _renew(machine, "us")).errors[0]
     assert _certificates(bundle) == [new]
     _assert_valid(machine)
+
+
+async def test_a_site_learns_of_a_rotation_from_a_signer_that_does_not_list_it(machine, tmp_path):
+    shutil.rmtree(tmp_path / "eu/control/renew")
+    report = await _renew(machine, "eu", "us")
+    assert not report.errors + report.warnings
+    Authority.open(tmp_path / "eu/control").change_root()
+    assert "lacks the newest root" in (await _renew(machine, "eu", "us")).errors[0]
+    assert len(_certificates(machine / "etcd/bundle.pem")) == 2
 
 
 @pytest.mark.parametrize("content", [b"", b"# none\n", b"https://eu", b"eu:port", b"eu,us", b"::1", b"\xff"])
