@@ -131,3 +131,26 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get]
+---
+# A namespace opts in to recovery hooks with a RoleBinding. A ClusterRoleBinding disables all hooks.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: gtm-hook-runner
+rules:
+  # Recovery hooks, only in namespaces that bind `gtm-hook-runner`.
+  - apiGroups: [batch]
+    resources: [cronjobs]
+    verbs: [get, list, watch]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [pods/log]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]

@@ -184,8 +184,9 @@ class KubernetesRunner:
         with suppress(*API_FAILURES):  # the next execution tries again
             selector = f"{HOOK_LABEL}={order.name}"
             jobs, _ = await self._api.list(jobs_path(order.namespace), Job, label_selector=selector)
+            jobs = [job for job in jobs if job.metadata.name not in self._jobs_in_use]
             for job in sorted(jobs, key=lambda job: job.metadata.creation_timestamp)[:-_KEPT_JOBS]:
-                if job.metadata.name not in self._jobs_in_use and (job.ending or not job.has_started):
+                if job.ending or not job.has_started:
                     await delete_job(self._api, job)
 
 

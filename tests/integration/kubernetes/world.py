@@ -42,6 +42,7 @@ class Cluster:
                 "subjects": [{"kind": "User", "name": AGENT}],
             }
             for role in roles
+            if role["metadata"]["name"] != "gtm-hook-runner"
         ]
         nodes = [
             {

@@ -26,6 +26,19 @@ metadata:
   labels: {{- include "gtm.labels" $role | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-{{ $name }}}
 subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}]
+{{- /* Applications bind this role by name, so several releases in one cluster share the first one's. */}}
+{{- $hookRole := lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "gtm-hook-runner" }}
+{{- $owner := printf "%s/%s" .Release.Namespace .Release.Name }}
+{{- if or (not $hookRole) (eq (dig "metadata" "annotations" "gtm.internal/release" "" $hookRole) $owner) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: gtm-hook-runner
+  labels: {{- include "gtm.labels" $role | nindent 4 }}
+  annotations: {gtm.internal/release: {{ quote $owner }}}
+rules: {{- (index $roles 9 | fromYaml).rules | toYaml | nindent 2 }}
+{{- end }}
 {{- if and .Values.imports.enabled .Values.managers }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
