@@ -32,7 +32,7 @@ items:
     spec:
       selector: {matchLabels: {app: db-heartbeat}}
       template:
-        metadata: {labels: {app: db-heartbeat}}
+        metadata: {labels: {app: db-heartbeat, gtm.internal/inject: disabled}}
         spec:
           automountServiceAccountToken: false
           volumes: &volumes [{name: scripts, configMap: {name: gtm-hooks}}]
@@ -72,6 +72,7 @@ items:
           activeDeadlineSeconds: 120
           backoffLimit: 0
           template:
+            metadata: {labels: {gtm.internal/inject: disabled}}
             spec:
               serviceAccountName: db-check
               restartPolicy: Never
@@ -89,6 +90,7 @@ items:
           activeDeadlineSeconds: 600
           backoffLimit: 0
           template:
+            metadata: {labels: {gtm.internal/inject: disabled}}
             spec:
               serviceAccountName: db-switchover
               restartPolicy: Never
@@ -106,6 +108,7 @@ items:
           activeDeadlineSeconds: 600
           backoffLimit: 0
           template:
+            metadata: {labels: {gtm.internal/inject: disabled}}
             spec:
               serviceAccountName: db-switchover
               restartPolicy: Never

@@ -28,6 +28,7 @@ spec:
       activeDeadlineSeconds: 600
       backoffLimit: 0
       template:
+        metadata: {labels: {gtm.internal/inject: disabled}}
         spec:
           serviceAccountName: scale-up
           restartPolicy: Never

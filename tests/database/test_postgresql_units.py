@@ -18,6 +18,8 @@ pytestmark = [
 ]
 PORTS = {"eu": 5441, "us": 5442}
 _INSTALL = r"""
+printf '#!/bin/sh\nexec /opt/gtm/bin/python -m gtm_agent.hooks.wrapper "$@"\n' >/opt/gtm/bin/gtm-hook
+chmod +x /opt/gtm/bin/gtm-hook
 id gtm || useradd --system gtm
 pg_createcluster $version eu --port 5441 -o ssl=off -o wal_keep_size=64MB \
     -o 'primary_conninfo=host=127.0.0.1 port=5442' -- --auth trust --no-sync
