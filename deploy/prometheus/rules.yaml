@@ -133,6 +133,14 @@ groups:
           summary: "{{ $labels.service }} has no cluster in rotation, so unhealthy clusters get its traffic"
           remedy: "run gtm explain {{ $labels.service }}; if the service works, fix its health check"
           runbook_url: docs/operations/alerts.md#gtmservicefailsopen
+      - alert: GtmRecoveryNotReady
+        expr: max by (plan) (gtm_recovery_ready) == 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The recovery plan {{ $labels.plan }} is not ready"
+          remedy: "run gtm recovery status to see why"
+          runbook_url: docs/operations/alerts.md#gtmrecoverynotready
       - alert: GtmOverloadForecast
         expr: min by (service, scope) (gtm_forecast_overload_seconds)
         for: 10m

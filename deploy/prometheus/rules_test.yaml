@@ -325,6 +325,23 @@ tests:
               summary: "shop/web is forecast to exceed its limit (fleet) in 2h 0m 0s"
               remedy: "run gtm forecast shop/web, and add capacity"
               runbook_url: docs/operations/alerts.md#gtmoverloadforecast
+  - name: one manager loses etcd, and later a standby falls behind
+    interval: 1m
+    input_series:
+      - series: gtm_recovery_ready{plan="shop/shop", instance="m1"}
+        values: 0x40
+      - series: gtm_recovery_ready{plan="shop/shop", instance="m2"}
+        values: 1x19 0x20
+    alert_rule_test:
+      - {eval_time: 30m, alertname: GtmRecoveryNotReady, exp_alerts: []}
+      - eval_time: 36m
+        alertname: GtmRecoveryNotReady
+        exp_alerts:
+          - exp_labels: {severity: ticket, plan: shop/shop}
+            exp_annotations:
+              summary: "The recovery plan shop/shop is not ready"
+              remedy: "run gtm recovery status to see why"
+              runbook_url: docs/operations/alerts.md#gtmrecoverynotready
   - name: a service fails open, and one of two DNS nodes follows its own checks
     interval: 1m
     input_series:

@@ -42,6 +42,7 @@ from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
 from gtm.manager.tasks.etcd_certificates import EtcdCertificates
+from gtm.manager.tasks.readiness import ReadinessChecks
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
 from gtm.model.lineage import Takeover
@@ -229,6 +230,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         for source in identity_sources(self._settings):
             yield Task("identity source", source.run)
         if self._xds:
+            yield Task("recovery checks", ReadinessChecks(self).run)
             disconnect = self._xds.disconnect_clients
             yield Task("handover", partial(disconnect_agents_while_offline, self._is_current, disconnect))
         if self._federation:

@@ -1,15 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`GET doctor`: gathers the input for the rules in `gtm.control.diagnostics.doctor`. It changes nothing."""
+"""Gathers the input for the rules in `gtm.control.diagnostics.doctor`, and lets operators accept risks."""
 
 import asyncio
 import os
 import time
+from contextlib import suppress
 
+import msgspec
 from aiohttp import web
 
+from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.handlers.federations import Federator
-from gtm.api.http.responses import json_response
-from gtm.control.diagnostics.doctor import RULES, DoctorInput, find_risks
+from gtm.api.http.responses import json_response, read_body
+from gtm.control.diagnostics.accepted_risks import (
+    AcceptedRisk,
+    accept_risks,
+    read_accepted,
+    revoke_risks,
+    risk_name,
+)
+from gtm.control.diagnostics.doctor import RULES, DoctorInput, Risk, find_risks
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import etcd_database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
@@ -20,6 +30,7 @@ from gtm.store.protocol import Member
 _FLEET_RULES = frozenset(
     {
         "trial",
+        "recovery",
         "gateways",
         "balancers",
         "processes",
@@ -34,6 +45,15 @@ _FLEET_RULES = frozenset(
 """The rules that do not apply to `gtm up`, which is one process by design."""
 
 
+class RiskSelection(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of `POST` and `DELETE doctor/accepted`."""
+
+    names: list[str]
+    """The risks' names, from `GET doctor`."""
+    reason: str = ""
+    """The reason, for the audit log. An acceptance needs one."""
+
+
 class Doctor:
     """The handler for `GET doctor`. Only managers know the trust bundles, so `federator` can be None."""
 
@@ -43,11 +63,51 @@ class Doctor:
 
     async def examine(self, request: web.Request) -> web.Response:
         """List the failures that the fleet would not survive, each with its fix."""
+        fleet, checked_rules, risks = await self._find_risks(request)
+        accepted: dict[str, AcceptedRisk] = {}
+        if self._manager.connected:
+            with suppress(StoreUnavailable):
+                accepted, _ = await read_accepted(self._manager.store)
+        return json_response(
+            {
+                "name": self._manager.name,
+                "position": str(fleet.world.position),
+                "etcd_database": fleet.database,
+                "checked": checked_rules,
+                "risks": [
+                    {**msgspec.structs.asdict(risk), "name": name}
+                    for name, risk in risks.items()
+                    if name not in accepted
+                ],
+                "accepted": [accepted[name] for name in risks if name in accepted],
+            }
+        )
+
+    async def accept(self, request: web.Request) -> web.Response:
+        """Accept current risks, which moves them from `risks` to `accepted`."""
+        body = await read_body(request, RiskSelection)
+        actor = actor_of(request, body.reason)
+        require_reason(body.reason, "accepting a risk")
+        _, _, risks = await self._find_risks(request)
+        await accept_risks(
+            self._manager, body.names, {name: risk.what for name, risk in risks.items()}, actor
+        )
+        return json_response({"accepted": True})
+
+    async def revoke(self, request: web.Request) -> web.Response:
+        """End the acceptance of risks."""
+        body = await read_body(request, RiskSelection)
+        await revoke_risks(self._manager, body.names, actor_of(request, body.reason))
+        return json_response({"accepted": False})
+
+    async def _find_risks(self, request: web.Request) -> tuple[DoctorInput, list[str], dict[str, Risk]]:
+        """Return the rules' input, the rules that ran, and their findings by name."""
         from gtm.federation.bundles.status import trust_bundle_alerts
 
         manager = self._manager
         fleet = DoctorInput(
             world=manager.world,
+            process_name=manager.name,
             now_s=time.time(),
             heartbeat_s=manager.heartbeat_s,
             trust_bundle_alerts=list(trust_bundle_alerts(list(self._federator.bundle_statuses())))
@@ -65,15 +125,7 @@ class Doctor:
         if resource_file_of(manager):
             risks = [risk for risk in risks if risk.rule not in _FLEET_RULES]
             checked_rules = [rule for rule in checked_rules if rule not in _FLEET_RULES]
-        return json_response(
-            {
-                "name": manager.name,
-                "position": str(fleet.world.position),
-                "etcd_database": fleet.database,
-                "checked": checked_rules,
-                "risks": risks,
-            }
-        )
+        return fleet, checked_rules, {risk_name(risk.rule, risk.what): risk for risk in risks}
 
     async def _members(self) -> tuple[Member, ...] | None:
         try:

@@ -3,6 +3,7 @@
 
 from msgspec import Struct
 
+from gtm.control.diagnostics.accepted_risks import AcceptedRisk
 from gtm.model.ids import (
     BundleUrlOrOrigin,
     ClusterName,
@@ -355,6 +356,8 @@ class Risk(Struct):
     """What would happen."""
     remedy: Sentence
     """How to fix it."""
+    name: str = ""
+    """The name by which an operator can accept it."""
 
 
 class Examination(Struct):
@@ -370,6 +373,8 @@ class Examination(Struct):
     """The findings of those rules."""
     etcd_database: Database | None = None
     """How full etcd is; null while that is unknown."""
+    accepted: list[AcceptedRisk] = []
+    """The findings that operators have accepted. They are not in `risks`."""
 
 
 class TrustRow(Struct):

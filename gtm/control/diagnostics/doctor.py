@@ -23,6 +23,7 @@ from gtm.control.diagnostics.service_health import (
     single_active_problems,
     unhealthy_target_problems,
 )
+from gtm.control.diagnostics.standbys import recovery_problems, services_with_standby
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
@@ -32,6 +33,8 @@ from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.world import World
+from gtm.recovery_plans.readiness.evidence import Observer
+from gtm.recovery_plans.readiness.sites import without_outages_of
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.plan_diff import compare_with_baseline, comparison_baseline
 from gtm.routing.simulation.scenarios import without_clusters
@@ -68,6 +71,7 @@ class DoctorInput:
     """Lets the rules stop when the client disconnects, because they take minutes on a large fleet."""
     etcd_connected: bool = True
     etcd_exposure: EtcdExposure | None = None
+    process_name: str = ""
     certificates: Sequence[CertificateDates] = ()
     """This process's certificates, and those of etcd's members."""
 
@@ -114,7 +118,7 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     active = fleet.serving_clusters()
     if len(active) < 2:
         return
-    planned = fleet.replan_result
+    planned, movable = fleet.replan_result, services_with_standby(fleet.world)
     baseline = comparison_baseline(fleet.world, planned.plan)
     current_outcomes = set(compare_with_baseline(baseline, fleet.world, planned.plan).outcomes)
     for name in active:
@@ -122,6 +126,7 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             return
         world, replanned = without_clusters(fleet.world, planned, [name])
         after = compare_with_baseline(baseline, world, replanned.plan)
+        after = without_outages_of(after, movable.get(name, ()))
         effects = [outcome for outcome in after.outcomes if outcome not in current_outcomes]
         effects += [
             f"{service}: {ceil(rate)}/s exceed the remaining capacity"
@@ -133,6 +138,11 @@ def capacity(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
                 f"without {name}, {effects[0]}{more}",
                 f"run the service in another cluster too; see `gtm whatif --without {name}`",
             )
+
+
+def recovery(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """Every standby that needs an operator has a recovery plan, and every plan is ready."""
+    return recovery_problems(fleet.world, Observer(fleet.process_name, fleet.now_s, fleet.etcd_connected))
 
 
 def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -425,6 +435,7 @@ def sidecars(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     trial,
     capacity,
+    recovery,
     gateways,
     witnesses,
     balancers,

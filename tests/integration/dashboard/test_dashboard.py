@@ -200,6 +200,7 @@ VIEWS = {
     "gateways": "gw-0",
     "decisions": "Weight, health and override changes",
     "drills": "Forecast and measured split",
+    "recovery": "Losing one site at a time",
     "whatif": "Losing one cluster at a time",
     "world": "Traffic flow",
 }

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm doctor`: prints the risks that a manager finds in the fleet, with their fixes."""
 
+from typing import Annotated
+
 import typer
 from rich.console import Console
 from rich.text import Text
@@ -13,7 +15,20 @@ DOCTOR_TIMEOUT_S = 1800.0
 
 
 @api_command
-async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None:
+async def doctor(
+    access: ApiAccess,
+    output: OutputOption = Output.TABLE,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept", metavar="RISK", help="Accept this risk for the whole fleet. Needs --reason."
+        ),
+    ] = None,
+    revoke: Annotated[
+        list[str] | None, typer.Option("--revoke", metavar="RISK", help="End the acceptance of this risk.")
+    ] = None,
+    reason: Annotated[str, typer.Option("--reason", help="The reason, for the audit log.")] = "",
+) -> None:
     """Find failures that the fleet would not survive, and suggest fixes. Exits with 1 if it finds any.
 
     The checks cover losses that would leave a service unserved or go undetected; gateways, managers and DNS
@@ -22,23 +37,41 @@ async def doctor(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     their sidecar; and NetworkPolicies that conflict with the gateways. For current failures, use
     `gtm status`.
 
+    It also reports recovery plans that are missing or not ready. An accepted risk is still listed, but does
+    not affect the exit code.
+
     Examples:
 
     gtm doctor
 
+    gtm doctor --accept witnesses-3fa2c1 --reason "we have two sites"
+
     gtm doctor -o json | jq -r '.risks[].what'
     """
     async with access.connect() as client:
+        if accept:
+            await client.post(
+                "doctor/accepted", {"names": accept, "reason": reason}, within_s=DOCTOR_TIMEOUT_S
+            )
+        if revoke:
+            await client.delete("doctor/accepted", {"names": revoke, "reason": reason})
         diagnosis = await client.get("doctor", DOCTOR_TIMEOUT_S)
 
     def print_table(console: Console) -> None:
         for risk in diagnosis["risks"]:
             remedy, _, manifests = risk["remedy"].partition("\n")
-            console.print(make_grid((Text("!", style="red"), risk["what"]), ("", Text(remedy, "dim"))))
+            name = f" [{risk['name']}]" if "name" in risk else ""
+            console.print(make_grid((Text("!", style="red"), risk["what"] + name), ("", Text(remedy, "dim"))))
             if manifests:
                 console.print(Text(manifests), soft_wrap=True)  # Wrapping would break the YAML.
+        accepted = diagnosis.get("accepted", ())
+        for risk in accepted:
+            note = Text(f"accepted by {risk['owner']}: {risk['reason']}", "dim")
+            console.print(make_grid(("-", f"{risk['what']} [{risk['name']}]"), ("", note)))
+        if any("name" in risk for risk in diagnosis["risks"]):
+            console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
         if not diagnosis["risks"]:
-            console.print(f"nothing found ({', '.join(diagnosis['checked'])})")
+            console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis['checked'])})")
         print_etcd_size(diagnosis, console)
 
     show(diagnosis, output, print_table)
