@@ -15,7 +15,7 @@ from aiohttp.typedefs import Middleware
 from gtm.api.http.responses import Handler, error_response
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
-from gtm.control._plan_time import _is_jump_pending
+from gtm.control._plan_time import _is_plan_time_stopped
 from gtm.control.manager_protocol import Manager, wait_for_revision, wait_for_state
 from gtm.control.views.alerts import tracker_of
 from gtm.control.writes import audit_store
@@ -25,8 +25,8 @@ _WAIT_S = 5.0
 """How long a request waits for the first state. This is shorter than any client's timeout."""
 _READ_WAIT_S = 1.0
 """How long a read or a dry run waits for earlier changes."""
-_JUMP_WAIT_S = 8.0
-"""How long a change waits for a jump of plan time. It then proceeds, because no planner may be running."""
+_TICK_WAIT_S = 8.0
+"""How long a change waits for the first tick of plan time after a start or an outage. It then proceeds."""
 
 
 class _DryRun(msgspec.Struct):
@@ -46,7 +46,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
         if await _is_change(request, route):
             if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
                 return _not_ready_response(manager, f"{problem}. Nothing was changed")
-            await wait_for_state(manager, lambda _world: not _is_jump_pending(manager), _JUMP_WAIT_S)
+            await wait_for_state(manager, lambda _world: not _is_plan_time_stopped(manager), _TICK_WAIT_S)
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)
         return await handler(request)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from gtm.model.calendar import Calendar
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, LedgerWrite
 from gtm.model.plan import Liveness
 from gtm.model.vote import WitnessHeartbeat
@@ -125,22 +126,24 @@ class ClockAdvance:
     plan_time: float
     expected_mod_revision: int
     store_key: str = keys.CLOCK
+    calendar: Calendar | None = None
+    """A corrected calendar, to write in the same transaction."""
 
 
 class PlanTimeAdvancer:
     """Advances plan time by the elapsed time, at most 5 s per write, once it has been unchanged for 1 s.
 
-    Plan time never goes back. At startup or after an outage it jumps to wall time, but only if most planners'
-    heartbeats agree on the wall time to within `clock_tolerance_s`.
+    Plan time is a stopwatch: it never makes up for an outage. `clock_tolerance_s` has no effect.
     """
 
     def __init__(self, interval_s: float = 1.0, clock_tolerance_s: float = 10.0) -> None:
+        del clock_tolerance_s
         self._interval_s = interval_s
-        self._clock_tolerance_s = clock_tolerance_s
         self._stopwatch = _Stopwatch()
         self._last_clock: tuple[float, int] | None = None
         self._unchanged_s = 0.0
-        self._last_proposal: tuple[float, float] | None = None
+        self._proposals: dict[float, float] = {}
+        """The value of `_unchanged_s` at each proposed plan time. A slow store may commit any of them."""
 
     def observe(
         self,
@@ -150,68 +153,37 @@ class PlanTimeAdvancer:
         *,
         yield_to_other_planners_s: float = 0.0,
         earliest_plan_time: float = 0.0,
+        unix_now: float | None = None,
     ) -> ClockAdvance | None:
-        """Propose a jump at once, and other advances after `interval_s` plus `yield_to_other_planners_s`.
+        """Propose an advance after `interval_s` plus `yield_to_other_planners_s`.
 
-        Plan time also jumps if it is below `earliest_plan_time`.
+        `earliest_plan_time` starts a new store's plan time at once. `unix_now` only affects the calendar.
         """
-        elapsed_s = self._stopwatch.lap(monotonic_s, is_etcd_connected)
+        self._unchanged_s += self._stopwatch.lap(monotonic_s, is_etcd_connected)
         revision = world.revisions.get(keys.CLOCK, 0)
-        self._unchanged_s += elapsed_s
         if self._last_clock != (world.clock, revision):
             self._restart_timer(world.clock, revision)
         if not is_etcd_connected:
             return None
-        proposed_at_s = self._last_proposal[1] if self._last_proposal is not None else 0.0
-        jump_target = max(earliest_plan_time, caught_up_plan_time(world, self._clock_tolerance_s))
-        if jump_target > world.clock:
-            plan_time = jump_target
-        elif self._unchanged_s - proposed_at_s >= self._interval_s + yield_to_other_planners_s:
-            plan_time = world.clock + min(self._unchanged_s, LONGEST_STEP_S)
+        waited_s = self._unchanged_s - max(self._proposals.values(), default=0.0)
+        if earliest_plan_time > world.clock:
+            plan_time = round(earliest_plan_time, 3)
+            self._proposals.clear()
+        elif waited_s >= self._interval_s + yield_to_other_planners_s:
+            plan_time = round(world.clock + min(self._unchanged_s, LONGEST_STEP_S), 3)
         else:
             return None
-        advance = ClockAdvance(plan_time=round(plan_time, 3), expected_mod_revision=revision)
-        self._last_proposal = (advance.plan_time, self._unchanged_s)
-        return advance
+        self._proposals[plan_time] = self._unchanged_s
+        calendar = None
+        if unix_now is not None and not world.calendar.is_accurate(plan_time, unix_now):
+            calendar = world.calendar.with_offset(world.clock, unix_now - plan_time)
+        return ClockAdvance(plan_time=plan_time, expected_mod_revision=revision, calendar=calendar)
 
     def _restart_timer(self, plan_time: float, clock_mod_revision: int) -> None:
         """Restart the timer. If this watch proposed the current value, count from that proposal."""
-        if self._last_proposal is not None and self._last_proposal[0] == plan_time:
-            self._unchanged_s -= self._last_proposal[1]
-        else:
-            self._unchanged_s = 0.0
+        self._unchanged_s -= self._proposals.get(plan_time, self._unchanged_s)
         self._last_clock = (plan_time, clock_mod_revision)
-        self._last_proposal = None
-
-
-def caught_up_plan_time(world: World, clock_tolerance_s: float = 10.0) -> float:
-    """Return plan time, or the wall time to which it is about to jump after a start or an outage.
-
-    An expiry must count from this time, or the jump would end it at once.
-    """
-    agreed = agreed_wall_time(world, clock_tolerance_s)
-    return agreed if agreed is not None and agreed > world.clock + clock_tolerance_s else world.clock
-
-
-def agreed_wall_time(world: World, clock_tolerance_s: float = 10.0) -> float | None:
-    """Return the lowest wall time in the largest group of planners that agree within `clock_tolerance_s`.
-
-    Returns None unless that group is a majority of the declared planners (the Witness resources).
-    """
-    declared = world.planners()
-    times = sorted(
-        heartbeat.wall_time_s
-        for name in declared
-        if (heartbeat := world.heartbeats.get(name)) is not None
-        and heartbeat.wall_time_s > 0
-        and liveness(world, name) is Liveness.FRESH
-    )
-    groups = [
-        (sum(start <= wall_time <= start + clock_tolerance_s for wall_time in times), start)
-        for start in times
-    ]
-    size, start = max(groups, key=lambda group: (group[0], -group[1]), default=(0, 0.0))
-    return start if 2 * size > len(declared) else None
+        self._proposals.clear()
 
 
 class _Stopwatch:

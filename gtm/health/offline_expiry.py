@@ -4,7 +4,8 @@
 Plan time is frozen during such an outage, so operators' overrides stay in effect.
 """
 
-from gtm.model.override import DRILL_PREFIX
+from gtm.health.overrides import is_unexpired
+from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.world import World
 
 
@@ -13,6 +14,7 @@ class OfflineExpiry:
 
     def __init__(self) -> None:
         self._disconnected_at_s: float | None = None
+        self._expired: dict[str, Override] = {}
 
     def observe(self, world: World, monotonic_s: float, is_etcd_connected: bool) -> World | None:
         """Return the state without drill overrides that expired during the outage, or None if none did."""
@@ -22,16 +24,21 @@ class OfflineExpiry:
         if self._disconnected_at_s is None:
             self._disconnected_at_s = monotonic_s
         estimated_plan_time = world.clock + monotonic_s - self._disconnected_at_s
-        expired = [
-            name
+        expired = {
+            name: override
             for name, override in world.overrides.items()
             if name.startswith(DRILL_PREFIX)
             and override.expires_at is not None
             and override.expires_at <= estimated_plan_time
-        ]
-        if not expired:
-            return None
-        overrides = world.overrides
-        for name in expired:
-            overrides = overrides.delete(name)
-        return world.evolve(overrides=overrides)
+        }
+        self._expired |= expired
+        return self.without_expired(world) if expired else None
+
+    def without_expired(self, world: World) -> World:
+        """Keep expired drill overrides from returning with etcd, until plan time has expired them too."""
+        for name, override in list(self._expired.items()):
+            if world.overrides.get(name) == override:
+                world = world.evolve(overrides=world.overrides.delete(name))
+            if not is_unexpired(override, world.clock) and self._disconnected_at_s is None:
+                del self._expired[name]
+        return world

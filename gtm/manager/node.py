@@ -142,7 +142,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         return bool(self._planner.error) or self._follower.is_included(revision, self.world)
 
     def is_plan_time_behind(self) -> bool:
-        """Return whether this process expects a jump of plan time that `world` does not include."""
+        """Return whether plan time has yet to start, or the calendar has yet to include an outage."""
         return self._planner.is_plan_time_behind()
 
     def digests(self) -> dict[str, Any]:

@@ -23,7 +23,7 @@ StoreKey = str
 UnixTime = float
 """A wall-clock time, in seconds since the Unix epoch."""
 PlanTime = float
-"""A time on the fleet's stored clock (`World.clock`), in seconds. Ramps and expiries use this clock."""
+"""A time on the fleet's stopwatch (`World.clock`), in seconds. `World.calendar` converts it to a date."""
 SideName = str
 """The value of a `Side`: `ingress` or `public`."""
 LocalityName = str

@@ -19,7 +19,7 @@ from gtm.rollout.transitions import describe_step, enter_phase, next_step
 WRITE_EVERY_S = 5.0
 """How often progress within a step is stored."""
 MAX_OBSERVATION_GAP_S = 15.0
-"""The most time that one observation may count. Plan time jumps after an outage, which nobody observed."""
+"""The most time that one observation may count. Plan time also runs while no manager observes."""
 MISSING_DATA_AFTER_S = 30.0
 """How long data may be missing before the rollout reports a pause. The bake time stops at once."""
 

@@ -4,6 +4,8 @@
 It only reads the plan and the state behind it, so it cannot disagree with what is served.
 """
 
+from datetime import UTC, datetime
+
 import msgspec
 from immutables import Map
 
@@ -443,10 +445,7 @@ def _timing_lines(
     changes = []
     if change_at is not None:
         share_changes = "; ".join(_next_shares(world, key, change_at, source)[:MAX_LISTED_CHANGES])
-        hour = change_at % 86400 // 3600
-        minute = change_at % 3600 // 60
-        second = change_at % 60 // 1
-        clock = f"{hour:02.0f}:{minute:02.0f}:{second:02.0f} UTC"
+        clock = f"{datetime.fromtimestamp(world.calendar.unix_time(change_at) % 86400, UTC):%H:%M:%S} UTC"
         changes.append(
             f"in {change_at - now:.0f} s, at {clock}: {share_changes or 'the TTL or the ledger changes'}"
         )

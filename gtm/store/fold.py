@@ -5,7 +5,7 @@
   older than the state, or that comes from another etcd cluster without a newer `epoch` record.
 - Folding a history gives the same state as folding a listing of its end result.
 - An unreadable value leaves the last good record in effect and adds its key to `rejected`.
-- `clock` and `epoch` never decrease.
+- `epoch` never decreases, and neither does `clock` within one history. A new history brings its own `clock`.
 
 Pending deletions (`World.held` maps each key to the revision at which it was found missing):
 
@@ -33,6 +33,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.single_active import ActiveRecord
 from gtm.model.world import World
 from gtm.store import codec, keys
+from gtm.store._rebase import _rebase
 from gtm.store.codec import Epoch, StoreKeyKind, StoreRecord
 from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
@@ -61,7 +62,12 @@ def fold_batch(
     for change in changes:
         if change.key == keys.CONFIRM and change.value is not None:
             builder.apply_confirmation(change.value, change.mod_revision)
-    return builder.finish(revision)
+    after = builder.finish(revision)
+    if keys.CLOCK not in world.revisions:
+        for change in changes:
+            if change.key == keys.CLOCK and change.value is not None:
+                return _with_stored_clock(world, after, Entry(change.key, change.value, change.mod_revision))
+    return after
 
 
 def fold_listing(world: World, listing: Listing) -> World:
@@ -96,7 +102,15 @@ def fold_listing(world: World, listing: Listing) -> World:
                 builder.remove(key)
     if keys.CONFIRM in entries:
         builder.apply_confirmation(entries[keys.CONFIRM].value, entries[keys.CONFIRM].mod_revision)
-    return builder.finish(listing.revision)
+    after = builder.finish(listing.revision)
+    if lost_history or keys.CLOCK not in world.revisions:
+        return _with_stored_clock(world, after, entries.get(keys.CLOCK))
+    return after
+
+
+def _with_stored_clock(before: World, after: World, entry: Entry | None) -> World:
+    plan_time = codec.decode_if_valid(entry, float)
+    return after if plan_time is None else _rebase(after, before.clock, plan_time)
 
 
 def restore_world(world: World, records_by_key: Mapping[str, StoreRecord]) -> World:

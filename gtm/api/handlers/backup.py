@@ -14,10 +14,10 @@ from functools import partial
 import msgspec
 from aiohttp import web
 from immutables import Map
-from msgspec.structs import replace
 
 from gtm.api.handlers.changes import DryRunRequest, actor_of
 from gtm.api.http.responses import json_response, read_body
+from gtm.control._plan_time import _start_of_duration
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import check_file_owned
@@ -33,6 +33,7 @@ from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_wait, override_restore_records
 from gtm.store import codec, keys
+from gtm.store._rebase import _shift_override
 from gtm.store.protocol import Compare, Put
 
 FORMAT = 1
@@ -131,8 +132,9 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     missing_records = []
     missing_overrides = []
     failed_checks = []
+    backup_age_s = max(0.0, now_s - backup.taken_at)
     for name, override in overrides.items():
-        shifted = _shift_override(override, world.clock - backup.plan_time - (now_s - backup.taken_at))
+        shifted = _shift_override(override, world.clock - backup.plan_time - backup_age_s)
         if name in world.overrides or (shifted.expires_at is not None and shifted.expires_at <= world.clock):
             continue
         failed_checks += check_override(after, shifted)
@@ -155,12 +157,6 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         missing_overrides=missing_overrides,
         failed_checks=failed_checks,
     )
-
-
-def _shift_override(override: Override, offset_s: float) -> Override:
-    """Shift an override to another plan clock, so that it expires at the original time."""
-    expires_at = None if override.expires_at is None else override.expires_at + offset_s
-    return replace(override, created_at=override.created_at + offset_s, expires_at=expires_at)
 
 
 def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override], dict[str, str]]:
@@ -239,6 +235,9 @@ class Restores:
 
     async def _restore(self, body: Restore, actor: transactions.Actor | None) -> dict[str, object]:
         world = self._manager.world
+        has_overrides = any(key.startswith(keys.override("")) for key in body.backup.records)
+        if actor is not None and has_overrides and not world.clock:  # no planner has run on this store yet
+            world = world.evolve(clock=await _start_of_duration(self._manager))
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
         failed_checks = [
             *check_file_owned(

@@ -20,6 +20,7 @@ from gtm.api.http.progress import with_progress
 from gtm.api.http.responses import Forbidden, json_response, read_body
 from gtm.api.http.route import declared_route
 from gtm.api.roles import Role, namespace_error, role_error, role_for_documents
+from gtm.control._plan_time import _start_of_duration
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
@@ -28,7 +29,6 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import deletion_warnings, prepare_text
 from gtm.control.writes.transactions import Actor, check_not_emptying, override_lock_errors
 from gtm.health.fleet import view_fleet
-from gtm.health.liveness import caught_up_plan_time
 from gtm.health.overrides import is_unexpired
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
@@ -213,13 +213,16 @@ class ChangeHandlers:
         world = self._manager.world
         body.cluster = _canonical_subject(body.cluster)
         await asyncio.to_thread(_validate_override, body, world)
+        if actor is not None and body.for_s is not None:
+            started_at = await _start_of_duration(self._manager)
+            world = self._manager.world.evolve(clock=started_at)
         override = Override(
             cluster=body.cluster,
             action=body.action,
             owner=caller_of(request).name,
             reason=body.reason,
             created_at=world.clock,
-            expires_at=None if body.for_s is None else caught_up_plan_time(world) + body.for_s,
+            expires_at=None if body.for_s is None else world.clock + body.for_s,
             service=body.service,
             weight=body.weight,
             step=1.0 if is_address_or_host_name(body.cluster) else body.step,

@@ -9,6 +9,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
+from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceName, UnixTime
 from gtm.notify.message import distinct_lines, one_line
 
@@ -98,11 +99,18 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
 class TimelineUpdate:
     """The stored events, and the changes that one transaction will make to them."""
 
-    def __init__(self, events_by_id: Mapping[str, StoredEvent], now_s: float, plan_time: float) -> None:
+    def __init__(
+        self,
+        events_by_id: Mapping[str, StoredEvent],
+        now_s: float,
+        plan_time: float,
+        calendar: Calendar | None = None,
+    ) -> None:
         self.events = dict(events_by_id)
         self.changed_ids: set[str] = set()
         self.now_s = now_s
         self._plan_time = plan_time
+        self._calendar = calendar or Calendar()
 
     @property
     def is_full(self) -> bool:
@@ -113,7 +121,7 @@ class TimelineUpdate:
         """Convert a plan time. In a new store it is 0 until its first tick."""
         if not plan_time:
             return self.now_s
-        return self.now_s - max(0.0, self._plan_time - plan_time)
+        return self.now_s - self._calendar.age_s(plan_time, self._plan_time)
 
     def event(
         self, deduplication_key: str, kind: EventKind, at_s: float, clusters: Iterable[str] = ()

@@ -121,7 +121,7 @@ def _operations(
     now_s: float,
 ) -> list[Put | Delete]:
     """Return the next transaction, which is empty if nothing is new. Pure."""
-    draft = TimelineUpdate(stored_timeline.events_by_id, now_s, world.clock)
+    draft = TimelineUpdate(stored_timeline.events_by_id, now_s, world.clock, world.calendar)
     changes = record_changes(
         draft, unpack_condition_state(head.changes), world, plan, is_backfill=stored_timeline.head is None
     )

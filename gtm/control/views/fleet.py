@@ -15,6 +15,7 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import alert_text
+from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import (
@@ -125,7 +126,11 @@ def _data_age_s(world: World, verdict: ClusterVerdict | None) -> float | None:
     """Return for how long a cluster's numbers have been out of date, or None if they are current."""
     if verdict is None or verdict.liveness is Liveness.FRESH:
         return None
-    return 0.0 if verdict.silent_since is None else round(max(0.0, world.clock - verdict.silent_since), 1)
+    return (
+        0.0
+        if verdict.silent_since is None
+        else round(world.calendar.age_s(verdict.silent_since, world.clock), 1)
+    )
 
 
 def liveness_sentence(cluster: str, liveness: Liveness | None) -> str:
@@ -260,7 +265,9 @@ def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> ApiJso
     return {
         "service": str(service),
         "reports": to_json_value(dict(sorted(world.services.get(service, Map()).items()))),
-        "standing": _failback_rows(world.service_ledgers.get(service, ServiceLedger()), world.clock),
+        "standing": _failback_rows(
+            world.service_ledgers.get(service, ServiceLedger()), world.clock, world.calendar
+        ),
         "plan": to_json_value(plan),
         "targets": to_json_value(_target_rows(world, service)),
     }
@@ -274,7 +281,7 @@ def _target_rows(world: World, service: ServiceKey) -> list[TargetStatus]:
     return target_statuses(world, service_inputs_of(world, view_fleet(world), overrides, service, document))
 
 
-def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[ApiJsonObject]:
+def _failback_rows(ledger: ServiceLedger, plan_time: float, calendar: Calendar) -> list[ApiJsonObject]:
     """Return the failback state by cluster and listener: time out of rotation, reason and flap penalty."""
     rows = []
     for path in sorted(ledger.out.keys() | ledger.penalty.keys() | ledger.returned.keys()):
@@ -287,9 +294,9 @@ def _failback_rows(ledger: ServiceLedger, plan_time: float) -> list[ApiJsonObjec
             {
                 "cluster": cluster,
                 "side": listener,
-                "out_s": max(0.0, plan_time - removal.at) if removal else None,
+                "out_s": calendar.age_s(removal.at, plan_time) if removal else None,
                 "reason": removal.reason if removal else "",
-                "returned_s": max(0.0, plan_time - returned_at) if returned_at is not None else None,
+                "returned_s": calendar.age_s(returned_at, plan_time) if returned_at is not None else None,
                 "penalty": round(decayed_penalty(penalty, plan_time)) if penalty else 0,
                 "out_above": SUPPRESS_ABOVE,
                 "reuse_in_s": max(0.0, reuse - plan_time) if reuse is not None else None,

@@ -114,7 +114,7 @@ def _federated_status(federation: Federation, world: World, now: datetime) -> Tr
         stored = None
     if stored is None:
         return TrustBundleStatus(trust_domain=domain, state=TrustBundleState.MISSING, federation=name)
-    age_s = max(0.0, world.clock - stored.fetched_at)
+    age_s = world.calendar.age_s(stored.fetched_at, world.clock)
     is_polled = federation.spec.bundle_endpoint is not None
     is_stale = is_polled and age_s > STALE_INTERVALS * stored.bundle.refresh_s
     return trust_bundle_status(domain, stored.bundle, now, name, stored.source, age_s, is_stale=is_stale)

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Released names of gray failure rules that gtm does not apply. Only the alias table refers to them."""
+"""Released names of rules that gtm does not apply. Only the alias table refers to them."""

@@ -98,10 +98,13 @@ class LedgerWriter:
 
     async def _write_plan_time(self, advance: ClockAdvance) -> None:
         compare = Compare(advance.store_key, advance.expected_mod_revision)
+        puts = [Put(advance.store_key, codec.encode(advance.plan_time))]
+        if advance.calendar is not None:
+            puts.append(Put(keys.CALENDAR, codec.encode(advance.calendar)))
         try:
             with log_and_suppress("clock_not_advanced"), suppress(StaleWrite, StoreUnavailable):
                 # Either another planner advanced it, or plan time stops while the store is down.
-                await self._store.commit([compare], [Put(advance.store_key, codec.encode(advance.plan_time))])
+                await self._store.commit([compare], puts)
         finally:
             self._in_flight.pop(keys.CLOCK, None)
 

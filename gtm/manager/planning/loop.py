@@ -6,7 +6,9 @@ planning fails, the last cycle stays in effect.
 """
 
 import asyncio
+import math
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
@@ -14,7 +16,6 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from gtm.health._plan_time_estimate import _PlanTimeEstimate
 from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
@@ -41,6 +42,7 @@ from gtm.waiting import until_tick_s, wait_for_event
 _log = structlog.get_logger()
 TICK_S = 0.25
 CLOCK_INTERVAL_S = 1.0
+_RECENT_TICKS_S = 10.0
 BACKUP_WRITE_DELAY_S = 0.1
 """How long to leave a ledger write to its preferred planner. The clock uses `BACKUP_CLOCK_DELAY_S`."""
 BACKUP_CLOCK_DELAY_S = 0.5
@@ -87,7 +89,9 @@ class Planner:
         witness_heartbeat_timeout_s: float,
         registry: CollectorRegistry,
         compute_next_cycle: NextCycleFunction = next_batched_cycle,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
+        self._wall_clock = wall_clock
         self._name = node_name
         self._make_cycle = compute_next_cycle
         self._follower = follower
@@ -95,7 +99,8 @@ class Planner:
         self._ledger_writer = LedgerWriter(store, registry)
         self._heartbeat_loss_watch = HeartbeatLossWatch(witness_heartbeat_timeout_s)
         self._clock_watch = PlanTimeAdvancer(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
-        self._plan_time_estimate = _PlanTimeEstimate()
+        self._ticks_planned_s = deque([-math.inf], maxlen=3)
+        """When the latest plan times arrived. The first two after an outage may date from before it."""
         self._has_advanced_clock = False
         self._offline_expiry = OfflineExpiry()
         self._backlog = ReplanUrgency.EMPTY
@@ -123,9 +128,12 @@ class Planner:
         return bool(self.cycle.plan_digest) and not busy and self.cycle.settled and self._ledger_writer.idle
 
     def is_plan_time_behind(self) -> bool:
-        """Return whether this planner expects a jump of plan time that the current cycle does not include."""
-        self._plan_time_estimate.observe(self._follower.world, time.monotonic(), time.time())
-        return not self.error and self._plan_time_estimate.is_behind(self.cycle.world)
+        """Return whether plan time has yet to start, or the calendar has yet to include an outage."""
+        world = self.cycle.world
+        if self.error or world.calendar.is_accurate(world.clock, self._wall_clock()):
+            return False
+        # While plan time ticks, the difference is only clock skew between planners.
+        return time.monotonic() - self._ticks_planned_s[0] > _RECENT_TICKS_S
 
     def subscribe(self, listener: Callable[[Cycle], None]) -> Callable[[], None]:
         """Call `listener` after each cycle. Returns a function that unsubscribes it."""
@@ -169,7 +177,7 @@ class Planner:
             self._due.clear()
 
     def _on_world(self, world: World, changed_keys: frozenset[str]) -> None:
-        self._latest_world = world
+        self._latest_world = self._offline_expiry.without_expired(world)
         self._changed_keys |= changed_keys
         if changed_keys and all(_key_kind(key) in _MINOR_KINDS for key in changed_keys):
             self._handle_event(PlannerEvent.MINOR_CHANGE)
@@ -259,6 +267,8 @@ class Planner:
             self._metrics.failures.inc()
             return False
         cycle = self.cycle
+        if cycle.world.clock != before.world.clock:
+            self._ticks_planned_s.append(time.monotonic())
         took_s = time.perf_counter() - started_s
         self._metrics.record(cycle, took_s)
         if before.plan_digest != cycle.plan_digest:
@@ -299,7 +309,7 @@ class Planner:
             await self._next_tick()
             self._handle_event(PlannerEvent.TICK)
             world = self._follower.world
-            now = time.monotonic()
+            now = asyncio.get_running_loop().time()
             connected = self._follower.connected
             self._ledger_writer.offer(self._heartbeat_loss_watch.observe(world, now, connected))
             world_after_expiry = self._offline_expiry.observe(self._latest_world or world, now, connected)
@@ -311,7 +321,8 @@ class Planner:
                 now,
                 connected,
                 yield_to_other_planners_s=0.0 if is_preferred else BACKUP_CLOCK_DELAY_S,
-                earliest_plan_time=self._plan_time_estimate.observe(world, now, time.time()),
+                earliest_plan_time=0.0 if world.clock else self._wall_clock(),
+                unix_now=self._wall_clock(),
             )
             if advance is not None:
                 self._ledger_writer.advance_plan_time(advance)

@@ -13,7 +13,6 @@ from contextlib import suppress
 
 import structlog
 
-from gtm.control._plan_time import _is_jump_pending
 from gtm.control.drills.kill_switch import decode_entry
 from gtm.control.drills.local_runner import InProcessDrillControl
 from gtm.control.drills.repository import DrillRepository
@@ -77,7 +76,7 @@ class DrillSchedule:
                 elif not plans and campaign is not None:
                     campaign.cancel()
                     campaign = None
-                if plans and self._election.leading and not _is_jump_pending(self._manager):
+                if plans and self._election.leading:
                     with suppress(StoreUnavailable):  # the next pass retries
                         await self.run_due(plans, dt.datetime.now(dt.UTC))
                 await asyncio.sleep(until_tick_s(SCHEDULE_INTERVAL_S))

@@ -10,7 +10,6 @@ from contextlib import nullcontext, suppress
 
 import structlog
 
-from gtm.control._plan_time import _is_jump_pending
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.rollout.machine import advance
@@ -42,8 +41,6 @@ async def advance_rollouts(manager: Manager, supervisor: TaskSupervisor | None =
         locked = bool((await manager.store.list(keys.OVERRIDES_LOCK, keys_only=True)).entries)
     world = manager.world
     plan = manager.plan
-    if _is_jump_pending(manager):
-        return
     for service, before in world.rollouts.items():
         key = keys.rollout(service)
         # A record that the store has lost is not written back. An unreadable one may be a newer release's.

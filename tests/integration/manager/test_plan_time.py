@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A drain lasts as long as requested, also if it is set before most planners have agreed on the time."""
+"""A drain lasts as long as requested, and has the right date, in a new store and after an outage."""
 
 import time
 
@@ -31,14 +31,17 @@ async def test_a_drain_in_a_new_store_starts_at_the_wall_time(stage):
 
 
 @pytest.mark.own_etcd
-async def test_a_drain_just_after_an_outage_starts_after_the_outage(stage):
+async def test_a_drain_just_after_an_outage_is_dated_after_the_outage(stage):
     await stage.store.commit([], [Put(keys.CLOCK, codec.encode(5000.0))])
     node, outage_s = stage.node("m1", dns=None), 15
     async with running(node) as app:
         await until(lambda: app.world.clock > 5000)
-        before = app.world.clock
         stage.etcd.members[0].stop()
         await until(lambda: app.state_age_s() >= outage_s)
+        before, resumed_s = app.world.clock, time.time()
         stage.etcd.members[0].resume()
         override = await drain(stage, node, app)
-    assert before + 10 < override.created_at < 6000
+        calendar = app.world.calendar
+    assert override.created_at - before < time.time() - resumed_s + 10
+    assert calendar.unix_time(override.created_at) > resumed_s - 10
+    assert calendar.missed_s(before) > 10

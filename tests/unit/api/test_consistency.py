@@ -2,6 +2,7 @@
 """A request sees the changes before it, also on a manager whose watch is behind."""
 
 import asyncio
+import time
 from contextlib import aclosing, asynccontextmanager
 
 import pytest
@@ -17,7 +18,6 @@ from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.waiting import cancel_and_wait
 from tests.integration.dashboard import fleet
-from tests.support.rollout_guide import EXAMPLE
 from tests.support.standalone import zone
 from tests.support.waiting import until
 from tests.unit.api.test_rollouts import FORCED, Api, NamedGate
@@ -144,30 +144,13 @@ async def test_a_large_change_is_rolled_back_after_its_keys_were_copied_to_a_new
     assert not (await new.list("config/")).entries
 
 
-async def report_wall_time(api):
-    """Write the only planner's heartbeat, after which plan time is about to jump."""
+async def test_a_break_glass_drain_counts_from_stopped_plan_time_and_has_the_current_date(api):
     heartbeat = WitnessHeartbeat(instance="one", sequence=1, wall_time_s=WALL_TIME_S)
     await api.loaded(Put(keys.heartbeat("m1"), codec.encode(heartbeat)))
-
-
-@pytest.mark.parametrize(("path", "body"), [("rollouts/shop/web-v2/start", {}), ("overrides", DRAIN)])
-async def test_a_change_is_recorded_after_a_pending_jump_of_plan_time(api, path, body):
-    await api.ask("POST", "documents", {"text": EXAMPLE})
-    await report_wall_time(api)
-    listeners = len(api.backend._listeners)
-    request = asyncio.create_task(api.ask("POST", path, body, by="root"))
-    await until(lambda: request.done() or len(api.backend._listeners) > listeners)
-    await api.store.commit([], [Put(keys.CLOCK, codec.encode(WALL_TIME_S))])
-    await request
-    await api.loaded()
-    world = api.backend.world
-    times = [run.started_at for run in world.rollouts.values()]
-    times += [override.created_at for override in world.overrides.values()]
-    assert times == [WALL_TIME_S]
-
-
-async def test_a_drain_succeeds_if_no_planner_makes_the_pending_jump(api):
-    await report_wall_time(api)
+    started_s = time.time()
     await api.ask("POST", "overrides", {**DRAIN, "for_s": 600}, by="root")
-    await api.loaded()
-    assert [override.expires_at for override in api.backend.world.overrides.values()] == [WALL_TIME_S + 600]
+    await until(lambda: bool(api.backend.world.overrides))
+    world = api.backend.world
+    [override] = world.overrides.values()
+    assert override.expires_at == world.clock + 600 == pytest.approx(700)
+    assert started_s - 1 < world.calendar.unix_time(override.created_at) < time.time() + 1

@@ -4,12 +4,11 @@
 import pytest
 from immutables import Map
 
+from gtm.health.deprecated.plan_time import agreed_wall_time, caught_up_plan_time
 from gtm.health.liveness import (
     ClockAdvance,
     HeartbeatLossWatch,
     PlanTimeAdvancer,
-    agreed_wall_time,
-    caught_up_plan_time,
     liveness,
 )
 from gtm.model.document import Witness, WitnessSpec
@@ -183,7 +182,7 @@ def planners(*wall_times: float) -> World:
         ((), None),
     ],
 )
-def test_wall_time_counts_only_where_most_planners_agree(
+def test_plan_time_ignores_wall_time_even_if_most_planners_agree(
     wall_times: tuple[float, ...], agreed: float | None
 ) -> None:
     now = planners(*wall_times)
@@ -192,16 +191,20 @@ def test_wall_time_counts_only_where_most_planners_agree(
     watch.observe(now, 0.0)
     advance = watch.observe(now, 1.0)
     assert advance is not None
-    assert advance.plan_time == (agreed or 51.0)
+    assert (caught_up_plan_time(now), advance.plan_time) == (50.0, 51.0)
 
 
-@pytest.mark.parametrize(("clock", "expected"), [(0.0, 5000.0), (4995.0, 4995.0), (5020.0, 5020.0)])
-def test_an_expiry_counts_from_the_time_to_which_plan_time_will_jump(clock, expected):
-    assert caught_up_plan_time(planners(5000.0).evolve(clock=clock)) == expected
+def test_a_slow_commit_loses_no_time():
+    watch = PlanTimeAdvancer()
+    for now in (0.0, 1.0, 2.0, 3.0):
+        watch.observe(clock(50.0, 3), now)
+    assert watch.observe(clock(51.0, 4), 4.0).plan_time == 54.0
 
 
-@pytest.mark.parametrize("wall_time", [60.5, 5000.0])
-def test_plan_time_jumps_as_soon_as_the_planners_agree(wall_time):
-    advance = PlanTimeAdvancer().observe(planners(wall_time), 0.0, yield_to_other_planners_s=0.5)
-    assert advance == ClockAdvance(plan_time=wall_time, expected_mod_revision=3)
-    assert PlanTimeAdvancer().observe(planners(wall_time), 0.0, is_etcd_connected=False) is None
+def test_the_first_tick_after_an_outage_corrects_only_later_dates():
+    watch = PlanTimeAdvancer()
+    watch.observe(clock(50.0, 3), 0.0)
+    assert watch.observe(clock(50.0, 3), 1.0, unix_now=51.0).calendar is None
+    calendar = watch.observe(clock(50.0, 3), 2.0, unix_now=3652.0).calendar
+    assert [calendar.unix_time(at) for at in (50.0, 52.0)] == [50.0, 3652.0]
+    assert calendar.age_s(40.0, 52.0) == 3612.0

@@ -86,7 +86,7 @@ async def test_a_rollout_that_raises_does_not_block_the_rollback_of_another(flee
     assert alert.startswith("the rollout of shop/broken failed: AttributeError")
 
 
-async def test_a_rollback_is_recorded_after_a_pending_jump_of_plan_time(fleet):
+async def test_a_rollback_does_not_wait_for_plan_time_to_match_wall_time(fleet):
     fleet.signals(eu={"v1": signal(), "v2": signal(errors=600)})
     manager, wall_time_s = await manager_of(fleet), fleet.world.clock + 86_400
     witness = Witness.model_validate({"metadata": {"name": "m1"}, "spec": {"site": "m1", "region": "m1"}})
@@ -96,8 +96,5 @@ async def test_a_rollback_is_recorded_after_a_pending_jump_of_plan_time(fleet):
         heartbeats=manager.world.heartbeats.set("m1", heartbeat),
     )
     await advance_rollouts(manager)
-    assert await stored(manager) == fleet.record
-    manager.world = manager.world.evolve(clock=wall_time_s)
-    await advance_rollouts(manager)
     record = await stored(manager)
-    assert (record.phase, record.finished_at) == (RolloutPhase.ROLLED_BACK, wall_time_s)
+    assert (record.phase, record.finished_at) == (RolloutPhase.ROLLED_BACK, fleet.world.clock)
