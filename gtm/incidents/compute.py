@@ -66,7 +66,7 @@ _PER_SERVICE_KINDS = frozenset(
     }
 )
 _PLAN_TIME_TOLERANCE_S = 60.0
-"""Plan time that is this close to the process's clock counts as Unix time, so that managers agree."""
+"""A calendar that is this close to the process's clock is used as it is, so that managers agree."""
 
 
 def compute_incidents(
@@ -105,10 +105,9 @@ def compute_incidents(
 
 def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_PROCESS) -> list[Activity]:
     """Return the rollouts, overrides and returns that run as planned, oldest first."""
-    offset_s = _unix_offset_s(world, process_facts)
     returns = ramp_up_activity(world, process_facts.previous_incidents)
     activity = [
-        replace(entry, started_s=(entry.started_s or 0.0) + offset_s)
+        replace(entry, started_s=_unix_time(entry.started_s or 0.0, world, process_facts))
         for entry in (
             *rollout_activity(world),
             *override_activity(world),
@@ -161,24 +160,28 @@ def _urgency(incident: Incident) -> tuple[bool, bool, float]:
     )
 
 
-def _unix_offset_s(world: World, process_facts: LocalProcessHealth) -> float:
-    offset_s = (
-        0.0
-        if process_facts.unix_time_s is None
-        else process_facts.unix_time_s - process_facts.state_age_s - world.clock
-    )
-    return offset_s if abs(offset_s) > _PLAN_TIME_TOLERANCE_S else 0.0
+def _unix_time(plan_time: float, world: World, process_facts: LocalProcessHealth) -> float:
+    """Date a plan time. Since the last outage, this process's clock outranks a calendar that is far off."""
+    calendar = world.calendar
+    recorded_s = calendar.unix_time(plan_time)
+    if process_facts.unix_time_s is None or calendar.offset_s(plan_time) != calendar.offset_s(world.clock):
+        return recorded_s
+    error_s = process_facts.unix_time_s - process_facts.state_age_s - calendar.unix_time(world.clock)
+    return recorded_s + error_s if abs(error_s) > _PLAN_TIME_TOLERANCE_S else recorded_s
 
 
 def _with_unix_start_times(
     incidents: Iterable[Incident], world: World, process_facts: LocalProcessHealth
 ) -> Iterator[Incident]:
     """Convert recorded plan times to Unix times. Other incidents start when the process first sees them."""
-    offset_s = _unix_offset_s(world, process_facts)
     first_seen = {incident.id: incident.started_s for incident in process_facts.previous_incidents}
     for incident in incidents:
         # A new store has plan time 0 until its clock is first written.
-        recorded_s = incident.started_s + offset_s if incident.started_s else process_facts.unix_time_s
+        recorded_s = (
+            _unix_time(incident.started_s, world, process_facts)
+            if incident.started_s
+            else process_facts.unix_time_s
+        )
         yield replace(incident, started_s=first_seen.get(incident.id) or recorded_s)
 
 

@@ -103,7 +103,7 @@ def explain_service(
         return ()
     lines = [ExplanationLine(step="fact", subject=name, text=text) for name, text in describe_active(inputs)]
     for name in inputs.cluster_names:
-        lines += _evidence_lines(inputs, plan, name)
+        lines += _evidence_lines(inputs, plan, name, world)
     lines += [
         ExplanationLine(step="target", subject=status.cluster, text=str(status))
         for status in target_statuses(world, inputs)
@@ -196,14 +196,12 @@ def _load_lines(service: ServiceInputs, plan: RoutingPlan, world: World) -> list
     ]
 
 
-def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, cluster_name: str) -> list[ExplanationLine]:
+def _evidence_lines(
+    service: ServiceInputs, plan: RoutingPlan, cluster_name: str, world: World
+) -> list[ExplanationLine]:
     verdict = plan.clusters.get(cluster_name)
     lines = (
-        [
-            ExplanationLine(
-                step="cluster", subject=cluster_name, text=_describe_liveness(verdict, plan.plan_time)
-            )
-        ]
+        [ExplanationLine(step="cluster", subject=cluster_name, text=_describe_liveness(verdict, world))]
         if verdict
         else []
     )
@@ -229,7 +227,7 @@ def _evidence_lines(service: ServiceInputs, plan: RoutingPlan, cluster_name: str
     return (
         lines
         + _override_lines(service, cluster_name, plan.plan_time)
-        + _ledger_lines(service, cluster_name, plan.plan_time)
+        + _ledger_lines(service, cluster_name, world)
     )
 
 
@@ -258,25 +256,24 @@ def _describe_expiry(override: Override, now: float) -> str:
     )
 
 
-def _ledger_lines(service: ServiceInputs, cluster_name: str, now: float) -> list[ExplanationLine]:
+def _ledger_lines(service: ServiceInputs, cluster_name: str, world: World) -> list[ExplanationLine]:
+    def age(since: float) -> str:
+        return humanize_duration(world.calendar.age_s(since, world.clock))
+
     texts = []
     for access in AccessPath:
         key = ledger_key(cluster_name, access)
         if key in service.ledger.out:
             absence = service.ledger.out[key]
-            texts.append(
-                f"{access} out of rotation for {humanize_duration(now - absence.at)}: {absence.reason}"
-            )
+            texts.append(f"{access} out of rotation for {age(absence.at)}: {absence.reason}")
         if key in service.ledger.returned:
-            texts.append(f"{access} recovered {humanize_duration(now - service.ledger.returned[key])} ago")
+            texts.append(f"{access} recovered {age(service.ledger.returned[key])} ago")
         if key in service.ledger.held:
             texts.append(f"{access} ramp paused at {service.ledger.held[key]} %")
         if key in service.ledger.drains:
-            texts.append(f"{access} drained for {humanize_duration(now - service.ledger.drains[key][0])}")
+            texts.append(f"{access} drained for {age(service.ledger.drains[key][0])}")
     if cluster_name in service.ledger.declined:
-        texts.append(
-            f"fell below half healthy {humanize_duration(now - service.ledger.declined[cluster_name])} ago"
-        )
+        texts.append(f"fell below half healthy {age(service.ledger.declined[cluster_name])} ago")
     return [ExplanationLine(step="fact", subject=cluster_name, text=text) for text in texts]
 
 
@@ -424,10 +421,10 @@ def _deciding_rule(
     return "its current health report" if access in SIDES else "its health report, for local callers"
 
 
-def _describe_liveness(verdict: ClusterVerdict, now: float) -> str:
+def _describe_liveness(verdict: ClusterVerdict, world: World) -> str:
     facts = ["no agent" if verdict.agentless else verdict.liveness.value]
     if verdict.liveness is not Liveness.FRESH and verdict.silent_since is not None:
-        facts.append(f"no heartbeat for {now - verdict.silent_since:.0f} s")
+        facts.append(f"no heartbeat for {world.calendar.age_s(verdict.silent_since, world.clock):.0f} s")
     if not verdict.active:
         facts.append("not active")
     if verdict.sides_out:
