@@ -15,7 +15,8 @@ from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.document import GlobalService
 from gtm.model.errors import NotSaved
 from gtm.model.vote import TargetVotes
-from gtm.store import codec, keys
+from gtm.store import codec
+from gtm.store._plan_time import _mark_plan_time
 from gtm.store.protocol import Put, Store
 from gtm.witness.registry import target_votes_prefix
 
@@ -24,11 +25,8 @@ _VOTES_PER_COMMIT = 100
 
 
 async def catch_up_plan_time(store: Store, wall_time: float) -> None:
-    """Advance the saved plan time now. A later jump would shorten the delays that the first checks start."""
-    for entry in (await store.list(keys.CLOCK)).entries:
-        if (codec.decode_if_valid(entry, float) or 0.0) < wall_time:
-            with suppress(NotSaved):  # `gtm status` reports it
-                await store.commit((), [Put(keys.CLOCK, codec.encode(round(wall_time, 3)))])
+    """Record the downtime in the calendar, so that the first checks get the right date."""
+    await _mark_plan_time(store, wall_time)
 
 
 async def mark_passes_provisional(store: Store, witness_name: str) -> None:

@@ -28,6 +28,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from gtm.model.calendar import Calendar
 from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import DocumentKey
 from gtm.model.single_active import ActiveRecord
@@ -110,6 +111,9 @@ def fold_listing(world: World, listing: Listing) -> World:
 
 def _with_stored_clock(before: World, after: World, entry: Entry | None) -> World:
     plan_time = codec.decode_if_valid(entry, float)
+    if keys.CALENDAR not in after.revisions and before.calendar.offsets:
+        # The old calendar stays valid only for as long as the old plan time does.
+        after = after.evolve(calendar=before.calendar if plan_time is None else Calendar())
     return after if plan_time is None else _rebase(after, before.clock, plan_time)
 
 

@@ -3,7 +3,6 @@
 
 import signal
 import socket
-import time
 from collections import defaultdict
 
 import aiohttp
@@ -11,10 +10,6 @@ import pytest
 
 from gtm.files.changes import file_stamps
 from gtm.model.ids import Position
-from gtm.standalone.state_dir import DATABASE, prepare_state_dir
-from gtm.store import codec, keys
-from gtm.store.protocol import Put
-from gtm.store.sqlite import SqliteStore
 from tests.support.standalone import Standalone, zone
 from tests.support.waiting import until, until_answered
 
@@ -47,21 +42,6 @@ async def test_nothing_is_written_at_rest_and_kill_9_does_not_lower_the_position
         await up.stop(signal.SIGKILL)
         await up.start()
         assert await position() > before
-
-
-async def test_plan_time_starts_at_the_wall_time_so_that_no_jump_shortens_a_delay(up):
-    database, started_at = prepare_state_dir(up.state) / DATABASE, time.time()
-    store = SqliteStore(database)
-    await store.commit((), [Put(keys.CLOCK, codec.encode(started_at - 3))])
-    await store.close()
-
-    async with up.running():
-        assert await up.stop() == 0
-
-    store = SqliteStore(database)
-    (clock,) = (await store.list(keys.CLOCK)).entries
-    await store.close()
-    assert codec.decode_if_valid(clock, float) >= started_at
 
 
 async def test_the_file_is_reloaded_and_its_last_good_version_survives_errors_and_kill_9(up, tmp_path):
