@@ -126,9 +126,11 @@ class RecoveryRun(msgspec.Struct, frozen=True, kw_only=True):
     ended_at: PlanTime | None = None
     """When it succeeded or was aborted."""
     outage_started_at: PlanTime | None = None
-    """When the first service closed, or when gtm last heard from the fenced cluster."""
+    """When the first service closed, or when a fenced run checked the standby."""
+    earlier_outage_s: float = 0.0
+    """How long the fenced cluster had been silent by then."""
     outage_s: float | None = None
-    """The time from then until the target served. Null until the run has succeeded."""
+    """The whole outage, until the target served. Null until the run has succeeded."""
     outage_objective_s: float | None = None
     """The plan's `objectives.outage`."""
     data_loss_objective_s: float | None = None

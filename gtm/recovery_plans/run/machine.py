@@ -9,6 +9,7 @@ import dataclasses
 from msgspec.structs import replace
 
 from gtm.health.liveness import liveness
+from gtm.model.calendar import Calendar
 from gtm.model.hook import START_WITHIN_S, HookOrder, HookResult, HookRole, HookState
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness
@@ -35,6 +36,8 @@ def advance(run: RecoveryRun, evidence: Evidence) -> Transition:
     except StepFailed as error:
         failed = replace(step, state="failed", ended_at=evidence.now, message=str(error))
         return _stop(with_step(run, failed), evidence, f"could not {describe_step(step)}: {error}")
+    if step.applied_at is None and transition.active and (earlier := _repeat_old_check(run, evidence)) != run:
+        return _start_next(Transition(earlier), evidence)
     return transition if transition.run.position == run.position else _start_next(transition, evidence)
 
 
@@ -69,10 +72,10 @@ def _stop(run: RecoveryRun, evidence: Evidence, message: str) -> Transition:
 
 
 def _start_next(transition: Transition, evidence: Evidence) -> Transition:
-    run = _repeat_old_check(transition.run, evidence)
+    run = transition.run
     step = run.current_step
     if step is None:
-        return dataclasses.replace(transition, run=_finish(run, evidence.now))
+        return dataclasses.replace(transition, run=_finish(run, evidence.now, evidence.world.calendar))
     if step.action != "check" and run.needs_acceptance:
         return _stop(run, evidence, "; ".join(describe_loss(run, loss) for loss in run.losses))
     step = replace(step, state="running", started_at=evidence.now, attempts=step.attempts + 1)
@@ -90,9 +93,9 @@ def _repeat_old_check(run: RecoveryRun, evidence: Evidence) -> RecoveryRun:
     if group and switchovers.is_held_by(group, run):
         return run
     for index, check in enumerate(run.steps):
-        is_old = evidence.now - (check.ended_at or 0.0) > _MAX_CHECK_AGE_S
+        is_old = evidence.world.calendar.age_s(check.ended_at or 0.0, evidence.now) > _MAX_CHECK_AGE_S
         if check.action == "check" and check.services == step.services and is_old:
-            return with_step(run, reset(check), index)
+            return with_step(with_step(run, reset(step)), reset(check), index)
     return run
 
 
@@ -138,7 +141,7 @@ def _record_loss(run: RecoveryRun, step: RecoveryStep, result: HookResult, evide
         until_now_s=age_s,
     )
     if run.outage_started_at is None:
-        run = replace(run, outage_started_at=last_contact)
+        run = replace(run, outage_started_at=step.started_at, earlier_outage_s=round(silence_s, 3))
     cause = f": {result.reason}" if age_s is None and result.reason else ""
     return succeed(replace(run, losses=(*run.losses, loss)), evidence.now, describe_loss(run, loss) + cause)
 
@@ -147,11 +150,13 @@ def _has_succeeded(run: RecoveryRun, *actions: str) -> bool:
     return any(step.action in actions and step.state == "succeeded" for step in run.steps)
 
 
-def _finish(run: RecoveryRun, now: float) -> RecoveryRun:
+def _finish(run: RecoveryRun, now: float, calendar: Calendar) -> RecoveryRun:
     # In a planned run, the source serves ordinary services until they move.
     restoring = ("open", "move") if run.is_fenced else ("open",)
     served_at = max((step.ended_at or 0.0 for step in run.steps if step.action in restoring), default=now)
-    outage_s = 0.0 if run.outage_started_at is None else max(0.0, served_at - run.outage_started_at)
+    outage_s = run.earlier_outage_s
+    if run.outage_started_at is not None:
+        outage_s += calendar.age_s(run.outage_started_at, served_at)
     run = replace(run, state=RecoveryState.SUCCEEDED, ended_at=now, outage_s=round(outage_s, 3))
     if _has_succeeded(run, "close"):
         message = (

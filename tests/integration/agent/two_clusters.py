@@ -97,6 +97,7 @@ class Site:
             "identity": {"dir": str(self._fleet.pki.agent_folder(self.name))},
             "sources": [{"static": {"path": "services.yaml"}}],
             "gateways": [gateway],
+            "hooks": {"process_dir": str(self.directory / "hooks")},
         }
         config = write_file(self.directory / "agent.yaml", yaml.safe_dump(settings))
         with (self.directory / "agent.log").open("ab") as log:
