@@ -44,7 +44,7 @@ def is_own_program(arguments: Sequence[str]) -> bool:
         case [_, "-m", module, *_]:
             return module.partition(".")[0] in OWN_PACKAGES
         case [_, script, *_]:
-            return os.path.basename(script) in ("gtm", "gtm-agent")
+            return os.path.basename(script) in ("gtm", "gtm-agent", "gtm-hook")
     return False
 
 

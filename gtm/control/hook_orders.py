@@ -24,6 +24,7 @@ from gtm.model.hook import (
     HookResult,
     HookState,
 )
+from gtm.model.lineage import Lineage
 from gtm.store import hook_keys, keys
 from gtm.store.codec import Epoch
 from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store
@@ -63,15 +64,17 @@ class HookOrders:
         if not order.id or "/" in order.id:
             raise ValueError(f"{order.id!r} is not a valid order ID")
         order_key, permit_key, result_key = _keys(order.cluster, order.id)
-        stored, inventory, epoch = await asyncio.gather(
-            self._stored_orders(order.cluster), self.inventory(order.cluster), self._epoch()
+        stored, inventory, lineage = await asyncio.gather(
+            self._stored_orders(order.cluster), self.inventory(order.cluster), self._lineage()
         )
         if order.id in stored:
             return
         for order_id in stored[:-_MAX_ORDERS]:
             if (await self.cancel(order.cluster, order_id)).has_ended:
                 await self.delete(order.cluster, order_id)
-        permit = HookPermit(order=replace(order, epoch=epoch), nonce=inventory.nonce if inventory else "")
+        permit = HookPermit(
+            order=replace(order, lineage=lineage.origin_id), nonce=inventory.nonce if inventory else ""
+        )
         puts = [
             Put(order_key, msgspec.json.encode(permit.order)),
             Put(permit_key, self._sign(permit), await self._store.grant(START_WITHIN_S)),
@@ -137,7 +140,7 @@ class HookOrders:
             entry = await self._entry(order_key)
             order = _decode(entry, HookOrder)
             result = HookResult(state=HookState.NOT_STARTED, reason=reason)
-            if order and order.epoch != await self._epoch():
+            if order and not (await self._lineage()).has_all_writes_of(order.lineage):
                 result = _HISTORY_LOST
             operations: list[Put | Delete] = [
                 Put(result_key, msgspec.json.encode(result)),
@@ -166,7 +169,7 @@ class HookOrders:
         inventory = await self.inventory(cluster)
         permit, expiry_s = self._own_permits.get(stored.key, (None, 0.0))
         if permit and inventory and inventory.nonce != permit.nonce and time.monotonic() < expiry_s:
-            if permit.order.epoch != await self._epoch():
+            if not (await self._lineage()).has_all_writes_of(permit.order.lineage):
                 return
             permit = replace(permit, nonce=inventory.nonce)
             put = Put(stored.key, self._sign(permit), stored.lease)
@@ -182,9 +185,9 @@ class HookOrders:
             raise GuardRefused("only a manager can order hooks; point --api at one")
         return msgspec.json.encode(sign(identity, PERMIT_PURPOSE, msgspec.json.encode(permit).decode()))
 
-    async def _epoch(self) -> int:
+    async def _lineage(self) -> Lineage:
         epoch = _decode(await self._entry(keys.EPOCH), Epoch)
-        return epoch.number if epoch else 0
+        return epoch.lineage if epoch else Lineage()
 
     async def _entry(self, key: str) -> Entry | None:
         listing = await self._store.list(key, limit=1)

@@ -37,8 +37,8 @@ class HookOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     service: str = ""
     """The `namespace/name` of a switchover step's service."""
     demote_output: str = ""
-    epoch: int = 0
-    """The store's epoch number, which is set when the order is written."""
+    lineage: str = ""
+    """The ID of the store's lineage, which is set when the order is written."""
 
     def environment(self) -> dict[str, str]:
         return {

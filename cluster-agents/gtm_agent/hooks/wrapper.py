@@ -47,6 +47,7 @@ def main() -> None:
         source = socket.socket(fileno=0)
     except (KeyError, OSError):
         parser.error("this command runs only as the ExecStart of gtm-hook@.service")
+    os.set_blocking(sys.stderr.fileno(), False)  # a stalled journal must not delay the deadline
     with source:
         if source.getsockname():
             _serve_until_idle(source, hook)

@@ -168,6 +168,8 @@ async def test_a_restore_revives_no_order(tmp_path):
     async with EtcdCluster() as etcd, open_site(etcd, tmp_path) as site:
         for name in ("done", "cancelled", "new"):
             site.install(name)
+        async with site.agent():
+            await site.until_reported("done", "run")
         await site.orders.order(order("done"))
         await site.orders.order(order("cancelled"))
         snapshot = await etcd.save()
@@ -178,7 +180,9 @@ async def test_a_restore_revives_no_order(tmp_path):
         async with site.agent():
             waiting = [asyncio.create_task(site.result(name)) for name in ("done", "cancelled")]
             assert (await site.run(order("new"))).state == "succeeded"
-            await site.store.commit([], [Put(keys.EPOCH, b'{"number": 2, "cluster_id": 1}')])
+            await site.store.commit(
+                [], [Put(keys.EPOCH, b'{"number": 2, "cluster_id": 1, "lineage": {"id": "restored"}}')]
+            )
             assert (await site.orders.cancel("eu", "done")).state == "unknown"
             await cancel_and_wait(*waiting)
         assert site.starts() == ["done", "new"]
