@@ -36,6 +36,7 @@ from gtm.manager.settings import ManagerSettings, StandaloneSettings
 from gtm.manager.tasks.audit_check import AuditWatch
 from gtm.manager.tasks.drills import ROLE as DRILLS_ROLE
 from gtm.manager.tasks.drills import DrillSchedule, clean_up_drills
+from gtm.manager.tasks.recovery_runs import RecoveryDriver
 from gtm.manager.tasks.rollouts import drive_rollouts
 from gtm.manager.tasks.single_active import follow_leaders
 from gtm.manager.tasks.timeline import record_timeline
@@ -250,6 +251,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             yield Task("drills", partial(clean_up_drills, self))
             yield Task("rollouts", partial(drive_rollouts, self, self.supervisor))
             yield Task("single-active services", partial(follow_leaders, self))
+            yield Task("recovery runs", RecoveryDriver(self, self._publications, self.supervisor).run)
             yield Task("timeline", partial(record_timeline, self))
             election = Election(self.store, DRILLS_ROLE, self.name, self._elections)
             yield Task("scheduled drills", DrillSchedule(self, election).run)
