@@ -101,6 +101,7 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> ZonePublicKeySets:
     """
     unique_keys = {key.dnskey: key for key in keys}.values()  # two files may contain the same key
     ordered = sorted(unique_keys, key=lambda key: (not key.is_ksk, key.tag, key.public_key))
+    now = _schedule_time(ordered, now)
     published = _published_keys(ordered, now)
     ksks = [key for key in published if key.is_ksk and phase_of(key, now) is not KeyPhase.PUBLISHED]
     ksks = ksks or [key for key in published if key.is_ksk]
@@ -125,6 +126,12 @@ def key_sets(keys: Iterable[ZoneKey], now: float) -> ZonePublicKeySets:
     )
 
 
+def _schedule_time(keys: Sequence[ZoneKey], now: float) -> float:
+    """A clock from before the creation of every KSK is wrong, so use the latest time that the keys prove."""
+    first_created = min((key.times.created for key in keys if key.is_ksk), default=0)
+    return max(key.times.created for key in keys) if now < first_created else now
+
+
 def _published_keys(keys: Sequence[ZoneKey], now: float) -> list[ZoneKey]:
     """Return the published keys. If all KSKs are deleted, keep the last one."""
     published = [key for key in keys if phase_of(key, now) not in (KeyPhase.WAITING, KeyPhase.GONE)]
@@ -145,12 +152,14 @@ def _signer_of(published_keys: Sequence[ZoneKey], algorithm: int, now: float) ->
 
 
 def next_change(keys: Iterable[ZoneKey], now: float) -> int | None:
-    return min((timestamp for key in keys for timestamp in key.times.all() if timestamp > now), default=None)
+    times = (timestamp for key in keys for timestamp in (key.times.created, *key.times.all()))
+    return min((timestamp for timestamp in times if timestamp > now), default=None)
 
 
 # Warnings about keys that expire without a successor.
 
 
+_CLOCK_TOLERANCE_S = 60
 EXPIRY_WARNING_S = 14 * 86400
 """How long before a key expires without a successor the warning starts."""
 
@@ -158,6 +167,7 @@ EXPIRY_WARNING_S = 14 * 86400
 def signing_ends_at(keys: Iterable[ZoneKey], now: float) -> int | None:
     """Return when the zone data or the DNSKEY RRset loses its last active key, or None."""
     keys = tuple(keys)
+    now = _schedule_time(keys, now)
     moments = sorted(
         {int(now), *(timestamp for key in keys for timestamp in key.times.all() if timestamp > now)}
     )
@@ -179,11 +189,23 @@ def key_expiry_warning(zone: str, keys: Sequence[ZoneKey], now: float) -> str:
             f"{zone}: DNSSEC is enabled but this node has no key, so the zone is served unsigned; add "
             "its keys"
         )
+    if (created := max(key.times.created for key in keys)) > now + _CLOCK_TOLERANCE_S:
+        return (
+            f"{zone}: this machine's clock is before the creation of its key at {_date(created)}, so "
+            "resolvers may reject its signatures; correct the clock"
+        )
+    now = _schedule_time(keys, now)
+    if all(phase_of(key, now) in (KeyPhase.WAITING, KeyPhase.PUBLISHED) for key in keys):
+        effect = "it is signed early" if _published_keys(keys, now) else "it is served unsigned"
+        return f"{zone}: no key is active yet, and {effect}; check the clock and the keys' Activate times"
     end = signing_ends_at(keys, now)
     if end is None or end > now + EXPIRY_WARNING_S:
         return ""
     hint = f"start a rollover: gtm dns keys roll {zone} --keys DIR"
     if end <= now:
         return f"{zone}: its keys have expired but still sign; {hint}"
-    day = datetime.fromtimestamp(end, UTC).strftime("%Y-%m-%d %H:%M")
-    return f"{zone}: its keys expire at {day} UTC; {hint}"
+    return f"{zone}: its keys expire at {_date(end)}; {hint}"
+
+
+def _date(unix_s: int) -> str:
+    return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M} UTC"

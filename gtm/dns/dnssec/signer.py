@@ -135,6 +135,8 @@ class Signer:
         udp_tcp_budgets: tuple[SigningBudget, SigningBudget] | None = None,
     ) -> None:
         self.keys = sign_function_by_dnskey
+        self.created_by_dnskey: Mapping[bytes, int] = {}
+        """The keys' creation times. A clock that is behind them cannot shorten their signatures."""
         self.step_start = int(now) // STEP_S * STEP_S
         self.cache = cache or SignatureCache()
         self.budgets = udp_tcp_budgets or (SigningBudget(0), SigningBudget(0))
@@ -172,12 +174,15 @@ class Signer:
         """
         signed_ttl = rrset.ttl if original_ttl is None else original_ttl
         is_key_rrset = rrset.rtype in KEY_TYPES
-        window = self._validity_window(rrset, signing.validity_s)
+        inception, expiration = self._validity_window(rrset, signing.validity_s)
+        created = max((self.created_by_dnskey.get(key.dnskey, 0) for key in signing.keys), default=0)
+        if created >= self.step_start + STEP_S:
+            expiration = created + signing.validity_s
         rrset_wire = canonical_rrset(rrset, signed_ttl)
         rdatas = tuple(
             self._rrsig_rdata(
                 key,
-                rrsig_head(rrset, signed_ttl, origin, key.algorithm, key.tag, *window),
+                rrsig_head(rrset, signed_ttl, origin, key.algorithm, key.tag, inception, expiration),
                 rrset_wire,
                 charge_denial_budget,
             )

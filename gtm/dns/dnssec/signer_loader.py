@@ -39,6 +39,7 @@ class SignerLoader:
             self._signer = Signer(keys or {}, now, None, self._budgets)
         else:
             self._signer = self._signer.renewed(now, keys)
+        self._signer.created_by_dnskey = {pair.key.dnskey: pair.key.times.created for pair in pairs}
         self.error = _missing_keys_error(table, self._signer)
         return self._signer
 

@@ -297,3 +297,25 @@ def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> Non
     assert later is not None
     assert later.step_start == found.step_start + HOUR
     assert not hands.error, "what was read once stays"
+
+
+@pytest.mark.parametrize("behind_s", [HOUR, 400 * DAY])
+def test_a_clock_before_the_keys_creation_still_signs(tmp_path, behind_s):
+    times = initial_key_times(NOW, WAITS, is_ksk=True)
+    pair = generate_key_pair("example.net", Algorithm.ECDSAP256SHA256, times, is_ksk=True)
+    write_keys(tmp_path, [pair], HOUR)
+    clock = NOW - behind_s
+    assert key_sets([pair.key], clock) == key_sets([pair.key], NOW)
+    assert "clock" in key_expiry_warning("example.net", [pair.key], clock)
+    assert signing_ends_at([pair.key], clock) is None
+    zone = parse_zone("@ 60 SOA ns admin 1 60 60 60 60\n@ 60 NS ns.example.org.\n", "example.net")
+    table = compile_table(signed([zone], [pair], clock), None)
+    signer = SignerLoader(tmp_path, 0).signer(table, clock)
+    (rrsig,) = signer.sign(table.soas[zone.key], zone.key, table.zones[zone.key].signing).rdatas
+    expiration, inception = int.from_bytes(rrsig[8:12]), int.from_bytes(rrsig[12:16])
+    assert inception <= clock < NOW + DAY < expiration, "valid whichever clock is wrong"
+
+
+def test_a_key_that_is_scheduled_for_later_is_not_called_expired():
+    key = replace(active_pair("example.net").key, times=KeyTimes(publish=NOW + DAY, activate=NOW + DAY))
+    assert "served unsigned" in key_expiry_warning("example.net", [key], NOW)
