@@ -8,6 +8,8 @@ from difflib import get_close_matches
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.name_servers import NameServerCheck
+from gtm.model.override import is_address_or_host_name
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 
@@ -50,10 +52,31 @@ def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[DroppedD
 
 
 def dns_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
-    """Yield one incident for each node and cluster whose answers differ from the plan."""
+    """Yield one incident for each node and cluster whose answers differ from the plan or a drain."""
+    yield from _incomplete_drain_incidents(process_facts.name_servers)
     for node, (answers, _) in local_answers_by_node(world, process_facts).items():
         for cluster in sorted({answer.cluster for answer in answers}):
             yield local_answer_incident(node, [answer for answer in answers if answer.cluster == cluster])
+
+
+def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[Incident]:
+    groups: dict[str, list[NameServerCheck]] = {}
+    for check in sorted(checks, key=lambda check: check.state != "answers"):
+        groups.setdefault(f"{check.drained}/{check.server}", []).append(check)
+    for subject, group in groups.items():
+        drained, services = group[0].drained, sorted({check.service for check in group})
+        steps = " ".join(dict.fromkeys(check.next_step for check in group))
+        yield Incident(
+            id=f"drain-incomplete/{subject}",
+            kind="drain-incomplete",
+            severity=IncidentSeverity.WARNING,
+            summary=group[0].problem,
+            services=tuple(services),
+            clusters=() if is_address_or_host_name(drained) else (drained,),
+            effect=f"Clients of {abbreviate_names(services)} that ask it can still reach {drained}.",
+            reaction="The override applies only to this node.",
+            next_step=f"{steps} If {drained} is back in service, end the override here.",
+        )
 
 
 def name_server_incident(alert: str) -> Incident:

@@ -19,16 +19,19 @@ from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticato
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.publish.lease import PublisherIdentity
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.document import Witness
 from gtm.model.errors import NotSaved
+from gtm.model.name_servers import NameServerCheck
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone import ports
 from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
+from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.peer_answers import PeerAnswers
 from gtm.standalone.publication_takeover import PublicationTakeover
@@ -95,7 +98,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._registry.register(FleetMetrics(self))
         assert self._publications is not None
         self._publications.on_takeover(PublicationTakeover(self).adopt)
-        self._peer_answers = PeerAnswers([(address.host, address.port) for address in settings.dns.listen])
+        listeners, pool = [(address.host, address.port) for address in settings.dns.listen], self._dns.pool
+        self._peer_answers = PeerAnswers(listeners)
+        self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table)
         self._saved_plan_digest = ""
         self.subscribe(self._save_plan_time)
 
@@ -111,6 +116,17 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
     def database(self) -> None:
         """Tell the API that there is no etcd to measure."""
+
+    async def check_name_servers(self, override_id: str) -> list[NameServerCheck]:
+        await self._until_answering()  # Behind NAT or a wildcard address, this node also asks itself.
+        return await self._drain_monitor.check(override_id)
+
+    def quorum_facts(self) -> LocalProcessHealth:
+        """Return what this node knows of its peers, which are the other name servers."""
+        return LocalProcessHealth(name_servers=self._drain_monitor.problems)
+
+    def outage_checks(self) -> None:
+        """Tell the API that the embedded store has no outages."""
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to load, plan, publish or save."""
@@ -149,6 +165,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         yield from super()._tasks()
         yield Task("file", self._sync.run, is_essential=True)
         yield Task("comparing name servers", partial(self._peer_answers.run, self))
+        yield Task("checking drains", self._drain_monitor.run)
         yield Task("saving removed names", self._removed_names.run)
 
     async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:

@@ -5,7 +5,6 @@ The answers are not authenticated, so they only raise an alert and never change 
 """
 
 import asyncio
-import socket
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -22,6 +21,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs
+from gtm.standalone.drain_check.servers import resolve
 from gtm.standalone.site_choice import remembers_site, sites_in
 
 _INTERVAL_S = 5.0
@@ -92,13 +92,7 @@ class PeerAnswers:
         ]
         if glue or self._is_local:
             return {str(ip_address(rdata)) for rdata in glue}
-        try:
-            found = await asyncio.get_running_loop().getaddrinfo(
-                name_to_text(name), None, type=socket.SOCK_DGRAM
-            )
-        except (OSError, UnicodeError):
-            return set()
-        return {str(address[0]) for *_, address in found}
+        return await resolve(name_to_text(name))
 
 
 def _zones_to_compare(world: World) -> Iterator[Zone]:

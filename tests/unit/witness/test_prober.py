@@ -9,6 +9,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from gtm.federation.bundle import render_bundle
+from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.witness.http_probe import PublicProbe
@@ -17,6 +19,8 @@ from gtm.witness.prober import Prober
 from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import ListenerTarget
 from tests.support.checked_servers import KEEP_ALIVE_OK, Ca, Site, server_context
+from tests.support.expiry import redate
+from tests.support.pki import make_pki
 from tests.support.ports import free_port
 from tests.unit.witness.worlds import cluster, gateway, world
 
@@ -126,3 +130,24 @@ async def test_probes_return_to_the_cheap_curve_after_a_listener_failed_its_hand
     default, cheap = contexts[:2]
     assert cheap is not default
     assert contexts[-2:] == [default, cheap]
+
+
+async def test_a_witness_with_an_expired_identity_blames_no_gateway(tmp_path):
+    pki = make_pki(tmp_path, ["us"])
+    gateway_identity = pki.gateway("us").load()
+    target = ListenerTarget(
+        cluster="us",
+        gateway="gw",
+        listener=Side.INGRESS,
+        address="127.0.0.1",
+        port=free_port(),
+        server_name="gateway.test",
+        spiffe_id=str(gateway_identity.spiffe_id),
+        spiffe_bundle_json=render_bundle(gateway_identity.bundle),
+    )
+    redate(pki, pki.manager(), -3600, -60)
+    prober = Prober(IdentityFiles(pki.manager().directory, allow_expired=True), 90)
+    assert await prober.probe([target]) == {}
+    assert "certificate has expired" in prober.local_errors[target]
+    pki.renew(pki.manager())
+    assert not (await prober.probe([target]))[target].ok

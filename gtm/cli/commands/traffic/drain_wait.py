@@ -10,13 +10,15 @@ import asyncio
 import time
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
 from gtm.api.client import ApiClient
 from gtm.api.publication_wait import wait_until_published
 from gtm.cli.output import emit, invalid_value, print_stderr
-from gtm.model.errors import GtmError
+from gtm.model.errors import ConfigError, GtmError
+from gtm.model.name_servers import NameServerCheck
 from gtm.model.plan import HostResolutionState, Liveness, ServicePlan
 from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
 from gtm.routing.answered_addresses import answered_targets, clusters_with_kept_addresses
@@ -32,6 +34,10 @@ _IDLE_S = 6.0
 """How long the gateways must be idle. This is longer than their reporting interval."""
 _FIRST_SAMPLE_S = 12.0
 """A new stream is first sampled after 4.1 s. Its report takes up to 6 s more to reach etcd."""
+_NAME_SERVER_POLL_S = 2.0
+_NAME_SERVER_TIMEOUT_S = 600.0
+_UNKNOWN_ROUNDS = 3
+"""How often to ask a name server whose answers stay unknown."""
 _UNREPORTED_CAUSES = {"DISCONNECTED": "it is not connected to its agent", "UNKNOWN": "its last report is old"}
 _WEIGHT_RESOURCE_TYPES = ("ClusterLoadAssignment", "Assignment")
 _CLIENT_SOURCE_PREFIX = "clients:"
@@ -95,6 +101,8 @@ class ClusterDrainTracker:
         quiet: bool,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        self.override_id = ""
+        """The drain. If it is set, the wait includes the other name servers of `gtm up`."""
         self._client = client
         self._cluster = cluster_or_address
         self._service = service_filter
@@ -157,7 +165,40 @@ class ClusterDrainTracker:
         self._longest_ttl_s = max(self._longest_ttl_s, ttl_s)
         self._cached_until = max(self._cached_until, answered_at + ttl_s)
 
+    async def _ask_name_servers(self) -> list[NameServerCheck]:
+        path = f"overrides/{quote(self.override_id, safe='')}/name-servers"
+        try:
+            return msgspec.convert(
+                await self._client.get(path, _NAME_SERVER_TIMEOUT_S), list[NameServerCheck]
+            )
+        except ConfigError:  # Older releases lack the route. Only `gtm up` speaks plain HTTP.
+            if self._client.scheme == "http":
+                print_stderr("warning: other name servers were not checked; upgrade and restart `gtm up`")
+            return []
+
+    async def _wait_for_name_servers(self) -> list[str]:
+        """Wait until no other server answers with the drained site. Describe those that stay unknown."""
+        reported, unknown_rounds = set[tuple[str, str]](), 0
+        while checks := await self._ask_name_servers():
+            self._note_answers(self._clock(), max(self._longest_ttl_s, *(check.ttl_s for check in checks)))
+            problems = {check.problem: check for check in checks if check.state != "gone"}
+            messages = [f"{problem}. {check.next_step}" for problem, check in problems.items()]
+            for check, message in zip(problems.values(), messages, strict=True):
+                if (check.server, check.state) not in reported:
+                    reported.add((check.server, check.state))
+                    (print_stderr if self._quiet else self._print_progress)(message)
+            unknown_rounds = 0 if any(check.state == "answers" for check in checks) else unknown_rounds + 1
+            if not problems or unknown_rounds == _UNKNOWN_ROUNDS:
+                return messages
+            await asyncio.sleep(_NAME_SERVER_POLL_S)
+        if reported:
+            raise GtmError(
+                f"the drain of {self._cluster} or its zone changed during the wait; see `gtm status`"
+            )
+        return []
+
     async def _wait_until_answers_expire(self) -> None:
+        unknown = await self._wait_for_name_servers() if self.override_id else []
         for min_ttl_s in await wait_until_published(
             self._client, self._print_progress, self._hosts_by_service
         ):
@@ -167,6 +208,8 @@ class ClusterDrainTracker:
                 f"no share left; DNS answers that name {self._cluster} expire in {left_s:.0f} s"
             )
             await asyncio.sleep(min(1.0, left_s))
+        if unknown:
+            raise GtmError("\n".join([*unknown, "The drain stays in effect on this node."]))
 
     async def _wait_until_gateways_idle(self, not_before: float) -> list[_Row]:
         """Wait until the cluster's gateways are idle. Return those whose traffic stays unknown."""

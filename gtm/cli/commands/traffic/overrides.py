@@ -148,6 +148,8 @@ async def drain(
     other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
     closes no connections. Ctrl-C stops the wait but not the drain.
 
+    With `gtm up`, --wait also waits for the zone's other name servers. It fails if it cannot check one.
+
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
 
@@ -180,6 +182,7 @@ async def drain(
         if output is Output.TABLE:
             show(response, output, partial(show_drain_advice, response))
         if wait:
+            progress.override_id = response["id"]
             await _wait_until_drained(progress, timeout_s)
     show_line(
         response, output, f"{response['id']} is set; end it with: gtm undrain {cluster} {scope_flag(service)}"

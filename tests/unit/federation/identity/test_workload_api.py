@@ -24,6 +24,8 @@ from gtm.federation.identity.workload_api import WorkloadSource, own_svid_select
 from gtm.federation.spiffe_id import AGENT, GATEWAY, MANAGER, SpiffeId
 from gtm.federation.svid import load_pem_chain
 from gtm.model.errors import ConfigError
+from tests.support.expiry import redate
+from tests.support.pki import make_pki
 from tests.support.waiting import until
 
 DOMAIN = "a.test"
@@ -146,3 +148,14 @@ async def test_why_there_is_no_identity_is_said(authority: Authority, tmp_path: 
         with pytest.raises(ConfigError, match=r"no identity for id among the SVIDs .*gtm/gateway/eu"):
             await source.wait_for_svids()
     assert not (tmp_path / "id").exists()
+
+
+async def test_an_expired_identity_lets_a_process_start_while_spire_is_down(tmp_path):
+    pki = make_pki(tmp_path)
+    files = pki.dns()
+    redate(pki, files, -3600, -60)
+    source = WorkloadSource(tmp_path / "socket", {files.directory: own_svid_selector("dns")}, 0.1)
+    await source.wait_for_svids()
+    files.key_path.write_text("damaged")
+    with pytest.raises(ConfigError, match="no identity within"):
+        await source.wait_for_svids()

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A drain on one of two `gtm up` name servers. Every address that gets a query is on loopback."""
+
+import asyncio
+import json
+import re
+import shlex
+
+import pytest
+
+from gtm.dns.table import compile_table
+from gtm.dns.zone import zone_from_document
+from gtm.policy.load import load_documents
+from gtm.routing.compute import compute_plan
+from gtm.standalone.drain_check.servers import other_servers
+from tests.support.standalone import Standalone
+from tests.support.targets import fleet
+from tests.support.waiting import until_answered
+
+pytestmark = pytest.mark.integration
+
+NS2 = "name server ns2.shop.test (127.0.0.2)"
+US = {"cluster": "us", "address": "198.51.100.1"}
+EU = [{"cluster": "eu", "address": f"192.0.2.{n}"} for n in (1, 2, 3)]
+TTL = {"ttl": {"min": "1s", "max": "1s"}}
+RARELY_EU = {"strategy": "weighted", "weights": {"eu": 1, "us": 99}}
+SERVICES = {
+    "rare": {"routing": RARELY_EU},
+    "sticky": {"routing": RARELY_EU, "dns": TTL | {"affinity": {}}},
+    "geo": {
+        "routing": {"strategy": "failover", "order": ["eu", "us"], "policy": {"residency": {"us": ["us"]}}}
+    },
+    "cname": {"routing": RARELY_EU, "targets": [US, {"cluster": "eu", "cname": "lb.shop.test"}]},
+    "v6": {
+        "routing": RARELY_EU,
+        "targets": [{"cluster": "us", "address": "2001:db8::2"}, {"cluster": "eu", "address": "2001:db8::1"}],
+    },
+    "standby": {"routing": {"strategy": "failover", "order": ["us", "eu"]}},
+}
+
+
+def manifest(ns2="127.0.0.2", **zone):
+    addresses = {"ns1": "127.0.0.1", "ns2": ns2, "lb": "192.0.2.9"}
+    zone = {
+        "origin": "shop.test",
+        "soa": {"mname": "ns1.shop.test", "rname": "admin.shop.test"},
+        "ns": ["ns1.shop.test", "ns2.shop.test"],
+        "records": [{"name": name, "type": "A", "values": [value]} for name, value in addresses.items()],
+    } | zone
+    localities = [
+        {"name": "eu", "locality": {"region": "eu"}, "cidrs": ["10.1.2.64/26"]},
+        {"name": "us", "locality": {"region": "us"}},
+    ]
+    resources = [
+        ("DnsZone", {"name": "shop"}, zone),
+        ("ClientMap", {"name": "default"}, {"default": "us", "localities": localities}),
+    ]
+    resources += [
+        ("Cluster", {"name": name}, {"locality": {"region": name}, "trustDomain": f"{name}.test"})
+        for name in ("eu", "us")
+    ]
+    for name, spec in SERVICES.items():
+        defaults = {"hosts": [f"{name}.shop.test"], "targets": [US, *EU], "dns": TTL}
+        resources.append(("GlobalService", {"namespace": "shop", "name": name}, defaults | spec))
+    return "\n---\n".join(
+        json.dumps({"apiVersion": "gtm.internal/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
+        for kind, metadata, spec in resources
+    )
+
+
+def node(root):
+    root.mkdir()
+    up = Standalone(root)
+    up.file.write_text(manifest())
+    return up
+
+
+async def incidents(up):
+    status = (await up.gtm("status", "-o", "json")).json()
+    return [incident for incident in status["incidents"] if incident["kind"] == "drain-incomplete"]
+
+
+async def test_a_drain_waits_for_the_other_name_server(tmp_path):
+    first, second = node(tmp_path / "a"), node(tmp_path / "b")
+    second.words[second.words.index("--listen") + 1] = f"127.0.0.2:{first.port}"
+    drain = ["drain", "eu", "--step", "100%", "--for", "2h", "--reason", "Kim's $job", "--wait"]
+    async with first.running():
+        async with second.running():
+            waiting = asyncio.create_task(first.gtm(*drain, timeout_s=300))
+            await until_answered(lambda: incidents(first))
+            (incident,) = await incidents(first)
+            assert incident["summary"] == f"{NS2} still answers with eu"
+            assert set(incident["services"]) == {f"shop/{name}" for name in SERVICES if name != "standby"}
+            assert not waiting.done()
+            command = re.search("`gtm (.*)`", incident["next_step"])[1]
+            repeated = await second.gtm(*shlex.split(command))
+            assert repeated.code == 0, repeated
+            done = await waiting
+            assert done.code == 0, done
+            assert f"{NS2} still answers with eu. Run `gtm drain eu" in done.out
+            assert "  gone\n" in done.out
+            assert not await incidents(first)
+        unknown = await first.gtm("drain", "192.0.2.2", "--reason", "disk", "--wait")
+        assert unknown.code == 1, unknown
+        assert f"{NS2} may still answer with 192.0.2.2: it does not respond" in unknown.err
+        assert "gone" not in unknown.out
+
+
+async def servers_of(text, listener):
+    world = fleet(*load_documents(text)[0])
+    table = compile_table([zone_from_document(zone) for zone in world.dns_zones()], compute_plan(world)[0])
+    return await other_servers(table, table.zones[b"\4shop\4test\0"], [listener])
+
+
+async def test_a_node_on_loopback_asks_no_other_network():
+    text = manifest("192.0.2.54")
+    assert await servers_of(text, ("127.0.0.1", 5353)) == []
+    _, public = await servers_of(text, ("192.0.2.53", 5353))
+    assert public.endpoints == (("192.0.2.54", 53), ("192.0.2.54", 5353))
+
+
+async def test_a_secondary_is_asked_at_its_notify_port():
+    transfer = {"allow": [{"address": "127.0.0.0/8"}], "notify": [{"server": "127.0.0.2:5400"}]}
+    (server,) = await servers_of(manifest(transfer=transfer), ("127.0.0.1", 5353))
+    assert (server.is_secondary, server.endpoints) == (True, (("127.0.0.2", 5400),))
