@@ -22,6 +22,7 @@ from gtm.api.handlers.federations import FederationChanges, FederationReads, Fed
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
+from gtm.api.handlers.name_servers import NameServerReads
 from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
 from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
 from gtm.api.handlers.recovery_status import RecoveryReads
@@ -90,6 +91,7 @@ def api_application(
         RecoveryRunHandlers(manager),
         AnalyzeHandler(manager),
         ClientMapReads(manager),
+        NameServerReads(manager),
         Doctor(manager, federator),
         AuditLog(manager),
         Rollbacks(manager),

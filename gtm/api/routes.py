@@ -21,6 +21,7 @@ from gtm.api.handlers.federations import FederationChanges, FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
+from gtm.api.handlers.name_servers import NameServerReads
 from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
 from gtm.api.handlers.recovery_status import RecoveryReads
 from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
@@ -45,6 +46,7 @@ from gtm.dns.publish.report import Proposal
 from gtm.drill.records import State
 from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
+from gtm.model.name_servers import NameServerCheck
 from gtm.model.plan import RoutingPlan
 from gtm.model.readiness import RecoveryStatus
 from gtm.model.recovery_run import RecoveryRun
@@ -166,6 +168,8 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,
              max_body_bytes=MAX_MANIFEST_BYTES),
     ApiRoute("GET", "recovery", RecoveryReads.status, VIEWER, RecoveryStatus),
+    ApiRoute("GET", "overrides/{override}/name-servers", NameServerReads.name_servers, VIEWER,
+             list[NameServerCheck]),
     ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),
 
     ApiRoute("GET", "publications", publications.PublicationReads.publications, VIEWER,

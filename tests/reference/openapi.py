@@ -76,6 +76,7 @@ _PARAMETERS = {
     "namespace": "The namespace.",
     "name": "The name.",
     "cluster": "The cluster.",
+    "override": "The override's id.",
     "id": "The drill's id.",
     "trust_domain": "The trust domain.",
 }

@@ -76,7 +76,7 @@ class ZoneKeyStore:
         signed_zones = [zone for zone in zones if zone.validity_s]
         origins = {zone.key for zone in signed_zones}
         keys = [pair.key for pair in self._loaded_keys.key_pairs if pair.key.zone in origins]
-        changes = [next_change(keys, now)]
+        changes = [next_change(keys, now), *(key.times.created for key in keys if key.times.created > now)]
         changes += [next_day(now) for zone in signed_zones if serial_days(zone, now)]
         self._next_change_at = min(
             (change_at for change_at in changes if change_at is not None), default=None

@@ -152,8 +152,7 @@ def _signer_of(published_keys: Sequence[ZoneKey], algorithm: int, now: float) ->
 
 
 def next_change(keys: Iterable[ZoneKey], now: float) -> int | None:
-    times = (timestamp for key in keys for timestamp in (key.times.created, *key.times.all()))
-    return min((timestamp for timestamp in times if timestamp > now), default=None)
+    return min((timestamp for key in keys for timestamp in key.times.all() if timestamp > now), default=None)
 
 
 # Warnings about keys that expire without a successor.

@@ -29,6 +29,7 @@ _BATCH = 100
 _SAMPLES = 1000
 """On a busy server, this many random draws miss a 1 % share once in 23,000 checks."""
 _INTERVAL_S = 2.0
+_ANSWERED_INTERVAL_S = 5.0
 _SETTLED_INTERVAL_S = 30.0
 _SECONDARY_ADVICE = "It is a secondary, so check its zone transfers: see docs/guides/secondaries.md."
 
@@ -71,25 +72,25 @@ class DrainMonitor:
             drains, table = _drains(self._manager.world), self._get_table()
             self._checks = {key: checks for key, checks in self._checks.items() if key in drains}
             state = list(drains), table.digest if table else ""
-            is_answered = any(check.state == "answers" for check in self.problems)
-            if state != checked or is_answered or clock() >= due_s:
+            if state != checked or clock() >= due_s:
                 for key in drains:
-                    previous = self._checks.get(key, ())
-                    await self.check(
-                        key, {(row.server, row.service) for row in previous if row.state != "answers"}
-                    )
-                checked, due_s = state, clock() + _SETTLED_INTERVAL_S
+                    await self.check(key)
+                is_answered = any(check.state == "answers" for check in self.problems)
+                checked, due_s = (
+                    state,
+                    clock() + (_ANSWERED_INTERVAL_S if is_answered else _SETTLED_INTERVAL_S),
+                )
 
-    async def check(
-        self, override_id: str, settled: Collection[tuple[str, str]] = ()
-    ) -> list[NameServerCheck]:
-        """Ask every other server now. The `settled` pairs of a server and a service get only one batch."""
+    async def check(self, override_id: str) -> list[NameServerCheck]:
+        """Ask every other server now. A service that a server has already dropped gets only one batch."""
         async with self._lock:
             world, table = self._manager.world, self._get_table()
             override = _drains(world).get(override_id)
             if override is None or table is None:
                 return []
             published = {canonical(publication.spec.zone) for publication in world.dns_publications()}
+            previous = self._checks.get(override_id, ())
+            settled = {(check.server, check.service) for check in previous if check.state == "gone"}
             checks = []
             for zone in table.zones.values():
                 if canonical(name_to_text(zone.origin)) not in published:
@@ -106,7 +107,8 @@ class DrainMonitor:
             return []
         clients: Sequence[Sequence[Subnet | None]] = ()
         if zone.client_subnet and any(question.depends_on_client for question in questions):
-            clients = await asyncio.to_thread(sample_clients, table.localities, _SAMPLES)
+            per_locality = _SAMPLES if any(question.has_affinity for question in questions) else 1
+            clients = await asyncio.to_thread(sample_clients, table.localities, per_locality)
         advice = f"Run `{command_for(override, world.clock)}` on that server."
         if zone.transfer:
             advice += " If it is a secondary, check its zone transfers instead."
@@ -145,9 +147,11 @@ class _Sampler:
     async def _ask_at(self, endpoint: tuple[str, int], question: Question, count: int) -> _Result:
         # A secondary gives every client the same records.
         varies = question.depends_on_client and not self._server.is_secondary
-        groups: Sequence[Sequence[Subnet | None]] = (
-            self._clients if varies and self._clients else [[None] * count]
-        )
+        groups: Sequence[Sequence[Subnet | None]] = [[None] * count]
+        if varies and self._clients:
+            groups = (
+                self._clients if question.has_affinity else [[group[0]] * count for group in self._clients]
+            )
         seen, ttl_s = set[str](), 0
         for start, clients, rtype in product(range(0, count, _BATCH), groups, question.rtypes):
             replies = await sample(

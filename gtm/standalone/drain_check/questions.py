@@ -41,6 +41,7 @@ class Question:
     other_values: frozenset[str] | None
     """The other targets' values, if a drained target is a name that may resolve differently elsewhere."""
     depends_on_client: bool
+    has_affinity: bool
 
 
 def removes_from_dns(override: Override, plan_time: float) -> bool:
@@ -92,14 +93,15 @@ def questions_for(
         drained -= set(map(canonical, answered_targets(service_plan)))
         if drained:
             rtypes = {"A", "AAAA"} if has_name else {"AAAA" if ":" in value else "A" for value in drained}
+            has_affinity = any(steered.affinity for steered in sets.values())
             yield Question(
                 service=service,
                 name=name_to_text(name),
                 rtypes=tuple(sorted(rtypes)),
                 drained_values=frozenset(drained),
                 other_values=frozenset(others) if has_name else None,
-                depends_on_client=len(table.localities.names) > 1
-                or any(steered.affinity for steered in sets.values()),
+                depends_on_client=has_affinity or len(table.localities.names) > 1,
+                has_affinity=has_affinity,
             )
 
 
@@ -137,7 +139,7 @@ def sample_clients(localities: ClientLocalities, count: int) -> list[list[Subnet
                 ranges[locality].append((family, start, end - start))
     return [
         [
-            network(start + int(index * _GOLDEN_RATIO % 1 * size))
+            network(start + int((index + 1) * _GOLDEN_RATIO % 1 * size))
             for index, (network, start, size) in zip(range(count), cycle(spans))
         ]
         for spans in ranges.values()

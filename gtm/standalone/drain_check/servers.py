@@ -103,10 +103,10 @@ async def sample(
 ) -> list[DnsReply]:
     """Send one query for each client, and return the distinct responses. Raises QueryFailed."""
     first_id = secrets.randbelow(65536 - len(clients))
-    queries = [
-        build_query(name, rtype, message_id=first_id + index, client_subnet=client)
-        for index, client in enumerate(clients)
-    ]
+    bodies = {
+        client: build_query(name, rtype, message_id=0, client_subnet=client)[2:] for client in set(clients)
+    }
+    queries = [(first_id + index).to_bytes(2) + bodies[client] for index, client in enumerate(clients)]
     try:
         try:
             responses = await _over_tcp(endpoint, queries)
@@ -114,7 +114,11 @@ async def sample(
             responses = await _over_udp(endpoint, queries)
     except OSError as error:
         raise QueryFailed("it does not respond") from error
-    distinct = {response[2:]: response for response in responses}
+    # Parsing is slow, and most responses differ only in their ID and the client address that they echo.
+    distinct = {
+        response[2:].removesuffix(client.network_address.packed if client else b""): response
+        for response, client in zip(responses, clients, strict=True)
+    }
     replies = await asyncio.to_thread(list, map(parse_reply, distinct.values()))
     for reply in replies:
         if reply.rcode not in ("NOERROR", "NXDOMAIN"):

@@ -22,6 +22,7 @@ from gtm.xds.snapshot import build_snapshot
 from tests.integration.agent.stage import GATEWAY, METRICS, WEB, SmallManager, Stage, stage
 from tests.support.command import Command
 from tests.support.envoy import eventually
+from tests.support.expiry import redate
 
 pytestmark = pytest.mark.integration
 
@@ -157,6 +158,21 @@ async def test_a_restarted_agent_moves_nothing(eu: Stage) -> None:
             assert all(is_served(report, 2) for report in seen)
             eu.backends[0].status = 503
             await eu.until(lambda: is_served(manager.report(), 1), "reports go on")
+
+
+async def test_an_agent_starts_with_expired_identities_and_recovers(eu: Stage) -> None:
+    identities = eu.pki.agent("eu"), eu.pki.gateway("eu")
+    for files in identities:
+        redate(eu.pki, files, -3600, -60)
+    async with eu.manager() as manager, eu.agent(), eu.envoy():
+
+        def overdue():
+            heartbeat = manager.world.heartbeats.get("eu")
+            return (heartbeat and heartbeat.overdue_certificates) or ()
+
+        await eu.until(lambda: len(overdue()) == 2, "both are reported to this etcd without TLS")
+        eu.pki.renew(*identities)
+        await eu.until(lambda: is_served(manager.report(), 2) and not overdue(), "served after the renewal")
 
 
 async def test_a_gateway_that_does_not_answer_is_not_served(eu: Stage) -> None:
