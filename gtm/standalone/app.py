@@ -52,6 +52,7 @@ from gtm.telemetry.process import register_process_metrics
 _DEFERRED = ("witnesses/", "ledger/", "elections/", keys.CLOCK)
 """The keys that failover depends on. Their writers do not wait for the disk."""
 _FIRST_ANSWER_S = 30.0
+_TIMER_SAVE_INTERVAL_S = 10.0
 
 _log = structlog.get_logger()
 
@@ -102,12 +103,24 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._peer_answers = PeerAnswers(listeners)
         self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table)
         self._saved_plan_digest = ""
+        self._first_plan_time = self._saved_plan_time = 0.0
         self.subscribe(self._save_plan_time)
 
     def _save_plan_time(self, cycle: Cycle) -> None:
-        """Save plan time whenever the plan changes, so that a crash undoes no expiry and no ramp step."""
-        if cycle.plan_digest != self._saved_plan_digest:
-            self._saved_plan_digest = cycle.plan_digest
+        """Save plan time whenever the plan changes, so that a crash undoes no expiry and no ramp step.
+
+        While a timer runs, also save it at growing intervals, so that the timer ends even in a crash loop.
+        """
+        now = cycle.world.clock
+        self._first_plan_time = self._first_plan_time or now
+        has_timer = cycle.plan.next_change_at is not None or any(
+            (override.expires_at or 0.0) > self._saved_plan_time
+            for override in cycle.world.overrides.values()
+        )
+        interval_s = min(self._saved_plan_time - self._first_plan_time, _TIMER_SAVE_INTERVAL_S)
+        is_due = has_timer and now > self._saved_plan_time + interval_s
+        if is_due or cycle.plan_digest != self._saved_plan_digest:
+            self._saved_plan_digest, self._saved_plan_time = cycle.plan_digest, now
             self._database.save_soon()
 
     def resource_file(self) -> ResourceFile:
