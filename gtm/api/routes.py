@@ -14,7 +14,7 @@ from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
 from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
 from gtm.api.handlers.client_map import ClientLocation, ClientMapReads
-from gtm.api.handlers.doctor import Doctor
+from gtm.api.handlers.doctor import Doctor, RiskSelection
 from gtm.api.handlers.drills import DrillChanges, DrillReads
 from gtm.api.handlers.events import Events
 from gtm.api.handlers.federations import FederationChanges, FederationReads
@@ -171,6 +171,8 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("GET", "overrides/{override}/name-servers", NameServerReads.name_servers, VIEWER,
              list[NameServerCheck]),
     ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),
+    ApiRoute("POST", "doctor/accepted", Doctor.accept, OPERATOR, _Ack, RiskSelection, (_REASON,)),
+    ApiRoute("DELETE", "doctor/accepted", Doctor.revoke, OPERATOR, _Ack, RiskSelection),
 
     ApiRoute("GET", "publications", publications.PublicationReads.publications, VIEWER,
              list[publications.PublicationView]),

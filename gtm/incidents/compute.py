@@ -22,6 +22,7 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.forced_up import forced_up_incidents
 from gtm.incidents.leader import leader_incidents
 from gtm.incidents.policy import policy_incidents
+from gtm.incidents.recovery_plans import recovery_activity, recovery_incidents
 from gtm.incidents.request_failures import (
     client_error_incidents,
     error_incidents,
@@ -40,6 +41,7 @@ from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.analysis.workload_identity import unenforced_policy_alerts
+from gtm.recovery_plans.readiness.evidence import Observer
 
 HEALTHY_PROCESS = LocalProcessHealth()
 MAX_PER_KIND = 10
@@ -57,6 +59,7 @@ _PER_SERVICE_KINDS = frozenset(
         "leader-check-unsupported",
         "standby-unreachable",
         "failover-held",
+        "recovery-not-ready",
         "target-unresolved",
         "service-errors",
         "client-errors",
@@ -88,6 +91,7 @@ def compute_incidents(
         *takeover_conflict_incidents(world),
         *stored(target_incidents(world, plan)),
         *stored(rollout_incidents(world)),
+        *stored(recovery_incidents(world, Observer(process_facts.process_name, process_facts.unix_time_s))),
         *unknown_cluster_incidents(world, plan),
         *resource_incidents(process_facts.resource_findings, blocked),
         *stored(blocked.values()),  # Each replaces an earlier incident with its id, which names no cause.
@@ -112,6 +116,7 @@ def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_P
             *rollout_activity(world),
             *override_activity(world),
             *switchover_activity(world),
+            *recovery_activity(world),
             *returns,
         )
     ]

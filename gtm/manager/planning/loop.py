@@ -50,7 +50,15 @@ WRITE_DELAY_AFTER_MOVE_S = 0.02
 """Delay of ledger writes after a plan that moves traffic, so that the data planes get the CPU first."""
 HOLD_S = 0.05
 """How long a plan that moves no traffic waits for the plan that its ledger writes lead to."""
-_MINOR_KINDS = frozenset({StoreKeyKind.HEARTBEAT, StoreKeyKind.GATEWAY, StoreKeyKind.SIGNALS})
+_MINOR_KINDS = frozenset(
+    {
+        StoreKeyKind.HEARTBEAT,
+        StoreKeyKind.GATEWAY,
+        StoreKeyKind.SIGNALS,
+        StoreKeyKind.READINESS,
+        StoreKeyKind.HOOKS,
+    }
+)
 """Records that move no traffic by themselves. They are planned with the next other change or tick."""
 
 _SINGLE_SERVICE_KINDS = _MINOR_KINDS | {

@@ -106,7 +106,7 @@ class _Evaluation:
             return [(Readiness.UNKNOWN, NOT_CURRENT)]
         if run and run.state is RecoveryState.RUNNING:
             return [(Readiness.RUNNING, f"{run.owner} is moving it to {run.target}")]
-        if run and run.state is RecoveryState.STOPPED:
+        if run and run.state is RecoveryState.STOPPED and not run.is_rejected:
             return [(Readiness.NOT_READY, f"the run to {run.target} has stopped: {run.message}")]
         findings = [*self._standby_findings()]
         findings += [(Readiness.NOT_READY, text) for text in (*self._database_problems(), *problems)]

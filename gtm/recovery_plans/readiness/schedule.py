@@ -18,7 +18,7 @@ from gtm.recovery_plans.readiness.evidence import (
     max_age_s,
     wall_clocks,
 )
-from gtm.recovery_plans.readiness.standbys import active_cluster
+from gtm.recovery_plans.readiness.standbys import active_cluster, unfinished_run
 
 _RECHECK_S = 30.0
 """How soon a check that did not show a good standby runs again."""
@@ -87,8 +87,8 @@ def hook_orders(plan: RecoveryPlan, record: ReadinessRecord) -> list[HookOrder]:
 
 def _cluster_to_check(world: World, plan: RecoveryPlan) -> str:
     """Return the standby, or '' while its agent is silent or the databases may be changing roles."""
-    run, active = world.recovery_runs.get(plan.plan_key), active_cluster(world, plan)
-    if not active or (run and not run.is_finished):
+    active = active_cluster(world, plan)
+    if not active or unfinished_run(world, plan.plan_key):
         return ""
     if any(world.active[plan.service_key(step.service)].switchover for step in plan.spec.switchovers):
         return ""

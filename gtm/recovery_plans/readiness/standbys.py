@@ -3,9 +3,15 @@
 
 from gtm.model.document import RecoveryPlan
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
-from gtm.model.recovery_run import move_override_id
+from gtm.model.recovery_run import RecoveryRun, move_override_id
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
+
+
+def unfinished_run(world: World, plan: ServiceKey) -> RecoveryRun | None:
+    """Return the run that holds the application. One that its first check rejected has changed nothing."""
+    run = world.recovery_runs.get(plan)
+    return run if run and not (run.is_finished or run.is_rejected) else None
 
 
 def active_cluster(world: World, plan: RecoveryPlan) -> str:
@@ -44,15 +50,11 @@ def idle_standbys(world: World) -> set[tuple[ServiceName, ClusterName]]:
     """Return where services are out of rotation by design: scaled to zero, or being started by a run."""
     idle = set()
     for key, plan in world.recovery_plans().items():
-        run, active = world.recovery_runs.get(key), active_cluster(world, plan)
+        run, active = unfinished_run(world, key), active_cluster(world, plan)
         for service in scalable_services(plan):
             if active and is_scaled_to_zero(world, service, standby := plan.spec.other_cluster(active)):
                 idle.add((str(service), standby))
-            if (
-                run
-                and not run.is_finished
-                and move_override_id(str(service), run.source) not in world.overrides
-            ):
+            if run and move_override_id(str(service), run.source) not in world.overrides:
                 idle.add((str(service), run.target))
     return idle
 

@@ -60,7 +60,7 @@ async def test_the_page_follows_the_evidence(tmp_path):
         await browser.size(1200)
         picture = await browser.ask("Page.captureScreenshot", format="png")
         (tmp_path / "recovery.png").write_bytes(base64.b64decode(picture["data"]))
-        await browser.run(AXE.read_text())
+        await browser.ask("Runtime.evaluate", expression=AXE.read_text())
         assert await browser.run(VIOLATIONS) == []
 
         await report_until(screen, PASSED, "ready")

@@ -13,6 +13,7 @@ from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.override import Action
+from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.model.report import GatewayStatus, Nack
 from gtm.model.rollout import PauseCause, RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
 from gtm.model.signals import SignalReport, signal_shard
@@ -24,7 +25,7 @@ from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.scenario.gray_loop import TWO, Loop, signal
 from tests.support import single_active_fleet as single
-from tests.support import targets
+from tests.support import standby_fleet, targets
 from tests.support.fleet_records import WEB, report, service
 from tests.support.rollout_guide import MANIFEST
 from tests.unit.incidents.test_compute import scripted
@@ -180,6 +181,15 @@ def failed_switchover():
     )
 
 
+def unready_plan():
+    return standby_fleet.after(standby_fleet.checked(standby_fleet.fleet(), standby_fleet.FAILED), 300)
+
+
+def stopped_recovery():
+    steps = (RecoveryStep(action="run", cluster="us", hook="scale-up", state="failed", attempts=1),)
+    return restore_world(standby_fleet.fleet(), standby_fleet.run(RecoveryState.STOPPED, steps=steps))
+
+
 def closed_after_reboot():
     return single.with_reports(single.fleet(), "eu", gate=GateReport(change_id="first", reason="rebooted"))
 
@@ -204,6 +214,8 @@ CASES = [
     Case("several-leaders", partial(single.fleet, mode="healthCheck"), "4 of 4"),
     Case("no-leader", lambda: single.failing(single.fleet(mode="healthCheck"), *single.CLUSTERS), "0 of 1"),
     Case("standby-unreachable", lambda: single.failing(single.fleet(), "us", reason="timeout"), "0 of 1"),
+    Case("recovery-not-ready", unready_plan, "db-check in us"),
+    Case("recovery-stopped", stopped_recovery, alternative=1),
     Case("awaiting-failback", two_wait_and_one_fails, moves_to="eu"),
     Case("forced-up-failing", partial(forced_up, WEB), moves_to="us"),
     Case("forced-up-failing", partial(forced_up, WEB, ""), moves_to="us"),

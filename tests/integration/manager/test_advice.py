@@ -48,7 +48,16 @@ WITHOUT_COMMAND = {"etcd-space", "etcd-auth-disabled", "process-fault", "capacit
 """The search of the source finds these only because other incidents of their module have a command."""
 COMMAND = re.compile(r"`gtm (?!apply`)([^`]+)`")
 """A bare `gtm apply` is no complete command, because only the user has the file."""
-READ_ONLY = ("explain", "witnesses", "analyze", "audit", "doctor", "xds status", "rollout status")
+READ_ONLY = (
+    "explain",
+    "witnesses",
+    "analyze",
+    "audit",
+    "doctor",
+    "xds status",
+    "rollout status",
+    "recovery status",
+)
 
 
 def kinds_with_commands():
