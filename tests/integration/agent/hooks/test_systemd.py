@@ -1,8 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The hardened agent unit starts a hook as another user, on a real systemd and with its own etcd role."""
 
+import asyncio
 import shutil
+import subprocess
+import sys
 from contextlib import AsyncExitStack
+from pathlib import Path
 
 import grpc
 import pytest
@@ -93,7 +97,12 @@ class ReachableEtcd(EtcdCluster):
         return [*super()._arguments(member), f"--listen-client-urls={urls}"]
 
 
-async def test_hooks_run_once_across_agent_restarts_and_a_power_cut(tmp_path):
+def test_hooks_run_once_across_agent_restarts_and_a_power_cut(tmp_path):
+    """This needs its own process, because gRPC's threads stay in the network where they started."""
+    subprocess.run([sys.executable, "-m", __name__, tmp_path], cwd=Path(__file__).parents[4], check=True)
+
+
+async def restart_the_agent_and_cut_the_power(tmp_path):
     async with AsyncExitStack() as stack:
         vm, site = await install(stack, tmp_path)
 
@@ -125,3 +134,7 @@ async def test_hooks_run_once_across_agent_restarts_and_a_power_cut(tmp_path):
             await site.result("power-cut")
         ).reason == "the hook started, but its unit or machine was stopped"
         assert await vm.run("cat /srv/db/{restart,power-cut,deadline}") == "started\n" * 3
+
+
+if __name__ == "__main__":
+    asyncio.run(restart_the_agent_and_cut_the_power(Path(sys.argv[1])))
