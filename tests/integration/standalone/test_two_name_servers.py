@@ -5,14 +5,22 @@ import asyncio
 import json
 import re
 import shlex
+from contextlib import closing
+from types import SimpleNamespace
 
+import dnslib
 import pytest
 
 from gtm.dns.table import compile_table
 from gtm.dns.zone import zone_from_document
+from gtm.model.override import Action, Override
 from gtm.policy.load import load_documents
 from gtm.routing.compute import compute_plan
+from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.drain_check.servers import other_servers
+from gtm.store import keys
+from gtm.store.fold import restore_world
+from tests.support.ports import free_port
 from tests.support.standalone import Standalone
 from tests.support.targets import fleet
 from tests.support.waiting import until_answered
@@ -123,3 +131,57 @@ async def test_a_secondary_is_asked_at_its_notify_port():
     transfer = {"allow": [{"address": "127.0.0.0/8"}], "notify": [{"server": "127.0.0.2:5400"}]}
     (server,) = await servers_of(manifest(transfer=transfer), ("127.0.0.1", 5353))
     assert (server.is_secondary, server.endpoints) == (True, (("127.0.0.2", 5400),))
+
+
+class UdpOnlyServer(asyncio.DatagramProtocol):
+    """Another vendor's server, which gives one address, or SERVFAIL if it has none."""
+
+    def __init__(self, address):
+        self.address = address
+
+    def connection_made(self, transport):
+        self.transport = transport
+
+    def datagram_received(self, data, sender):
+        reply = dnslib.DNSRecord.parse(data).reply()
+        if not self.address:
+            reply.header.rcode = dnslib.RCODE.SERVFAIL
+        elif reply.q.qtype == dnslib.QTYPE.A:
+            reply.add_answer(dnslib.RR(reply.q.qname, rdata=dnslib.A(self.address), ttl=60))
+        self.transport.sendto(reply.pack(), sender)
+
+
+SECONDARY = {"transfer": {"allow": [{"address": "127.0.0.2"}]}}
+
+
+@pytest.mark.parametrize(
+    ("zone", "service", "address", "state", "text"),
+    [
+        ({}, "rare", "192.0.2.3", "answers", "gtm override set eu force-down --service shop/rare"),
+        ({}, "rare", "", "unknown", "SERVFAIL"),
+        ({"clientSubnet": False}, "geo", US["address"], "unknown", "clientSubnet"),
+        (SECONDARY, "rare", "192.0.2.3", "answers", "It is a secondary"),
+        (SECONDARY, "rare", US["address"], "gone", ""),
+        (SECONDARY, "cname", "203.0.113.7", "unknown", "cannot assign"),
+    ],
+)
+async def test_only_observed_answers_count_as_gone(zone, service, address, state, text):
+    override = Override(
+        cluster="eu",
+        action=Action.FORCE_DOWN,
+        owner="op",
+        reason="test",
+        created_at=0,
+        service=f"shop/{service}",
+    )
+    world = restore_world(fleet(*load_documents(manifest(**zone))[0]), {keys.override("down"): override})
+    plan, port = compute_plan(world)[0], free_port()
+    table = compile_table(list(map(zone_from_document, world.dns_zones())), plan, world.client_map().spec)
+    monitor = DrainMonitor(SimpleNamespace(world=world, plan=plan), [("127.0.0.1", port)], lambda: table)
+    transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
+        lambda: UdpOnlyServer(address), local_addr=("127.0.0.2", port)
+    )
+    with closing(transport):
+        (check,) = await monitor.check("down")
+    assert check.state == state
+    assert text in check.problem + check.next_step
