@@ -9,7 +9,12 @@ from urllib.parse import urlsplit
 
 from gtm.model.errors import ConfigError
 from gtm.recovery.host import RecoveryError, RecoverySite
-from gtm.recovery.local_member import DirectMember, LocalMember, read_environment_file
+from gtm.recovery.local_member import (
+    DirectMember,
+    LocalMember,
+    read_environment_file,
+    require_valid_certificates,
+)
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.keys import DEFAULT_PREFIX
 
@@ -47,6 +52,7 @@ def open_site(
         raise ConfigError(
             [f"{site}: this machine runs the etcd member of {settings['ETCD_NAME']}; run it at {site}"]
         )
+    require_valid_certificates(settings)
     client_url = settings["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0]
     prefix = settings.get("GTM_ETCD_PREFIX", DEFAULT_PREFIX).rstrip("/") + "/"
 
