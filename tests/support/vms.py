@@ -133,7 +133,8 @@ class Machine:
         if not self._pid:
             return f"{self.name} is off"
         _, output = await self.attempt(
-            "for unit in $(journalctl --field UNIT | grep ^gtm); do journalctl -u $unit -n 25; done"
+            "for unit in $(journalctl --field UNIT | grep ^gtm); do "
+            "journalctl -u $unit | grep -v 'Deprecated field' | tail -n 40; done"
         )
         return output
 

@@ -47,7 +47,7 @@ async def pass_lifetimes(count, since):
 async def repair_expired_site(guide, load, site):
     await guide.vms[site].boot()
     await load.start(site)
-    await guide.soon(site, "journalctl -u gtm-manager -n 20 --since=-2min", "gtm ca renew")
+    await guide.soon(site, "gtm status", "gtm ca renew")
     assert max(expiries(guide.vms[site])) < time.time()
     await guide.run(site, "gtm ca renew")
     assert min(expiries(guide.vms[site])) > time.time()
