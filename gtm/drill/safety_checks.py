@@ -14,6 +14,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
+from gtm.model.recovery_run import MOVE_PREFIX
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_drill_wait
@@ -144,11 +145,11 @@ def _check_agentless_clusters(world: World, spec: DrillPlanSpec) -> list[str]:
 
 
 def operator_overrides(world: World) -> Sequence[tuple[str, Override]]:
-    """Return the active overrides that do not belong to a drill."""
+    """Return the active overrides of operators. A recovery plan's drains are a normal, lasting state."""
     return [
         (override_id, override)
         for override_id, override in sorted(world.overrides.items())
-        if not override_id.startswith(DRILL_PREFIX)
+        if not override_id.startswith((DRILL_PREFIX, MOVE_PREFIX))
         and (override.expires_at is None or override.expires_at > world.clock)
     ]
 

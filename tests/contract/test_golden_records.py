@@ -12,9 +12,10 @@ import pytest
 from gtm.store import codec
 from gtm.store.codec import StoreKeyKind, StoreRecord
 from tests.support.records import examples
+from tests.support.recovery_records import recovery_records
 
 GOLDEN = Path(__file__).parent / "golden"
-EXAMPLES = examples()
+EXAMPLES = examples() | recovery_records()
 
 
 @pytest.mark.parametrize("key", EXAMPLES)

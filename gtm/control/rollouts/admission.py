@@ -9,6 +9,7 @@ from gtm.drill.safety_checks import check_fresh, operator_overrides
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
 from gtm.model.plan import RoutingPlan
+from gtm.model.recovery_run import move_override_id
 from gtm.model.rollout import RolloutPhase, RolloutRecord
 from gtm.model.world import World
 from gtm.routing.guards.overrides import check_override
@@ -20,7 +21,12 @@ def check_settled(world: World, plan: RoutingPlan, service: ServiceKey, record: 
     service_plan = plan.services.get(str(service))
     clusters = {name for name in record.clusters if service_plan is None or name in service_plan.clusters}
     clusters |= set(record.new_clusters)
-    return check_fresh(world, plan, clusters) + [
+    moved = [
+        f"a recovery plan has moved {service} away from {name}; run that plan instead"
+        for name in record.new_clusters
+        if move_override_id(str(service), name) in world.overrides
+    ]
+    return [*check_fresh(world, plan, clusters), *moved] + [
         f"{override_id} by {override.owner} is active on {override.cluster}; end it first"
         for override_id, override in operator_overrides(world)
         if override.cluster in clusters and override.service in ("", str(service))

@@ -126,6 +126,10 @@ ROLLOUT = (
     "{apiVersion: gtm.internal/v1alpha1, kind: Rollout, metadata: {namespace: shop, name: web}, "
     "spec: {service: web, clusters: {from: [eu], to: [us]}}}"
 )
+RECOVERY_PLAN = (
+    "{apiVersion: gtm.internal/v1alpha1, kind: RecoveryPlan, metadata: {namespace: shop, name: web}, "
+    "spec: {clusters: [eu, us], steps: [{run: {hook: scale-up}}]}}"
+)
 DRAIN = {"cluster": "eu", "action": "drain", "dry_run": True}
 RESPONSES = {
     (route.method, route.path): route.response_type for route in ROUTES if route.response_type is not None
@@ -134,6 +138,9 @@ ASKED: list[tuple[str, str, object]] = [
     ("POST", "documents", {"text": ROLLOUT}),
     ("POST", "rollouts/{namespace}/{name}/start", {}),
     ("POST", "rollouts/{namespace}/{name}/abort", {}),
+    ("POST", "documents", {"text": RECOVERY_PLAN}),
+    ("POST", "recovery-runs/{namespace}/{name}", {"request_id": "1", "to": "us", "fenced": ["eu"]}),
+    ("POST", "recovery-runs/{namespace}/{name}/log", {}),
     (
         "POST",
         "services/{namespace}/{name}/forecast/seed",

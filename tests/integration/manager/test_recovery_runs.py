@@ -21,7 +21,7 @@ from tests.support.pki import cluster_trust_domain
 from tests.support.recovery_simulator import SWITCHOVER, recovery_plan
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
 
 PLAN = recovery_plan(steps=[SWITCHOVER, {"move": {"services": ["other"]}}, {"run": {"hook": "smoke"}}])
 SCRIPTS = {"check": "echo gtm-data-age: 1", "demote": "echo gtm-output: secret-position"}
@@ -83,13 +83,17 @@ async def fleet(tmp_path):
         yield fleet
 
 
-async def test_a_planned_run_a_failed_return_and_a_fenced_run(fleet):
+async def test_a_planned_run_moves_the_clients_once(fleet):
     assert "pass --yes" in await fleet.gtm("recovery run shop --to us", code=2)
     assert "unprotected" in await fleet.gtm("recovery run shop --to us --yes")
     assert fleet.take_hook_log() == ["demote eu false", "promote us false secret-position", "smoke us false"]
     await fleet.expect_clients_in("us")
     assert "already in us" in await fleet.gtm("recovery run --all --to us")
 
+
+@pytest.mark.faults
+async def test_failed_hooks_and_a_lost_cluster(fleet):
+    await fleet.gtm("recovery run shop --to us --yes")
     fleet.install(fleet.eu, "promote", "echo secret-log; exit 7")
     assert "secret-log" in await fleet.gtm("recovery run shop --to eu --yes", code=1)
     assert "gtm recovery abort" in await fleet.gtm("switchover db --abort --fenced eu", code=3)

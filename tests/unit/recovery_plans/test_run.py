@@ -4,13 +4,17 @@
 import pytest
 from msgspec.structs import replace
 
+from gtm.control.rollouts.admission import check_settled
+from gtm.drill.safety_checks import operator_overrides
 from gtm.model.document import Routing
 from gtm.model.errors import GuardRefused
 from gtm.model.hook import HookInventory, HookResult, HookState
 from gtm.model.ids import ServiceKey
+from gtm.model.rollout import RolloutRecord, RolloutWave
 from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
 from gtm.policy.translate.document_set import build_document_set
 from gtm.recovery_plans.run_advice import advise
+from gtm.routing.compute import compute_plan
 from tests.support.fleet_records import report, service
 from tests.support.recovery_simulator import FAILED, PASSED, RUNNING, SWITCHOVER, Simulator, recovery_plan
 from tests.support.single_active_fleet import DB, QUEUE, with_reports
@@ -49,6 +53,15 @@ def test_a_failed_check_leaves_the_primary_untouched_and_cannot_be_skipped(sim, 
         sim.request("resume", skip_step=True)
     sim.outcomes.clear()
     assert sim.submit(to="us").state == "succeeded"
+
+
+def test_a_move_blocks_no_drill_and_only_rollouts_towards_the_standby(sim):
+    sim.submit(to="us")
+    assert not operator_overrides(sim.world)
+    state = (sim.world, compute_plan(sim.world)[0], ServiceKey("shop", "web"))
+    rollout = RolloutRecord(name="v2", run_id="1", waves=(RolloutWave(clusters=("eu", "us")),), steps=())
+    assert not check_settled(*state, rollout)
+    assert "away from eu" in check_settled(*state, replace(rollout, new_clusters=("eu",)))[0]
 
 
 def test_the_check_is_repeated_after_a_slow_step(sim):

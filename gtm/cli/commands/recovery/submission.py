@@ -70,7 +70,7 @@ class Submission:
         await self._run_after_takeover()
 
     async def _run_after_takeover(self) -> None:
-        from gtm.cli.commands.recovery.regain_quorum import regain_quorum  # lazy: it imports the planner
+        from gtm.cli.commands.recovery.takeover import regain_quorum  # lazy: it imports the planner
 
         with redirect_stdout(sys.stdout if self._output is Output.TABLE else sys.stderr):
             await regain_quorum(self._access, self._selection, self._request, self._confirm)

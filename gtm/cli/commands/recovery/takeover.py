@@ -1,24 +1,29 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm takeover`: regain control at a surviving site after etcd has lost its quorum."""
+"""Regains control after etcd has lost its quorum: `gtm takeover`, and the first part of a fenced recovery."""
 
 import getpass
 import os
 import shlex
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 import typer
+from msgspec.structs import replace
 from rich.console import Console
 
 from gtm.cli.commands.fleet.options import YesOption, confirm, print_progress
+from gtm.cli.commands.recovery.selection import Selection, list_plans
 from gtm.cli.commands.recovery.sites import RootIdentityOption, find_site, root_tls
 from gtm.cli.commands.recovery.unmanaged import takeover_steps
-from gtm.cli.output import EXIT_FAILED, Output, command, dial_address, emit, fail, make_table, show
+from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, command, dial_address, emit, fail, make_table, show
 from gtm.cli.render.forecasts import show_addresses, show_shares
 from gtm.control.writes.transactions import Actor
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
+from gtm.model.recovery_run import RecoveryRun
 from gtm.model.world import World
 from gtm.recovery._verification import wait_for_processes
 from gtm.recovery.host import RecoverySite
@@ -39,6 +44,8 @@ from gtm.recovery.takeover import (
     verify_takeover,
 )
 from gtm.recovery.unmanaged import plan_unmanaged
+from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
+from gtm.recovery_plans.run.steps import plan_steps, remaining_work
 from gtm.routing.simulation.impact import forecast
 from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.store.etcd.channel import EtcdClientConfig
@@ -102,7 +109,7 @@ async def takeover(
     if not endpoint and (lost or etcd_ca or prefix != DEFAULT_PREFIX):
         raise ConfigError(["--lost, --etcd-ca and --prefix need --endpoint"])
     configure_logging("error")
-    actor = Actor(name=user_name(), reason=reason or f"takeover by {name}", forced=force, auth_method="etcd")
+    actor = Actor(name=_user_name(), reason=reason or f"takeover by {name}", forced=force, auth_method="etcd")
     if endpoint:
         tls = root_tls(identity)
         tls = replace(tls, ca=etcd_ca or tls.ca)
@@ -112,7 +119,7 @@ async def takeover(
         if _review(plan, actor, yes=yes, dry_run=dry_run):
             await record_takeover(member, plan, actor)
             await wait_for_processes(member, None, print_progress)
-            show_result(plan, "gtm rejoin {site}")
+            _show_result(plan, "gtm rejoin {site}")
         return
     async with find_site(name, identity) as site:
         if site is None:
@@ -127,7 +134,7 @@ async def takeover(
             await verify_takeover(site, print_progress)
         else:
             await take_over(site, plan, actor, print_progress)
-        show_result(plan, site.rejoin_command)
+        _show_result(plan, site.rejoin_command)
 
 
 async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) -> TakeoverPlan:
@@ -136,7 +143,7 @@ async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) 
     return await plan_takeover(site, await read_backup(backup) if backup else None)
 
 
-def user_name() -> str:
+def _user_name() -> str:
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
     except (KeyError, OSError):  # A container's user may have no name.
@@ -145,7 +152,7 @@ def user_name() -> str:
 
 def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bool:
     """Show the plan, ask the operator, and return whether to carry it out."""
-    show(None, Output.TABLE, lambda console: show_plan(plan, actor, console))
+    show(None, Output.TABLE, lambda console: _show_plan(plan, actor, console))
     require_force(plan, actor)
     if dry_run:
         print_progress("This was a dry run. Nothing was changed.")
@@ -154,7 +161,7 @@ def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bo
     return not dry_run
 
 
-def show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recovery: bool = False) -> None:
+def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recovery: bool = False) -> None:
     decision = plan.decision
     table = make_table("site", "role", "etcd member")
     table.add_row(decision.site, "survivor", _describe_member(plan.own))
@@ -235,7 +242,103 @@ def _show_traffic(
         console.print(f"warning: {outcome}")
 
 
-def show_result(plan: TakeoverPlan, rejoin_command: str) -> None:
+def _show_result(plan: TakeoverPlan, rejoin_command: str) -> None:
     print_progress(f"{plan.decision.site} is in control. Check the fleet with `gtm status`.")
     for name in plan.decision.lost_sites:
         print_progress(f"When {name} is back, run `{rejoin_command.format(site=shlex.quote(name))}`.")
+
+
+async def regain_quorum(
+    access: ApiAccess, selection: Selection, request: RecoveryRequest, confirm: Callable[[], None]
+) -> None:
+    """Show the takeover and the plans' steps, ask once, and take over unless this is a dry run."""
+    configure_logging("error")
+    name = await _surviving_site(access, selection, request)
+    reason = request.reason or f"recovery at {name}"
+    actor = Actor(name=_user_name(), reason=reason, forced=request.force, auth_method="etcd")
+    async with find_site(name, None) as site:
+        if site is None:
+            raise StoreUnavailable(
+                f"no manager reaches etcd, and this machine cannot take over at {name}. "
+                f"Run `gtm takeover {name}` on the machine of its etcd member, then repeat this command"
+            )
+        try:
+            plan = await plan_takeover(site)
+        except GuardRefused as error:
+            raise GuardRefused(
+                f"no manager with a working etcd responded, and gtm did not take over:\n{error}"
+            ) from error
+        lines = _describe_runs(plan.world, selection, request) if plan.world else []
+
+        def print_preview(console: Console) -> None:
+            console.print(f"etcd has no quorum, so {name} takes over first.\n")
+            _show_plan(plan, actor, console, is_recovery=True)
+            console.print("", *lines, sep="\n")
+
+        show(None, Output.TABLE, print_preview)
+        _require_fenced_site(plan, request)
+        require_force(plan, actor)
+        if not request.dry_run:
+            confirm()
+            await take_over(site, plan, actor, print_progress)
+            _show_result(plan, site.rejoin_command)
+
+
+async def _surviving_site(access: ApiAccess, selection: Selection, request: RecoveryRequest) -> str:
+    """A manager without etcd still has the resources. A cluster's site has its name by default."""
+    plans, sites = None, {}
+    with suppress(GtmError):
+        async with access.connect() as client:
+            plans = await list_plans(client)
+            clusters = await client.get("documents", kind="Cluster")
+            sites = {cluster["metadata"]["name"]: cluster["spec"].get("site") for cluster in clusters}
+    survivors = {request.to} - {""}
+    if plans and not survivors:
+        survivors = {name for key in selection.among(plans, request) for name in plans[key]} - {
+            *request.fenced
+        }
+    if len(survivors) != 1:
+        raise StoreUnavailable("no manager reaches etcd. Run `gtm takeover SITE`, then repeat this command")
+    survivor = survivors.pop()
+    return str(sites.get(survivor) or survivor)
+
+
+def _require_fenced_site(plan: TakeoverPlan, request: RecoveryRequest) -> None:
+    """A misspelled name must not cost a takeover."""
+    if plan.world is None or plan.stage is Stage.COMMITTED:
+        return
+    known = plan.world.cluster_names()
+    if unknown := sorted({*request.fenced} - {*known}):
+        raise ConfigError([f"--fenced {unknown[0]}: there is no such cluster (known: {', '.join(known)})"])
+    if not {*request.fenced} & {*clusters_at(plan.world, plan.decision.lost_sites)}:
+        raise GuardRefused(
+            f"no fenced cluster is at a lost site; first run `gtm takeover {plan.decision.site}`"
+        )
+
+
+def _describe_runs(world: World, selection: Selection, request: RecoveryRequest) -> list[str]:
+    plans = world.recovery_plans()
+    runs = {key: run for key, run in world.recovery_runs.items() if not run.is_finished}
+    clusters = {key: plan.spec.clusters for key, plan in plans.items()}
+    clusters |= {key: (run.source, run.target) for key, run in runs.items()}
+    lines = []
+    for key in selection.among(clusters, request):
+        run = runs.get(key)
+        if run is None and request.action != "start":
+            raise GuardRefused(f"{key} has no unfinished run to {request.action}; use `gtm recovery run`")
+        if run is None:
+            source, steps = (
+                plans[key].spec.other_cluster(request.to),
+                plan_steps(world, plans[key], request.to),
+            )
+            run = RecoveryRun(id="", plan=str(key), source=source, target=request.to, steps=steps)
+        if request.action == "abort":
+            lines.append(f"Then gtm aborts the run of {key}.")
+        elif run.target in request.fenced:
+            lines.append(f"{key} cannot move until you abort its unfinished run to {run.target}.")
+        else:
+            steps = remaining_work(world, replace(run, fenced=request.fenced)).steps
+            pending = [step for step in steps if step.state == "pending" or step.action == "open"]
+            lines.append(f"Then {key} moves from {run.source} to {run.target}:")
+            lines += [f"  {number}. {describe_step(step)}" for number, step in enumerate(pending, start=1)]
+    return lines
