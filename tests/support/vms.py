@@ -2,7 +2,8 @@
 """Machines that boot the real systemd in their own namespaces, with this checkout installed in /opt/gtm.
 
 A machine's disk is a copy-on-write overlay of the host's root, and survives `power_off`. The machines and the
-calling thread share a private network that has no route to the outside.
+calling thread share a private network that has no route to the outside. Threads that start meanwhile, such as
+gRPC's, stay in that network, so use gRPC only from a child process.
 """
 
 import asyncio
