@@ -10,7 +10,7 @@ from gtm.model.document import Routing
 from gtm.model.errors import GuardRefused
 from gtm.model.hook import HookInventory, HookResult, HookState
 from gtm.model.ids import ServiceKey
-from gtm.model.rollout import RolloutRecord, RolloutWave
+from gtm.model.rollout import RolloutRecord, RolloutStep, RolloutWave
 from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
 from gtm.policy.translate.document_set import build_document_set
 from gtm.recovery_plans.run_advice import advise
@@ -59,7 +59,9 @@ def test_a_move_blocks_no_drill_and_only_rollouts_towards_the_standby(sim):
     sim.submit(to="us")
     assert not operator_overrides(sim.world)
     state = (sim.world, compute_plan(sim.world)[0], ServiceKey("shop", "web"))
-    rollout = RolloutRecord(name="v2", run_id="1", waves=(RolloutWave(clusters=("eu", "us")),), steps=())
+    rollout = RolloutRecord(
+        name="v2", run_id="1", waves=(RolloutWave(clusters=("eu", "us")),), steps=(RolloutStep(weight=100),)
+    )
     assert not check_settled(*state, rollout)
     assert "away from eu" in check_settled(*state, replace(rollout, new_clusters=("eu",)))[0]
 

@@ -12,7 +12,6 @@ from typing import Annotated
 
 import msgspec
 import typer
-from msgspec.structs import replace
 from rich.console import Console
 
 from gtm.cli.commands.fleet.options import YesOption, confirm, print_progress
@@ -337,7 +336,7 @@ def _describe_runs(world: World, selection: Selection, request: RecoveryRequest)
         elif run.target in request.fenced:
             lines.append(f"{key} cannot move until you abort its unfinished run to {run.target}.")
         else:
-            steps = remaining_work(world, replace(run, fenced=request.fenced)).steps
+            steps = remaining_work(world, msgspec.structs.replace(run, fenced=request.fenced)).steps
             pending = [step for step in steps if step.state == "pending" or step.action == "open"]
             lines.append(f"Then {key} moves from {run.source} to {run.target}:")
             lines += [f"  {number}. {describe_step(step)}" for number, step in enumerate(pending, start=1)]
