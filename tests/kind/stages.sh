@@ -116,6 +116,14 @@ stage_demo() {
         --lose "$eu_nodes | xargs docker pause" --return "$eu_nodes | xargs docker unpause"
 }
 
+# The demo's last step alone. It also runs on two clusters.
+stage_demo_recovery() (
+    # shellcheck source=../../multicluster-kind/recovery.sh
+    . "$here/recovery.sh"
+    trap remove_billing EXIT
+    recover_billing
+)
+
 # Installs a fleet with sidecar injection in the clusters of `two-sites-clusters`.
 stage_bookstore_fleet() { GTM_INJECT=true apply_fleet 0 1; }
 
