@@ -22,6 +22,7 @@ from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
+from gtm.health.overrides import is_unexpired
 from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
@@ -100,6 +101,7 @@ class RestorePlan:
     missing_overrides: Sequence[Override]
     """The overrides among those puts."""
     failed_checks: Sequence[str]
+    warnings: Sequence[str] = ()
 
     def to_response(self) -> dict[str, object]:
         """Return the API response body."""
@@ -132,10 +134,17 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     missing_records = []
     missing_overrides = []
     failed_checks = []
+    warnings = []
     backup_age_s = max(0.0, now_s - backup.taken_at)
     for name, override in overrides.items():
         shifted = _shift_override(override, world.clock - backup.plan_time - backup_age_s)
-        if name in world.overrides or (shifted.expires_at is not None and shifted.expires_at <= world.clock):
+        if name in world.overrides or not is_unexpired(override, backup.plan_time):
+            continue
+        if not is_unexpired(shifted, world.clock):
+            warnings.append(
+                f"override {name} is skipped: by the wall clock, it has expired since the backup. "
+                "Set it again if you still need it"
+            )
             continue
         failed_checks += check_override(after, shifted)
         after = after.evolve(overrides=after.overrides.set(name, shifted))
@@ -156,6 +165,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         missing_records=missing_records,
         missing_overrides=missing_overrides,
         failed_checks=failed_checks,
+        warnings=warnings,
     )
 
 
@@ -220,7 +230,7 @@ class Restores:
         result = await Backoff(0.05, 1.0).call(
             partial(self._restore, body, actor), retry_on=_ConflictBeforeWriting, max_attempts=_ATTEMPTS
         )
-        return json_response({**result, "warnings": await self._warnings()})
+        return json_response(result)
 
     async def _warnings(self) -> list[str]:
         if resource_file_of(self._manager):
@@ -250,7 +260,7 @@ class Restores:
         if actor is not None:
             transactions.raise_unless_forced(failed_checks, actor)
             result["written"] = await self._write(world, plan, actor, body.backup)
-        return result
+        return {**result, "warnings": [*plan.warnings, *await self._warnings()]}
 
     async def _write(
         self, world: World, plan: RestorePlan, actor: transactions.Actor, backup: Backup

@@ -19,7 +19,7 @@ from gtm.store.sqlite import SqliteStore
 from tests.support.standalone import Standalone, zone
 from tests.support.waiting import until_answered
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.faults]
 SERVICE = """\
 apiVersion: gtm.internal/v1alpha1
 kind: GlobalService

@@ -5,6 +5,7 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
+from gtm.api.handlers.backup import plan_restore, take_backup
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceKey
@@ -41,6 +42,14 @@ def test_records_that_a_new_store_lacks_keep_their_remaining_time(plan_time, is_
     assert world.clock == plan_time
     assert world.overrides["new"].expires_at == plan_time + 30
     assert world.service_ledgers[WEB].returned == {"eu/public": plan_time - 10}
+
+
+@pytest.mark.parametrize(("age_s", "expiries"), [(-3600, [130]), (10, [120]), (3600, [])])
+def test_a_restore_keeps_an_override_or_says_that_it_has_expired(age_s, expiries):
+    backup = take_backup(fleet().evolve(clock=5000.0, overrides=Map({"drain": DRAIN})), 1.8e9)
+    plan = plan_restore(World(clock=100.0), backup, 1.8e9 + age_s)
+    assert [override.expires_at for override in plan.missing_overrides] == expiries
+    assert len(plan.warnings) == 1 - len(expiries)
 
 
 async def test_a_duration_can_start_although_a_planner_wins_every_race():
