@@ -66,8 +66,8 @@ def _unready(plan: PlanReadiness, since: float) -> Incident:
 
 
 def _stopped_runs(world: World) -> Iterator[Incident]:
-    for run in world.recovery_runs.values():
-        if run.state is RecoveryState.STOPPED and not run.is_rejected:
+    for key, run in world.recovery_runs.items():
+        if run.state is RecoveryState.STOPPED and unfinished_run(world, key):
             has_interrupted = run.is_fenced or run.outage_started_at is not None
             yield Incident(
                 id=f"recovery-stopped/{run.plan}",

@@ -7,6 +7,7 @@ from gtm.model.document import RecoveryPlan
 from gtm.model.hook import HookInventory, HookResult, HookState, InstalledHook
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.recovery_run import RecoveryRun
+from gtm.model.report import Served
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
 from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
 from gtm.recovery_plans.readiness.schedule import next_record
@@ -86,7 +87,11 @@ def after(world, seconds):
 
 
 def database(active):
-    records = records_of(single_active_fleet.fleet(active))
+    """Return the records of shop/db, for the stages whose gateways are named gw-0."""
+    world, served = single_active_fleet.fleet(active), Served(ingress=("gw-0",), public=("gw-0",))
+    for cluster in ("eu", "us"):
+        world = single_active_fleet.with_reports(world, cluster, served=served)
+    records = records_of(world)
     return {key: record for key, record in records if key.endswith("/db") and "/ap/" not in key}
 
 

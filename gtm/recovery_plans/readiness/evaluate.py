@@ -20,7 +20,7 @@ from gtm.recovery_plans.readiness.evidence import (
     applicable_evidence,
     max_age_s,
 )
-from gtm.recovery_plans.readiness.standbys import active_cluster, scalable_services
+from gtm.recovery_plans.readiness.standbys import active_cluster, scalable_services, unfinished_run
 from gtm.switchover.observation import Group, observe_groups
 
 NOT_CURRENT = "this process has no current state from etcd; see `gtm status`"
@@ -106,7 +106,7 @@ class _Evaluation:
             return [(Readiness.UNKNOWN, NOT_CURRENT)]
         if run and run.state is RecoveryState.RUNNING:
             return [(Readiness.RUNNING, f"{run.owner} is moving it to {run.target}")]
-        if run and run.state is RecoveryState.STOPPED and not run.is_rejected:
+        if run and unfinished_run(self._world, self._plan.plan_key):
             return [(Readiness.NOT_READY, f"the run to {run.target} has stopped: {run.message}")]
         findings = [*self._standby_findings()]
         findings += [(Readiness.NOT_READY, text) for text in (*self._database_problems(), *problems)]

@@ -145,7 +145,9 @@ async def test_the_advice_helps_and_changes_no_other_service(case, pki):
         if case.alternative is not None:
             commands = [commands[case.alternative]]
         for command in commands:
-            result = await asyncio.to_thread(cli.invoke, app, shlex.split(command), catch_exceptions=False)
+            # There is no terminal at which to answer the prompt.
+            arguments = shlex.split(command) + (["--yes"] if command.startswith("recovery abort") else [])
+            result = await asyncio.to_thread(cli.invoke, app, arguments, catch_exceptions=False)
             # A report exits with 1, 4 or 7 if it shows a problem.
             is_report = command.startswith(READ_ONLY) and result.stdout
             assert result.exit_code in ((0, 1, 4, 7) if is_report else (0,)), (command, result.output)

@@ -62,7 +62,7 @@ async def test_two_managers_run_each_check_once_and_leave_no_records(stage):
         assert "2 s (objective 30 s)" in shown.out
         assert not [entry for entry in (await stage.ask(first))["incidents"] if entry["services"]]
         forecast = await gtm("whatif", "--each")
-        assert (forecast.code, "--to eu --fenced us" in forecast.out) == (0, True), forecast
+        assert (forecast.code, "--to eu --fenced us" in forecast.out) == (0, True), forecast.out
 
         await stage.store.commit([], puts(plan(checkInterval="2h")))
         await stage.settled(first, second)

@@ -10,7 +10,7 @@ from gtm.model.document import CapacityPart
 from gtm.model.hook import HookResult, HookState
 from gtm.model.ids import Position
 from gtm.model.override import Action
-from gtm.model.recovery_run import RecoveryState, move_override_id
+from gtm.model.recovery_run import RecoveryState, RecoveryStep, move_override_id
 from gtm.model.single_active import ActiveRecord
 from gtm.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
@@ -132,7 +132,7 @@ def test_nothing_is_ready_without_etcd():
         (plan(steps=[{"move": {"services": ["typo"]}}]), "there is no service shop/typo"),
         (plan(steps=[{"switchover": STEPS[1]["switchover"] | {"service": "web"}}]), "singleActive"),
         (drain("us"), "us is drained for shop/web"),
-        (run(RecoveryState.STOPPED, message="db-promote failed"), "db-promote failed"),
+        (run(RecoveryState.STOPPED, fenced=("eu",), message="too much loss"), "too much loss"),
     ],
 )
 def test_a_passing_check_does_not_hide_other_obstacles(change, reason):
@@ -178,6 +178,17 @@ def test_an_application_is_unprotected_after_a_run_until_the_other_side_passes()
         states.append(readiness(world).state)
     assert states == ["unprotected", "unprotected", "ready", "not-ready"]
     assert sites(world) == {"eu": "ready", "us": "not-ready"}
+
+
+def test_a_stopped_run_is_an_incident_unless_it_was_planned_and_changed_nothing():
+    def stopped(action, **fields):
+        steps = (RecoveryStep(action=action, cluster="us", state="failed", attempts=1),)
+        return checked(restore_world(fleet(), run(RecoveryState.STOPPED, steps=steps, **fields)))
+
+    assert (readiness(stopped("check")).state, incidents(stopped("check"))) == ("ready", {})
+    assert readiness(stopped("run")).state == "not-ready"
+    assert incidents(stopped("run"))["recovery-stopped"].severity == "warning"
+    assert incidents(stopped("check", fenced=("eu",)))["recovery-stopped"].severity == "critical"
 
 
 def test_only_a_lasting_failure_is_an_incident():
