@@ -33,7 +33,8 @@ class ReadinessChecks:
         """Run until cancelled."""
         while True:
             await wait_for_state(self._manager, lambda world: world.readiness or world.recovery_plans())
-            if self._manager.ready and self._manager.connected:
+            # In a new store, plan time is 0 until it is first written, and then jumps.
+            if self._manager.ready and self._manager.connected and self._manager.world.clock:
                 with suppress(StoreUnavailable):
                     await self._step(self._manager.world)
             await asyncio.sleep(_STEP_EVERY_S)
