@@ -3,6 +3,7 @@
 
 from contextlib import suppress
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -18,16 +19,18 @@ ROUNDS = st.tuples(
     st.dictionaries(st.sampled_from(["promote", "demote", "check", "smoke"]), RESULTS, max_size=1),
     st.sampled_from([30, 12, 11, 10, 9, 8, 7, 6, 3]),
     st.sampled_from(["", "delay", "takeover", "eu", "us"]),
-    st.sampled_from([{"action": "resume"}, {"action": "abort"}, {"to": "eu"}, {"to": "us"}]),
+    st.sampled_from([{"action": "abort"}, {"action": "resume"}, {"to": "eu"}, {"to": "us"}]),
     st.lists(CLUSTERS, max_size=1).map(tuple),
 )
 
 
-@settings(max_examples=max(20, settings.default.max_examples // 2))
-@given(st.lists(ROUNDS, min_size=2, max_size=6))
-def test_one_database_is_writable_and_each_request_starts_a_hook_once(rounds):
+@pytest.mark.parametrize("failed_hook", ["check", "demote", "promote"])
+@settings(max_examples=max(15, settings.default.max_examples // 4))
+@given(rounds=st.lists(ROUNDS, min_size=2, max_size=6))
+def test_one_database_is_writable_and_each_request_starts_a_hook_once(failed_hook, rounds):
     sim = Simulator()
-    sim.request(to="us")
+    sim.outcomes = {failed_hook: FAILED}
+    sim.submit(to="us")
     for outcomes, step_count, fault, request, fenced in rounds:
         sim.outcomes = outcomes
         for _ in range(step_count):
