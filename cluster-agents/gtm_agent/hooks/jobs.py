@@ -154,7 +154,8 @@ class Pod(KubernetesObject, frozen=True):
         if self.status.reason or self.metadata.deletion_timestamp:  # a script can exit with 0 on SIGTERM
             return f"the hook's pod was stopped ({self.status.reason or 'deleted'})", first
         has_run = terminated.keys() >= set(job.container_names)
-        for name in job.container_names if has_run else terminated:
+        # Sidecars that started before a failed init container are killed, so search from the end.
+        for name in job.container_names if has_run else reversed(terminated):
             state = terminated[name]
             if state.exit_code:
                 detail = state.message if state.reason == "StartError" else state.reason
