@@ -76,6 +76,7 @@ ROWS = (
     Row("failover_distribution", "silent_loss_posts", "Failed POSTs, cut link / frozen gateway", "<=", 1.3),
     Row("switchover", "patroni_pause", "Pause in writes, Patroni switchover / HAProxy", "<=", 1),
     Row("switchover", "switchover_pause_s", "Pause in writes beyond the promotion, in seconds", "<=", 1),
+    Row("recovery", "recovery_share_s", "Planned recovery beyond its hooks, in seconds", "<=", 3),
     *_database_rows("leader"),
     *_database_rows("healthCheck"),
     Row("xds_agents", "manager_cpu_two_managers", "CPU per manager, two managers / one", "<=", 0.6),

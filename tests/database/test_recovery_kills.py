@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Kills the command, the managers and the agents at each step of a recovery, while clients write.
+
+Each step is held until its kill: a hook by a file, the closing and the opening by a frozen gateway, and the
+move by a web tier that is scaled to zero.
+"""
+
+import asyncio
+import signal
+import time
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+from itertools import groupby
+
+import aiohttp
+import asyncpg
+import pytest
+import yaml
+
+from gtm.waiting import cancel_and_wait
+from tests.database.application import running_application
+from tests.database.fleet import OTHER_SITE
+from tests.support import postgres
+from tests.support.command import finish
+from tests.support.waiting import until, until_answered
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.faults,
+    pytest.mark.timeout(1500),
+    pytest.mark.skipif(postgres.BIN is None, reason="PostgreSQL is not installed"),
+]
+
+MANAGERS, AGENTS = ("manager-1", "manager-2"), ("agent-eu", "agent-us")
+VICTIMS = [AGENTS, ("command", *MANAGERS, *AGENTS), MANAGERS, ("command", "manager-1")]
+"""The processes that die at every step, for each run."""
+HOOKS = {"check": "db-check", "run": "scale-up", "demote": "db-demote", "promote": "db-promote"}
+
+
+class InterruptedMove:
+    def __init__(self, application, target, victims):
+        self.application, self.lab = application, application.lab
+        self.source, self.target = OTHER_SITE[target], target
+        self.victims, self.processes = victims, [name for name in victims if name != "command"]
+        self.command = None
+        self.started_s = time.monotonic()
+
+    async def run(self):
+        for hook in HOOKS.values():
+            self.application.hold_file(hook).touch()
+        endpoints = self.set_web_endpoints([])
+        await self.application.wait_for(
+            "plan", lambda plan: not plan["services"]["shop/web"]["clusters"][self.target].get("healthy")
+        )
+        try:
+            await self.start_command()
+            await self.interrupt_three_steps("check", "run", "close", self.source)
+            await self.interrupt_three_steps("demote", "promote", "open", self.target)
+            await self.kill_at("move")
+            await self.restart()
+            self.set_web_endpoints(endpoints)
+            ran = await finish(self.command, timeout_s=180)
+        finally:
+            await self.kill_command()
+        assert ran.code == 0, ran.out + ran.err
+        await self.expect_each_hook_once()
+
+    async def interrupt_three_steps(self, first_hook, second_hook, gateway_step, site):
+        """The first hook ends while the victims are dead, and the second after they have restarted."""
+        await self.kill_at(first_hook)
+        await self.finish_hook(first_hook)
+        await self.restart()
+
+        await self.kill_at(second_hook)
+        await self.restart()
+        gateway = next(cluster for cluster in self.lab.topology.clusters if cluster.name == site).gateways[0]
+        await until_answered(lambda: is_connected(gateway), pause_s=0.2)
+        self.lab.processes.signal(gateway.name, signal.SIGSTOP)
+        await self.finish_hook(second_hook)
+
+        await self.kill_at(gateway_step)
+        self.lab.processes.signal(gateway.name, signal.SIGCONT)
+        await self.restart()
+
+    async def kill_at(self, action):
+        def has_arrived(run):
+            if run.target != self.target:
+                return False
+            assert run.state == "running", run.message
+            step = run.current_step
+            return step.action == action and (self.has_logged("start", action) if step.hook else step.message)
+
+        step = (await self.application.wait_for_run(has_arrived)).current_step
+        if "command" in self.victims:
+            assert self.command.returncode is None, await finish(self.command)
+            await self.kill_command()
+        await self.lab.processes.kill(*self.processes)
+        print(f"{time.monotonic() - self.started_s:5.1f} s: killed {self.victims} at {action} {step.message}")
+
+    async def restart(self):
+        for name in self.processes:
+            await self.lab.processes.restart(name)
+        if "command" in self.victims:
+            await self.application.wait_for_run(lambda run: run.target == self.target)
+            await self.start_command()
+
+    async def start_command(self):
+        """The same command starts the run, or follows it."""
+        self.command = await self.application.start_move(self.target)
+        assert await self.command.stdout.readline(), await finish(self.command)
+
+    async def kill_command(self):
+        if self.command and self.command.returncode is None:
+            self.command.kill()
+            await self.command.communicate()
+
+    def has_logged(self, kind, action):
+        return any(name == HOOKS[action] for name, _, _ in self.application.hook_events(kind))
+
+    async def finish_hook(self, action):
+        self.application.hold_file(HOOKS[action]).unlink()
+        await until(lambda: self.has_logged("end", action))
+
+    def set_web_endpoints(self, endpoints):
+        """Return the previous endpoints."""
+        file = self.lab.paths.services(self.target)
+        exported = yaml.safe_load(file.read_text())
+        (web,) = (service for service in exported["services"] if service["name"] == "web")
+        previous, web["endpoints"] = web["endpoints"], endpoints
+        file.with_suffix(".new").write_text(yaml.safe_dump(exported))
+        file.with_suffix(".new").replace(file)
+        return previous
+
+    async def expect_each_hook_once(self):
+        run = await self.application.wait_for_run(lambda run: run.state == "succeeded")
+        started = [(name, site) for name, site, _ in self.application.hook_events("start")]
+        assert [hook for hook in started if hook[0] != "db-check"] == [
+            ("scale-up", self.target),
+            ("db-demote", self.source),
+            ("db-promote", self.target),
+            ("smoke-test", self.target),
+        ]
+        # A slow run orders another check before it closes the source.
+        assert started.count(("db-check", self.target)) == run.steps[0].attempts
+
+
+async def is_connected(gateway):
+    url = f"http://{gateway.address}:{gateway.admin_port}/stats?filter=control_plane.connected_state"
+    async with aiohttp.request("GET", url) as response:
+        return "connected_state: 1" in await response.text()
+
+
+async def is_primary(server):
+    with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError):
+        connection = await asyncpg.connect(host=server.address, port=server.port, user="postgres", ssl=False)
+        try:
+            return not await connection.fetchval("select pg_is_in_recovery()")
+        finally:
+            connection.terminate()
+    return False
+
+
+@asynccontextmanager
+async def sampled_primaries(servers):
+    """Yield how often each set of sites had a primary. This asks the servers directly."""
+    samples = Counter()
+
+    async def sample():
+        # Asking eu twice ensures that its role overlaps with that of us.
+        before, us, after = [await is_primary(servers[site]) for site in ("eu", "us", "eu")]
+        samples[("eu",) * (before and after) + ("us",) * us] += 1
+
+    sampling = asyncio.create_task(until_answered(sample, None, 0.25))
+    try:
+        yield samples
+        assert not sampling.done(), sampling.exception()
+    finally:
+        await cancel_and_wait(sampling)
+
+
+async def test_kills_at_every_step_repeat_no_hook_and_lose_no_row(tmp_path):
+    async with running_application(tmp_path) as application:
+        servers, writers, sites = application.servers, application.writers, ["eu"]
+        async with sampled_primaries(servers) as primaries:
+            for victims in VICTIMS:
+                sites.append(target := OTHER_SITE[sites[-1]])
+                await InterruptedMove(application, target, victims).run()
+                await application.wait_until_ready(target)
+                assert await writers.rows_missing_on(servers[target]) == set()
+        writes = sorted((write.acknowledged_at, write.server) for each in writers.histories for write in each)
+        print(f"{len(writes)} acknowledged rows; primaries: {primaries}; errors: {writers.errors}")
+        assert set(primaries) == {("eu",), (), ("us",)}
+        written_to = [address for address, _ in groupby(address for _, address in writes)]
+        assert written_to == [servers[site].address for site in sites]
+        # No writer reached a standby, or was still connected when the primary stopped.
+        assert not {asyncpg.ReadOnlySQLTransactionError, asyncpg.AdminShutdownError} & set(writers.errors)
+        assert application.lab.processes.unexpected_exits == []
