@@ -28,6 +28,8 @@ from gtm_agent.settings import AgentSettings
 from gtm_agent.signals.tracker import SignalTracker
 
 _VHOST_HEADER_SINCE = (1, 37)
+_CONNECTION_AGE_S = 30.0
+"""Each call checks its connection's certificate, and Envoy presents a renewed one only when it reconnects."""
 
 
 class GatewayServer:
@@ -69,6 +71,8 @@ class GatewayServer:
                 GateCounterService(self.replicas, self._identify).register,
             ),
             control_plane_id=f"agent/{settings.cluster}",
+            max_connection_age_s=_CONNECTION_AGE_S,
+            streams_outlive_connection_age=True,
         )
 
     @property

@@ -116,6 +116,7 @@ class XdsServer:
     - `position_to_serve(view, client_position)` returns None to make the stream wait. It is called again
     after each publication.
     - `max_connection_age_s` rebalances clients across replicas. gRPC adds up to 10% of jitter either way.
+    - With `streams_outlive_connection_age`, that age moves only new calls to a new connection.
     - `admission_rate` limits the rate of new streams.
     - After `ack_timeout_s` without an ACK, a response is resent once.
     - Each function in `extra_services` registers another gRPC service on the same listener.
@@ -143,6 +144,7 @@ class XdsServer:
         control_plane_id: str = "",
         authenticate_headers: Callable[[Mapping[str, str]], Awaitable[PeerIdentity]] | None = None,
         use_assignment_streams: bool = False,
+        streams_outlive_connection_age: bool = False,
     ) -> None:
         self._push_assignments = use_assignment_streams
         self._agent_streams: set[AssignmentStream] = set()
@@ -158,7 +160,8 @@ class XdsServer:
         self._options = list(_OPTIONS)
         if max_connection_age_s is not None:
             self._options.append(("grpc.max_connection_age_ms", int(max_connection_age_s * 1000)))
-            self._options.append(("grpc.max_connection_age_grace_ms", 5_000))
+            if not streams_outlive_connection_age:
+                self._options.append(("grpc.max_connection_age_grace_ms", 5_000))
         self._server: _Untyped = None
         self._streams: dict[tuple[str, str], dict[XdsStream, str]] = {}
         self._stream_tasks: set[asyncio.Task[None]] = set()

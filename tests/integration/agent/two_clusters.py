@@ -18,7 +18,7 @@ from gtm.model.single_active import ActiveRecord, GateReport, Switchover, Switch
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.xds.gateway.bootstrap import render_bootstrap
+from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 from tests.integration.agent.stage import SmallManager
 from tests.integration.gateways.streams import GrpcBackend, StreamBackend
 from tests.support.envoy import REPORTS_LOAD, Envoy, eventually, write_file
@@ -112,13 +112,20 @@ class Site:
 
     async def start_envoy(self, node_id: str = "gw") -> Envoy:
         admin = f"127.0.0.1:{free_port()}"
+        identity, secrets = self._fleet.pki.gateway(self.name).directory, self.directory / node_id / "secrets"
+        files = render_file_secrets(
+            cluster=self.name, trust_domain=cluster_trust_domain(self.name), identity_directory=identity
+        )
+        for name, text in files.items():
+            write_file(secrets / name, text)
         bootstrap = render_bootstrap(
             node_id=node_id,
             cluster=self.name,
             trust_domain=cluster_trust_domain(self.name),
             locality=Locality(self.name),
             agent_address=self._xds,
-            identity_source=self._fleet.pki.gateway(self.name).directory,
+            identity_source=identity,
+            sds_files_directory=secrets,
             admin_address=admin,
             send_load_reports=REPORTS_LOAD,
         )
