@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.errors import GuardRefused, StaleWrite
+from gtm.model.errors import GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.hook import (
     PERMIT_PURPOSE,
     START_WITHIN_S,
@@ -27,8 +27,8 @@ from gtm.model.hook import (
 from gtm.model.lineage import Lineage
 from gtm.store import hook_keys, keys
 from gtm.store.codec import Epoch
-from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store, StoreKeyChange
+from gtm.waiting import cancel_and_wait
 
 if TYPE_CHECKING:
     from gtm.federation.signed_text import SigningIdentity
@@ -36,6 +36,8 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _MAX_ORDERS = 1000
 """Per cluster. Beyond this, the oldest orders that their callers failed to delete are deleted."""
+_RECHECK_S = 1.0
+"""How soon a wait notices an expired permit or a restarted agent."""
 _UNREADABLE = HookResult(state=HookState.UNKNOWN, reason="the stored result is unreadable")
 _HISTORY_LOST = HookResult(
     state=HookState.UNKNOWN,
@@ -103,29 +105,19 @@ class HookOrders:
         return await self.cancel(cluster, order_id, reason)
 
     async def wait(self, cluster: str, order_id: str, timeout_s: float) -> HookResult | None:
-        """Like `result`, but first waits up to `timeout_s` for the order to end."""
-        changed = asyncio.Event()
-
-        async def watch(key: str) -> None:
-            async with aclosing(self._store.follow(key)) as events:
-                async for event in events:
-                    if isinstance(event, Listing) or event.changes:
-                        changed.set()
-
-        _, permit_key, result_key = _keys(cluster, order_id)
-        watched = (permit_key, result_key, hook_keys.inventory(cluster))
-        watches = [asyncio.create_task(watch(key)) for key in watched]
+        """Wait up to `timeout_s` for the order to end, and return its last known state."""
+        watch = asyncio.create_task(self._watch_until_ended(cluster, order_id))
         deadline_s = time.monotonic() + timeout_s
         try:
-            while True:
-                changed.clear()
-                result = await self.result(cluster, order_id)
-                if result is None or result.has_ended:
-                    return result
-                if not await wait_for_event(changed, deadline_s - time.monotonic()):
-                    return result
+            while (result := await self.result(cluster, order_id)) and not result.has_ended:
+                await asyncio.wait([watch], timeout=min(_RECHECK_S, deadline_s - time.monotonic()))
+                if watch.done():
+                    return watch.result()
+                if time.monotonic() >= deadline_s:
+                    break
+            return result
         finally:
-            await cancel_and_wait(*watches)
+            await cancel_and_wait(watch)
 
     async def cancel(
         self, cluster: str, order_id: str, reason: str = "the order was cancelled"
@@ -158,6 +150,18 @@ class HookOrders:
         """Delete the order and its result. A pending order never starts, and a running hook continues."""
         self._own_permits.pop(hook_keys.permit(cluster, order_id), None)
         await self._store.commit([], [Delete(key) for key in _keys(cluster, order_id)])
+
+    async def _watch_until_ended(self, cluster: str, order_id: str) -> HookResult | None:
+        _, permit_key, result_key = _keys(cluster, order_id)
+        async with aclosing(self._store.follow(result_key)) as events:
+            async for event in events:
+                for item in event.entries if isinstance(event, Listing) else event.changes:
+                    if item.key == result_key:
+                        self._own_permits.pop(permit_key, None)
+                        result = _decode(item, HookResult) or _UNREADABLE
+                        if result.has_ended:
+                            return None if item.value is None else result
+        raise StoreUnavailable("the connection to etcd is closed")
 
     async def _stored_orders(self, cluster: str) -> list[str]:
         """Return the IDs, oldest first."""
@@ -202,8 +206,8 @@ def _keys(cluster: str, order_id: str) -> tuple[str, str, str]:
     )
 
 
-def _decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
+def _decode(entry: Entry | StoreKeyChange | None, record_type: type[_T]) -> _T | None:
     try:
-        return msgspec.json.decode(entry.value, type=record_type) if entry else None
+        return msgspec.json.decode(entry.value or b"", type=record_type) if entry else None
     except (msgspec.MsgspecError, UnicodeDecodeError):
         return None
