@@ -16,7 +16,10 @@ import aiohttp
 import asyncpg
 import pytest
 import yaml
+from prometheus_client import CollectorRegistry
 
+from gtm.store import hook_keys
+from gtm.store.etcd.store import EtcdClientConfig, EtcdStore, TlsFiles
 from gtm.waiting import cancel_and_wait
 from tests.database.application import running_application
 from tests.database.fleet import OTHER_SITE
@@ -32,8 +35,6 @@ pytestmark = [
 ]
 
 MANAGERS, AGENTS = ("manager-1", "manager-2"), ("agent-eu", "agent-us")
-VICTIMS = [AGENTS, ("command", *MANAGERS, *AGENTS), MANAGERS, ("command", "manager-1")]
-"""The processes that die at every step, for each run."""
 HOOKS = {"check": "db-check", "run": "scale-up", "demote": "db-demote", "promote": "db-promote"}
 
 
@@ -45,7 +46,7 @@ class InterruptedMove:
         self.command = None
         self.started_s = time.monotonic()
 
-    async def run(self):
+    async def kill_at_every_step(self):
         for hook in HOOKS.values():
             self.application.hold_file(hook).touch()
         endpoints = self.set_web_endpoints([])
@@ -63,6 +64,27 @@ class InterruptedMove:
         finally:
             await self.kill_command()
         assert ran.code == 0, ran.out + ran.err
+        await self.expect_each_hook_once()
+
+    async def kill_before_the_promotion_starts(self):
+        """Only its own manager signs an order again for a restarted agent, so this order expires."""
+        self.application.hold_file("db-demote").touch()
+        try:
+            await self.start_command()
+            await until(lambda: self.has_logged("start", "demote"))
+            await self.lab.processes.kill(f"agent-{self.target}")
+            await self.finish_hook("demote")
+            run = await self.application.wait_for_run(lambda run: run.current_step.action == "promote")
+            await wait_for_key(self.lab, hook_keys.order(self.target, run.current_step.order_id))
+            await self.lab.processes.kill(*self.processes)
+            await self.restart()
+            ran = await finish(self.command, timeout_s=180)
+        finally:
+            await self.kill_command()
+        assert ran.code == 1
+        assert "did not start the hook" in ran.err
+        assert not self.has_logged("start", "promote")
+        await self.lab.run("gtm recovery resume shop/shop --yes")
         await self.expect_each_hook_once()
 
     async def interrupt_three_steps(self, first_hook, second_hook, gateway_step, site):
@@ -144,6 +166,29 @@ class InterruptedMove:
         assert started.count(("db-check", self.target)) == run.steps[0].attempts
 
 
+RUNS = [
+    (InterruptedMove.kill_at_every_step, AGENTS),
+    (InterruptedMove.kill_at_every_step, ("command", *MANAGERS, *AGENTS)),
+    (InterruptedMove.kill_at_every_step, MANAGERS),
+    (InterruptedMove.kill_at_every_step, ("command", "manager-1")),
+    (InterruptedMove.kill_before_the_promotion_starts, (*MANAGERS, *AGENTS)),
+]
+
+
+async def wait_for_key(lab, key):
+    tls = TlsFiles(*(lab.paths.operator / name for name in ("bundle.pem", "svid.pem", "key.pem")))
+    config = EtcdClientConfig(endpoints=tuple(lab.topology.etcd_endpoints), tls=tls)
+    store = EtcdStore(config, CollectorRegistry())
+
+    async def exists():
+        return (await store.list(key)).entries
+
+    try:
+        await until_answered(exists)
+    finally:
+        await store.close()
+
+
 async def is_connected(gateway):
     url = f"http://{gateway.address}:{gateway.admin_port}/stats?filter=control_plane.connected_state"
     async with aiohttp.request("GET", url) as response:
@@ -182,9 +227,9 @@ async def test_kills_at_every_step_repeat_no_hook_and_lose_no_row(tmp_path):
     async with running_application(tmp_path) as application:
         servers, writers, sites = application.servers, application.writers, ["eu"]
         async with sampled_primaries(servers) as primaries:
-            for victims in VICTIMS:
+            for interrupt, victims in RUNS:
                 sites.append(target := OTHER_SITE[sites[-1]])
-                await InterruptedMove(application, target, victims).run()
+                await interrupt(InterruptedMove(application, target, victims))
                 await application.wait_until_ready(target)
                 assert await writers.rows_missing_on(servers[target]) == set()
         writes = sorted((write.acknowledged_at, write.server) for each in writers.histories for write in each)
