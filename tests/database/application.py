@@ -8,6 +8,7 @@ from copy import deepcopy
 import msgspec
 import yaml
 
+from gtm.api.recovery_client import RecoveryClient
 from gtm.lab.hooks import install_hook
 from gtm.lab.process import LAB_ID_VARIABLE
 from gtm.model.errors import GtmError
@@ -103,6 +104,7 @@ async def running_application(directory):
     apply_plan, show_status = guide.PLAN_COMMANDS
     async with replicated_postgres(lab) as servers, postgres_hooks(servers) as hooks:
         await servers["eu"].query(CREATE_TABLE)
+        await servers["eu"].query("select pg_reload_conf()")  # db-demote needs primary_conninfo.
         async with lab, lab.client() as api:
             _install_plan(lab, hooks)
             for command in (*guide.OPENING_COMMANDS, apply_plan):
@@ -115,4 +117,6 @@ async def running_application(directory):
                     yield application
                 except Exception as error:
                     error.add_note(f"The lab's logs are in {await lab.keep_logs()}")
+                    with suppress(GtmError):
+                        error.add_note(await RecoveryClient(api, "shop/shop").log_tail())
                     raise
