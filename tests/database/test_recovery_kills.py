@@ -167,10 +167,9 @@ class InterruptedMove:
 
 
 RUNS = [
-    (InterruptedMove.kill_at_every_step, AGENTS),
     (InterruptedMove.kill_at_every_step, ("command", *MANAGERS, *AGENTS)),
     (InterruptedMove.kill_at_every_step, MANAGERS),
-    (InterruptedMove.kill_at_every_step, ("command", "manager-1")),
+    (InterruptedMove.kill_at_every_step, ("manager-1", *AGENTS)),
     (InterruptedMove.kill_before_the_promotion_starts, (*MANAGERS, *AGENTS)),
 ]
 
