@@ -7,7 +7,7 @@ import msgspec
 
 from gtm.api.client import ApiClient
 from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sources
-from gtm.drill.records import Event, State
+from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 
 
 class ApiDrillControl:
@@ -39,6 +39,10 @@ class ApiDrillControl:
         """Send a heartbeat. Return why the drill must end, or "" if it can continue."""
         body = {"phase": phase, "events": list(all_events), "progress": dict(progress)}
         return str((await self._client.post(f"drills/{drill_id}/beat", body))["end"])
+
+    async def recover(self, drill_id: str, direction: Direction) -> DrillRecoveryProgress:
+        response = await self._client.post(f"drills/{drill_id}/recovery", {"direction": direction})
+        return msgspec.convert(response, type=DrillRecoveryProgress)
 
     async def restore(self, drill_id: str) -> None:
         await self._client.post(f"drills/{drill_id}/restore", {"reason": "the drill is over"})

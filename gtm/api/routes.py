@@ -43,7 +43,7 @@ from gtm.control.views.rollouts import RolloutRow
 from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
 from gtm.control.writes.failback import FailbackResult
 from gtm.dns.publish.report import Proposal
-from gtm.drill.records import State
+from gtm.drill.records import DrillRecoveryProgress, State
 from gtm.forecast.results import DemandForecast, DrainAdvice
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.name_servers import NameServerCheck
@@ -201,6 +201,8 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", "drills/{id}/phase", DrillChanges.phase, OPERATOR, out.Entered,
              drills.Entering, (_REASON_IF_FORCED,)),
     ApiRoute("POST", "drills/{id}/beat", DrillChanges.beat, OPERATOR, out.Answered, drills.Beat),
+    ApiRoute("POST", "drills/{id}/recovery", DrillChanges.recover, OPERATOR, DrillRecoveryProgress,
+             drills.DrillRecoveryRequest),
     ApiRoute("POST", "drills/{id}/restore", DrillChanges.restore, OPERATOR, out.Removed, drills.Why,
              needs_state=False),
     ApiRoute("POST", "drills/{id}/report", DrillChanges.report, OPERATOR, _Ack, drills.Ending),

@@ -9,6 +9,7 @@ import msgspec
 from immutables import Map
 from msgspec.structs import asdict, replace
 
+from gtm.drill.recovery.admission import world_after_run
 from gtm.health.fleet import view_fleet
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import (
@@ -20,6 +21,7 @@ from gtm.model.document.drill_plan import (
     SwitchoverFault,
     WithdrawFault,
 )
+from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import Percent, ServiceKey, Side
 from gtm.model.impact import Impact
 from gtm.model.ledger import ServiceLedger
@@ -196,6 +198,8 @@ def shares_of(plan: RoutingPlan) -> PercentSharesBySource:
 
 def _after_fault(world: World, fault: DrillFault, *, is_lab: bool) -> World:
     """Apply a link, gateway or backend fault. Losing an agent, manager or etcd moves no traffic."""
+    if isinstance(fault, RecoveryFault):
+        return world_after_run(world, fault)
     if isinstance(fault, SwitchoverFault):
         members = [
             key for key in group_members(world, ServiceKey.parse(fault.service)) if key in world.active

@@ -6,7 +6,7 @@ Each request uses a fresh DNS lookup and connection. A response header identifie
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import aiohttp
 
@@ -79,3 +79,17 @@ async def send_http_probe(
     if is_expected:
         return sample, ""
     return sample, failure or f"HTTP {status}"
+
+
+async def call_rollback_urls(
+    session: aiohttp.ClientSession, spec: DrillPlanSpec, on_event: Callable[[str], None]
+) -> None:
+    """Call the scenario's rollback URLs."""
+    for call in spec.rollbacks:
+        provider = call.provider
+        timeout = aiohttp.ClientTimeout(total=provider.timeout)
+        try:
+            async with session.get(provider.url, headers=provider.headers, timeout=timeout) as response:
+                on_event(f"{call.name}: HTTP {response.status}")
+        except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            on_event(f"{call.name}: {error}")

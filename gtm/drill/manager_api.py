@@ -10,9 +10,10 @@ from typing import Protocol
 
 import msgspec
 
-from gtm.drill.records import Event, State
+from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, ProcessFault, SwitchoverFault
+from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import Digest, Sentence
 from gtm.model.incident import Incident
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
@@ -26,8 +27,15 @@ SharesBySource = Mapping[str, Mapping[str, int]]
 
 
 _CLUSTER_PROCESSES = {"gateway", "backend", "agent"}
-_HARMLESS_KINDS = {"recovering", "rollout-paused", "rollout-rolled-back", "resource-warning", "signal-empty"}
-"""Incidents that neither block nor abort a drill. Admission has its own checks for ramps and rollouts."""
+_HARMLESS_KINDS = {
+    "recovering",
+    "recovery-not-ready",
+    "rollout-paused",
+    "rollout-rolled-back",
+    "resource-warning",
+    "signal-empty",
+}
+"""Incidents that neither block nor abort a drill. Admission checks ramps, rollouts and the drill's plan."""
 _PROCESS_KINDS = {
     "etcd-unreachable",
     "etcd-member-down",
@@ -123,6 +131,10 @@ class DrillControl(Protocol):
         """Send a heartbeat. Return the reason to abort, or an empty string."""
         ...
 
+    async def recover(self, drill_id: str, direction: Direction) -> DrillRecoveryProgress:
+        """Start a run of the drill's RecoveryPlan unless it has started, and return its progress."""
+        ...
+
     async def restore(self, drill_id: str) -> None: ...
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None: ...
@@ -167,7 +179,7 @@ def unexplained_alerts(
     """
     faults = [action.provider for action in spec.method]
     affected_clusters = {*spec.clusters, *(fault.peer for fault in faults if isinstance(fault, CutFault))}
-    affected_clusters |= {fault.to for fault in faults if isinstance(fault, SwitchoverFault)}
+    affected_clusters |= {fault.to for fault in faults if isinstance(fault, SwitchoverFault | RecoveryFault)}
     may_hit_any_cluster = any(
         isinstance(fault, ProcessFault | ClockFault)
         and fault.process in _CLUSTER_PROCESSES
@@ -193,6 +205,7 @@ def unexplained_alerts(
             or (may_hit_any_cluster and not kind.startswith("etcd-"))
             or (kind == "clock-skew" and has_clock_fault)
             or (kind in ("impaired", "service-errors") and has_backend_fault)
+            or (kind == "service-errors" and spec.recovery is not None)
         )
         if not is_explained:
             unexplained.append(alert)

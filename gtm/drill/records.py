@@ -7,10 +7,12 @@ last, so a modified or missing report is detectable. Times are plan time unless 
 
 import hashlib
 from collections.abc import Mapping
+from typing import Literal
 
 import msgspec
 
 from gtm.model.ids import Digest, DrillId, FailedSafetyCheck, PlanTime, Sentence, UnixTime, UserName
+from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.store import keys
 
 LOCK = keys.drill("_lock")
@@ -19,6 +21,7 @@ HEAD = keys.drill("_head")
 DRILL_TTL_S = 30.0
 """A drill expires this long after its runner's last heartbeat."""
 
+Direction = Literal["there", "back"]
 SecondsSinceDrillStart = float
 """The time that has passed since the drill began."""
 
@@ -51,6 +54,34 @@ class Event(msgspec.Struct, frozen=True):
     """Seconds after the drill began."""
     what: Sentence
     """A description of the event."""
+
+
+class RecoveryBaseline(msgspec.Struct, frozen=True, kw_only=True):
+    """What a drill of a RecoveryPlan records when it begins."""
+
+    request_id: str
+    """The latest request for a run of the plan."""
+    drains_to_end: tuple[str, ...]
+    """The overrides that the return will set, and that the drill then removes."""
+    is_scheduled: bool
+    """Whether a schedule started the drill."""
+
+
+class DrillRecoveryProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of one of a drill's two recovery runs."""
+
+    run: RecoveryRun | None = None
+    """Null if the run has not started, or if an operator has acted on the plan since."""
+    problem: Sentence = ""
+    """Why the run has not started or has stopped. After a success, why the plan is not ready yet."""
+    is_unchanged: bool = False
+    """Whether the run was rejected before it changed anything."""
+    may_start_later: bool = False
+    """Whether a later request may start the run."""
+
+    @property
+    def has_succeeded(self) -> bool:
+        return self.run is not None and self.run.state is RecoveryState.SUCCEEDED
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,6 +125,8 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     """The forecast made at the start."""
     progress: dict[str, object] = {}
     """The measurements so far."""
+    recovery: RecoveryBaseline | None = None
+    """Set if the drill runs a RecoveryPlan."""
 
 
 class ReportChainHead(msgspec.Struct, frozen=True):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from gtm.drill.cancellation import clear_cancellation, run_uncancellable, run_until_cancelled
 from gtm.drill.detection_times import DetectionTimer
-from gtm.drill.http_traffic import HttpProbeTraffic
+from gtm.drill.http_traffic import HttpProbeTraffic, call_rollback_urls
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
     DrillControl,
@@ -28,6 +28,7 @@ from gtm.drill.manager_api import (
 )
 from gtm.drill.probes import GetUnservedSources, RunnerFaultInjector, SteadyStateProbes, TrafficGenerator
 from gtm.drill.records import DRILL_TTL_S, Event, State
+from gtm.drill.recovery.round_trip import RoundTrip
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.result import Outcome, Report, Times
@@ -64,7 +65,8 @@ class DrillEnded(Exception):
 class Runner:
     """Runs one drill. Its callbacks receive each event, and the phase and progress once a second.
 
-    Without a lab's `traffic`, the scenario's `http` probes generate the traffic.
+    Without a lab's `traffic`, the scenario's `http` probes generate the traffic. With `is_in_manager`, a
+    cancellation means a shutdown, which cannot wait for a RecoveryPlan's return.
     """
 
     def __init__(
@@ -76,12 +78,15 @@ class Runner:
         on_phase_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
         *,
         needs_approval: bool = False,
+        is_in_manager: bool = False,
     ) -> None:
         self._control = control
         self._fault_injector = fault_injector
         self._traffic = traffic
         self._on_event = on_event
         self._needs_approval = needs_approval
+        self._is_in_manager = is_in_manager
+        self._round_trip: RoundTrip | None = None
         self._on_progress = on_phase_progress
         self._detection_timer = DetectionTimer(control)
         self._traffic_task: asyncio.Task[None] | None = None
@@ -98,11 +103,14 @@ class Runner:
         A failure to start raises an error, such as GuardRefused, and changes nothing. A started drill always
         rolls back.
         """
-        await self._fault_injector.check([action.provider for action in spec.method])
+        if not spec.recovery:
+            await self._fault_injector.check([action.provider for action in spec.method])
         state = await self._control.begin()
         self._started_at = self._last_response_at = time.monotonic()
         self._record_event(f"{state.id} started: {state.title}")
         spec = DrillPlanSpec.model_validate(state.scenario)
+        if spec.recovery:
+            self._round_trip = RoundTrip(self._control, state.id, spec.recovery, self._record_event)
         if self._traffic is None:
             self._traffic = HttpProbeTraffic.of(spec)
         async with aiohttp.ClientSession() as session:
@@ -139,10 +147,7 @@ class Runner:
         except Exception:
             await self._undo(drill, counts_before)  # a bug: still roll back immediately
             raise
-        self._fault_ended_at = time.monotonic()
-        self._detection_timer.mark_fault_end()
-        if reason:
-            self._record_event(f"{outcome}: {reason}")
+        outcome, reason = await self._end_phases(drill, outcome, reason)
         undo_error, was_cancelled = await run_uncancellable(self._undo(drill, counts_before))
         restored_s = None
         if undo_error:
@@ -159,7 +164,7 @@ class Runner:
             # Wait for requests in flight: under overload, they are the ones most likely to fail.
             self._traffic_task.cancel()
             await run_until_cancelled(asyncio.wait({self._traffic_task}))
-        await run_until_cancelled(self._call_rollback_urls(drill))
+        await run_until_cancelled(call_rollback_urls(drill.session, drill.spec, self._record_event))
         report = self._report(drill, outcome, reason, shares_before, restored_s)
         await run_uncancellable(self._store_report(drill, report))
         return report
@@ -241,7 +246,8 @@ class Runner:
             fault = action.provider
             is_agent_fault = agent_fault_name(fault, in_lab=self._fault_injector.lab) is not None
             if not is_agent_fault and not isinstance(fault, DrainFault | WithdrawFault):
-                self._record_event(await self._with_heartbeats(drill, self._fault_injector.inject(fault)))
+                work = self._round_trip.leave() if self._round_trip else self._fault_injector.inject(fault)
+                self._record_event(await self._with_heartbeats(drill, work))
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._wait_and_monitor(drill, action.pauses.after)
 
@@ -328,6 +334,23 @@ class Runner:
 
     # After.
 
+    async def _end_phases(self, drill: "_DrillContext", outcome: Outcome, reason: str) -> tuple[Outcome, str]:
+        self._fault_ended_at = time.monotonic()
+        self._detection_timer.mark_fault_end()
+        if reason:
+            self._record_event(f"{outcome}: {reason}")
+        if self._round_trip:
+            self._start_restoring()
+            may_return = not (self._is_in_manager and outcome is Outcome.INTERRUPTED)
+            way_back = self._round_trip.finish(outcome, reason, may_return=may_return)
+            outcome, reason = await self._with_heartbeats(drill, way_back)
+        return outcome, reason
+
+    def _start_restoring(self) -> None:
+        if self.phase != "restoring":
+            self.phase = "restoring"
+            self._record_event("restoring")
+
     async def _undo(
         self, drill: "_DrillContext", counts_before_fault: dict[str, measurements.GatewayCounts]
     ) -> str:
@@ -335,9 +358,10 @@ class Runner:
 
         `counts_before_fault` holds the gateways' counts from before the first phase.
         """
-        drill.counts_by_gateway = _counter_increases(counts_before_fault, await self._gateway_counts())
-        self.phase = "restoring"
-        self._record_event("restoring")
+        drill.counts_by_gateway = measurements.counter_increases(
+            counts_before_fault, await self._gateway_counts()
+        )
+        self._start_restoring()
         errors = []
         try:
             await self._with_heartbeats(drill, self._fault_injector.lift())
@@ -362,7 +386,8 @@ class Runner:
 
         A drill that ends early skips this wait.
         """
-        limit_s = max(RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
+        undone_s = time.monotonic() - self._fault_ended_at
+        limit_s = max(undone_s + RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
         stable_since_s = None
         while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STABLE_FOR_S:
             with suppress(GtmError, DrillEnded):
@@ -382,19 +407,6 @@ class Runner:
             await asyncio.sleep(TICK_S / 2)
         self._record_event(f"after {limit_s:.0f} s {self._restore_error}")
         return None
-
-    async def _call_rollback_urls(self, drill: "_DrillContext") -> None:
-        """Call the scenario's rollback URLs."""
-        for call in drill.spec.rollbacks:
-            provider = call.provider
-            timeout = aiohttp.ClientTimeout(total=provider.timeout)
-            try:
-                async with drill.session.get(
-                    provider.url, headers=provider.headers, timeout=timeout
-                ) as response:
-                    self._record_event(f"{call.name}: HTTP {response.status}")
-            except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                self._record_event(f"{call.name}: {error}")
 
     async def _store_report(self, drill: "_DrillContext", report: Report) -> None:
         report_json = msgspec.to_builtins(report)
@@ -437,6 +449,7 @@ class Runner:
             samples=self._samples(drill),
             events=self._events,
             counts_by_gateway=drill.counts_by_gateway,
+            recoveries=tuple(self._round_trip.results.values()) if self._round_trip else (),
         )
         return build_drill_report(observations, outcome, outcome_reason)
 
@@ -471,18 +484,3 @@ class _DrillContext:
 
 def _has_overrides(spec: DrillPlanSpec) -> bool:
     return any(isinstance(action.provider, DrainFault | WithdrawFault) for action in spec.method)
-
-
-def _counter_increases(
-    counts_before: dict[str, measurements.GatewayCounts], counts_after: dict[str, measurements.GatewayCounts]
-) -> dict[str, measurements.GatewayCounts]:
-    """Return each gateway's counter increase. A restarted gateway counts from zero."""
-    increases = {}
-    for name, old in counts_before.items():
-        new = counts_after.get(name)
-        if new is not None:
-            old = old if old.total <= new.total else measurements.GatewayCounts()
-            increases[name] = measurements.GatewayCounts(
-                total=new.total - old.total, failed=new.failed - old.failed
-            )
-    return increases

@@ -10,6 +10,7 @@ from math import ceil
 from gtm.drill.forecast import Forecast, affected_clusters, overrides_of, serving_clusters
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import RANDOM, DrainFault, SwitchoverFault, WithdrawFault
+from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import ServiceKey
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.pending_deletions import fleet_pending_deletions
@@ -36,6 +37,11 @@ def unknown_name_errors(world: World, spec: DrillPlanSpec) -> list[str]:
         for name in (*spec.clusters, *other_clusters)
         if name and name not in clusters and name != RANDOM
     ]
+    plans = [str(key) for key in world.recovery_plans()]
+    if (fault := spec.recovery) and fault.plan not in plans:
+        errors.append(
+            f"method: {fault.plan}: there is no such RecoveryPlan ({suggest_name(fault.plan, plans)})"
+        )
     named_services = [getattr(action.provider, "service", "") for action in spec.method]
     named_services += [
         getattr(probe.provider, "service", "") for probe in spec.steady_state_hypothesis.probes
@@ -134,7 +140,7 @@ def _check_agentless_clusters(world: World, spec: DrillPlanSpec) -> list[str]:
     faults = [
         action.provider
         for action in spec.method
-        if not isinstance(action.provider, DrainFault | WithdrawFault | SwitchoverFault)
+        if not isinstance(action.provider, DrainFault | WithdrawFault | SwitchoverFault | RecoveryFault)
     ]
     named_clusters = {getattr(fault, field, None) for fault in faults for field in ("cluster", "peer")}
     return [

@@ -36,7 +36,10 @@ class DrillResults:
         if lock and lock.expires_at < plan_time and lock.drill != notification_head.lost_drill:
             state = decode(await read_entry(self._store, state_key(lock.drill)), State)
             if state and not state.outcome:
-                messages.append(_message(state, "lost", "Its runner stopped without a report."))
+                reason = "Its runner stopped without a report."
+                if state.recovery:
+                    reason += " The application may remain at the other site; see `gtm recovery status`."
+                messages.append(_message(state, "lost", reason))
                 notification_head = msgspec.structs.replace(notification_head, lost_drill=lock.drill)
         return notification_head, messages
 

@@ -13,11 +13,14 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.drills import history
 from gtm.control.drills.kill_switch import start_blockers
 from gtm.control.drills.local_runner import InProcessDrills
+from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
+from gtm.control.views.readiness import observer_of
 from gtm.control.writes.transactions import Actor
-from gtm.drill.records import Event
+from gtm.drill.records import Direction, Event
+from gtm.drill.recovery.admission import check_recovery
 from gtm.drill.scenarios.parser import ParsedScenario, read_drill_scenario
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
@@ -57,6 +60,13 @@ class Beat(msgspec.Struct, forbid_unknown_fields=True):
     """All events so far. They replace the stored ones."""
     progress: dict[str, object] = {}
     """The measurements so far."""
+
+
+class DrillRecoveryRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of `POST drills/<id>/recovery`."""
+
+    direction: Direction
+    """Whether to move the application to the standby, or back."""
 
 
 class Ending(msgspec.Struct, forbid_unknown_fields=True):
@@ -103,7 +113,12 @@ class DrillReads:
         now = self._manager.world.clock
         unforceable = await start_blockers(store, now, forced=True)
         failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
-        fields = {"refusals": failed_checks, "final": unforceable, "left_out": scenario.ignored_parts}
+        skipped = check_recovery(self._manager.world, scenario.spec, observer_of(self._manager))
+        fields = {
+            "refusals": skipped + failed_checks,
+            "final": skipped + unforceable,
+            "left_out": scenario.ignored_parts,
+        }
         return json_response({**msgspec.to_builtins(assessment), **fields})
 
 
@@ -158,6 +173,13 @@ class DrillChanges:
             request.match_info["id"], body.phase, body.events, body.progress
         )
         return json_response({"end": end_reason})
+
+    async def recover(self, request: web.Request) -> web.Response:
+        """Start a run of the drill's RecoveryPlan unless it has started, and show its progress."""
+        body = await read_body(request, DrillRecoveryRequest)
+        drill_id = request.match_info["id"]
+        actor = actor_of(request, drill_id)
+        return json_response(await advance_recovery(self._manager, drill_id, body.direction, actor))
 
     async def restore(self, request: web.Request) -> web.Response:
         """Remove the drill's overrides."""

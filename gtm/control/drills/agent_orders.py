@@ -27,6 +27,7 @@ from gtm.model.document.drill_plan import (
     WithdrawFault,
     agent_fault_name,
 )
+from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import GuardRefused
 from gtm.model.world import World
@@ -120,7 +121,7 @@ def disallowed_faults(
     errors: list[str] = []
     for action in spec.method:
         fault = action.provider
-        if isinstance(fault, DrainFault | WithdrawFault | SwitchoverFault):
+        if isinstance(fault, DrainFault | WithdrawFault | SwitchoverFault | RecoveryFault):
             continue
         name = agent_fault_name(fault, in_lab=is_lab)
         clusters = _injecting_clusters(fault, world)

@@ -12,6 +12,7 @@ import msgspec
 import structlog
 from immutables import Map
 
+from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager
 from gtm.control.views import fleet
@@ -19,7 +20,7 @@ from gtm.control.views.alerts import active_incidents
 from gtm.control.writes.transactions import Actor
 from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sources
 from gtm.drill.probes import NoLabFaultInjector
-from gtm.drill.records import Event, State
+from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.drill.report.result import Report
 from gtm.drill.runner import Runner
 from gtm.incidents.wording import alert_text
@@ -45,7 +46,13 @@ class InProcessDrills:
     async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
         control = InProcessDrillControl(self._manager, spec, actor, plan_name)
-        runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
+        runner = Runner(
+            control,
+            NoLabFaultInjector(),
+            None,
+            lambda text: _log.info("drill", what=text),
+            is_in_manager=True,
+        )
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -81,7 +88,16 @@ class InProcessDrillControl:
     `begun` resolves to the drill's state once the lock is acquired.
     """
 
-    def __init__(self, manager: Manager, spec: DrillPlanSpec, actor: Actor, plan_name: str = "") -> None:
+    def __init__(
+        self,
+        manager: Manager,
+        spec: DrillPlanSpec,
+        actor: Actor,
+        plan_name: str = "",
+        *,
+        is_scheduled: bool = False,
+    ) -> None:
+        self._is_scheduled = is_scheduled
         self._manager = manager
         self._spec = spec
         self._actor = actor
@@ -90,7 +106,9 @@ class InProcessDrillControl:
         self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> State:
-        state = await self._repository.begin(self._spec, self._actor, plan_name=self._plan_name)
+        state = await self._repository.begin(
+            self._spec, self._actor, plan_name=self._plan_name, is_scheduled=self._is_scheduled
+        )
         self.begun.set_result(state)
         return state
 
@@ -114,6 +132,9 @@ class InProcessDrillControl:
         return await self._repository.beat(
             drill_id, phase, all_events, {**progress, "still_coming": remaining_rates}
         )
+
+    async def recover(self, drill_id: str, direction: Direction) -> DrillRecoveryProgress:
+        return await advance_recovery(self._manager, drill_id, direction, self._actor)
 
     async def restore(self, drill_id: str) -> None:
         await self._repository.restore(drill_id, self._actor)

@@ -17,8 +17,10 @@ from msgspec.structs import replace
 from gtm.control.drills.admission import DrillAssessment, assess_drill
 from gtm.control.drills.agent_orders import DrillOrders, delete_orders
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, require_can_start
+from gtm.control.drills.recovery_runs import leftover_drains
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
+from gtm.control.views.readiness import observer_of
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill import safety_checks
@@ -37,6 +39,7 @@ from gtm.drill.records import (
     report_key,
     state_key,
 )
+from gtm.drill.recovery.admission import baseline_of, check_recovery, with_direction
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
@@ -72,7 +75,7 @@ class DrillRepository:
             assess_drill,
             manager.world,
             manager.plan,
-            spec,
+            with_direction(manager.world, spec),
             allowed,
             etcd_connected=manager.connected,
             is_lab=is_lab,
@@ -86,12 +89,15 @@ class DrillRepository:
         needs_approval: bool = False,
         plan_name: str = "",
         is_lab: bool = False,
+        is_scheduled: bool = False,
     ) -> State:
         """Acquire the drill lock. Raises GuardRefused if a safety check fails or another drill is running."""
         assessment = await self.assess(spec, is_lab=is_lab)
-        transactions.raise_unless_forced(assessment.refusals, actor)
         store = self._manager.store
         world = self._manager.world
+        if rejections := check_recovery(world, spec, observer_of(self._manager), is_scheduled=is_scheduled):
+            raise GuardRefused("\n".join(rejections))
+        transactions.raise_unless_forced(assessment.refusals, actor)
         compares = await require_can_start(store, world.clock, actor)
         now = time.time()
         drill_id = _new_id(now)
@@ -110,6 +116,7 @@ class DrillRepository:
             phase="approval" if needs_approval else "steady",
             scenario=assessment.scenario,
             forecast=msgspec.to_builtins(trim_forecast_for_storage(assessment.forecast)),
+            recovery=baseline_of(world, spec.recovery, is_scheduled=is_scheduled) if spec.recovery else None,
         )
         lock = DrillLock(drill=drill_id, owner=actor.name, expires_at=world.clock + DRILL_TTL_S)
         puts = [_put(LOCK, lock), _put(state_key(drill_id), state)]
@@ -206,18 +213,19 @@ class DrillRepository:
         state, holder = decode_entry(entry, State), decode_entry(lock, DrillLock)
         if entry is None or state is None:
             raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
-        if kill_switch_entry is not None:
-            return describe_kill_switch(kill_switch_entry)
-        if lock is None or holder is None or holder.drill != drill_id:
-            return "its lock expired because it sent no heartbeat for too long"
-        if state.abort:
-            return state.abort
+        now = self._manager.world.clock
+        end_reason = describe_kill_switch(kill_switch_entry) if kill_switch_entry else state.abort
+        if not (lock and holder and holder.drill == drill_id) or (
+            state.recovery and holder.expires_at <= now
+        ):
+            return end_reason or "its lock expired because it sent no heartbeat for too long"
+        if end_reason and not state.recovery:  # A recovery keeps the lock until it has returned.
+            return end_reason
         overrides = await self._overrides(drill_id)
         if phase.isdigit() and not overrides and _sets_overrides(state):
             return "its override was removed outside the drill"
         operations: list[WriteOperation] = []
         compares = []
-        now = self._manager.world.clock
         if holder.expires_at - now < RENEW_BELOW_S:
             expires_at = now + DRILL_TTL_S
             operations = [_put(LOCK, replace(holder, expires_at=expires_at))]
@@ -241,13 +249,14 @@ class DrillRepository:
                 await self._manager.store.commit(compares, operations)
             except StaleWrite:
                 pass  # an abort or a manual override change; the next heartbeat sees it
-        return ""
+        return end_reason
 
     async def restore(self, drill_id: str, actor: Actor) -> tuple[str, ...]:
         """Remove the drill's overrides and return their ids. This is idempotent."""
 
         async def remove() -> tuple[str, ...]:
             entries = [entry for entry, _ in await self._overrides(drill_id)]
+            entries += await leftover_drains(self._manager, drill_id)
             orders = delete_orders(await self._orders.stored_orders(drill_id))
             if not entries and not orders:
                 return ()

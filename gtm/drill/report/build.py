@@ -10,7 +10,8 @@ from gtm.drill.manager_api import SharesBySource
 from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.measurements import GatewayCounts, SampledRequest
-from gtm.drill.report.result import Outcome, Report, Times, evaluate_expectations, phase_marks
+from gtm.drill.report.recovery import RecoveryResult
+from gtm.drill.report.result import Expectation, Outcome, Report, Times, evaluate_expectations, phase_marks
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, LoadFault, WithdrawFault
 from gtm.model.ids import MonotonicTime
@@ -39,6 +40,7 @@ class DrillRunObservations(msgspec.Struct, frozen=True, kw_only=True):
     events: Sequence[Event]
     counts_by_gateway: Mapping[str, GatewayCounts]
     """Each gateway's request counts over all phases."""
+    recoveries: tuple[RecoveryResult, ...] = ()
 
 
 def build_drill_report(observations: DrillRunObservations, outcome: Outcome, outcome_reason: str) -> Report:
@@ -53,6 +55,8 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
     times = _measure_times(observations)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
     settled_at = observations.fault_at + _settled_after(times, observations.shares_before, forecast)
+    if spec.recovery:  # Its steps move the services one after another.
+        settled_at = observations.fault_ended_at - spec.phases[0].hold
     settled_samples = [
         sample for sample in samples_since_fault if settled_at <= sample.at < observations.fault_ended_at
     ]
@@ -60,6 +64,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
     requests = measurements.count_requests(samples_since_fault)
     expectations = (
         evaluate_expectations(spec.expect, times, requests, error, _counts_after_shift(observations, times))
+        + _outage_expectations(observations.recoveries)
         if outcome is Outcome.PASSED
         else ()
     )
@@ -98,6 +103,20 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         ),
         services=_affected_services(observations),
         scenario=state.scenario,
+        recoveries=observations.recoveries,
+    )
+
+
+def _outage_expectations(results: Sequence[RecoveryResult]) -> tuple[Expectation, ...]:
+    return tuple(
+        Expectation(
+            what=result.outage_label,
+            wanted=f"at most {result.outage_objective_s:g} s",
+            measured=f"{result.outage_s:.2f} s",
+            holds=result.meets_objective,
+        )
+        for result in results
+        if result.meets_objective is not None
     )
 
 

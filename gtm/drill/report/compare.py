@@ -33,9 +33,9 @@ def compare(earlier_drill: Report, later_drill: Report) -> list[ComparisonRow]:
         ComparisonRow("title", earlier_drill.title, later_drill.title),
         ComparisonRow("outcome", earlier_drill.outcome.value, later_drill.outcome.value, stopped_passing),
     ]
-    for name, label in TIME_LABELS.items():
-        before_s = getattr(earlier_drill.times, name)
-        after_s = getattr(later_drill.times, name)
+    before, after = _durations(earlier_drill), _durations(later_drill)
+    for label in before | after:
+        before_s, after_s = before.get(label), after.get(label)
         if before_s is not None or after_s is not None:
             is_slower = before_s is not None and (
                 after_s is None or after_s > before_s * (1 + _TOLERANCE) + _SLACK_S
@@ -52,6 +52,11 @@ def compare(earlier_drill: Report, later_drill: Report) -> list[ComparisonRow]:
         )
     )
     return rows
+
+
+def _durations(report: Report) -> dict[str, float | None]:
+    times = {label: getattr(report.times, name) for name, label in TIME_LABELS.items()}
+    return times | {result.outage_label: result.outage_s for result in report.recoveries}
 
 
 def _format_seconds(seconds: float | None) -> str:

@@ -19,6 +19,7 @@ from gtm.drill.report.markdown_junit import (
     share_rows,
     time_rows,
 )
+from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
 from gtm.drill.report.result import Outcome, Report, phase_marks
 
 _STYLE = """
@@ -56,6 +57,7 @@ def page(report: Report) -> str:
             f"{escape(report.reason)}. <code>{escape(report.id)}</code></p>"
         ),
         table_section("Expectations", ("expectation", "target", "measured", "met"), expectation_rows),
+        table_section("Recovery", RECOVERY_HEADERS, recovery_rows(report.recoveries)),
         table_section("Forecast", ("what", "during the fault"), forecast_rows(report)),
         _charts(report),
         table_section("Requests by phase", PHASE_HEADERS, phase_rows(report)),

@@ -9,6 +9,7 @@ from itertools import pairwise
 from math import inf
 
 from gtm.drill.records import Event
+from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
 from gtm.drill.report.result import Outcome, Report, phase_marks
 from gtm.model.impact import describe_impact
 from gtm.model.syntax.printable import escape_controls
@@ -112,6 +113,7 @@ def markdown(report: Report) -> str:
                 for expectation in report.expectations
             ],
         ),
+        _table(RECOVERY_HEADERS, recovery_rows(report.recoveries)),
         _table(("forecast", "during the fault"), forecast_rows(report)),
         _table(PHASE_HEADERS, phase_rows(report)),
         _table(("after the fault", "time"), time_rows(report)),
@@ -146,6 +148,8 @@ def junit(report: Report) -> str:
         case = ET.SubElement(suite, "testcase", name=_xml_safe(name), classname=f"gtm.drill.{report.id}")
         if not has_passed:
             ET.SubElement(case, "failure", message=_xml_safe(message))
+    if rows := recovery_rows(report.recoveries):
+        ET.SubElement(suite[0], "system-out").text = _xml_safe(_table(RECOVERY_HEADERS, rows))
     ET.indent(suite)
     return '<?xml version="1.0" encoding="UTF-8"?>\n' + ET.tostring(suite, encoding="unicode") + "\n"
 

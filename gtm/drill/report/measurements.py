@@ -274,3 +274,16 @@ def _fraction_served_by(samples: Sequence[SampledRequest], affected_clusters: Co
 
 def _is_served_by(sample: SampledRequest, affected_clusters: Collection[str]) -> bool:
     return any(name in affected_clusters for name in sample.clusters)
+
+
+def counter_increases(
+    counts_before: dict[str, GatewayCounts], counts_after: dict[str, GatewayCounts]
+) -> dict[str, GatewayCounts]:
+    """Return each gateway's counter increase. A restarted gateway counts from zero."""
+    increases = {}
+    for name, old in counts_before.items():
+        new = counts_after.get(name)
+        if new is not None:
+            old = old if old.total <= new.total else GatewayCounts()
+            increases[name] = GatewayCounts(total=new.total - old.total, failed=new.failed - old.failed)
+    return increases

@@ -9,6 +9,7 @@ import msgspec
 
 from gtm.drill.records import Event
 from gtm.drill.report.measurements import Counts, GatewayCounts, Second
+from gtm.drill.report.recovery import RecoveryResult
 from gtm.model.ids import (
     ClusterName,
     FailedSafetyCheck,
@@ -133,6 +134,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     seconds: tuple[Second, ...] = ()
     """The requests in intervals of about one second, for charts."""
     scenario: dict[str, object] = {}
+    recoveries: tuple[RecoveryResult, ...] = ()
+    """The runs of a RecoveryPlan, there and back."""
 
 
 def phase_marks(events: Iterable[Event]) -> list[Event]:

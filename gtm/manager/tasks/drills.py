@@ -106,11 +106,22 @@ class DrillSchedule:
             if any(state.phase for state in attempts_today):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
-            control = InProcessDrillControl(self._manager, plan.spec, actor, name)
-            runner = Runner(control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text))
+            control = InProcessDrillControl(self._manager, plan.spec, actor, name, is_scheduled=True)
+            runner = Runner(
+                control,
+                NoLabFaultInjector(),
+                None,
+                lambda text: _log.info("drill", what=text),
+                is_in_manager=True,
+            )
+            # The runner absorbs its cancellation, which must still end this task.
+            drill = asyncio.create_task(runner.run(plan.spec))
             try:
-                report = await runner.run(plan.spec)
+                report = await asyncio.shield(drill)
                 _log.info("drill_over", plan=name, drill=report.id, outcome=report.outcome.value)
+            except asyncio.CancelledError:
+                await cancel_and_wait(drill)
+                raise
             except StoreUnavailable:
                 raise
             except GtmError as error:

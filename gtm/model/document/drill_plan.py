@@ -11,6 +11,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, model_validator
 
+from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.document_base import ClusterWideBase, Label, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration, Fraction
 
@@ -244,7 +245,7 @@ class SwitchoverFault(Part):
 LabFault = TrustFault | ClockFault | BackendFault | LoadFault
 DrillFault = (
     DrainFault | WithdrawFault | ProcessFault | FreezeFault | DelayFault | ErrorFault | CutFault | LabFault
-) | SwitchoverFault
+) | (SwitchoverFault | RecoveryFault)
 AgentFault = Literal["pause-agent", "freeze", "kill-gateway", "kill-backend", "delay", "error", "cut"]
 """The faults that agents can inject, by their names in the agent settings."""
 
@@ -452,6 +453,8 @@ class DrillPlanSpec(Part):
         switchovers = sum(isinstance(action.provider, SwitchoverFault) for action in self.method)
         if switchovers > (0 if self.schedule else 1):
             errors.append("method: a drill can have one switchover, and a scheduled drill none")
+        if self.recovery and (len(self.method) > 1 or shares != [1.0] or RANDOM in self.clusters):
+            errors.append("method: a recovery allows no other fault, no random cluster and one phase of 100%")
         if self.schedule is not None:
             if not self.steady_state_hypothesis.probes:
                 errors.append(
@@ -460,11 +463,18 @@ class DrillPlanSpec(Part):
             errors += [
                 f"method: {action.name}: {action.provider.fault} needs a lab; managers can't run it"
                 for action in self.method
-                if not isinstance(action.provider, DrainFault | WithdrawFault | SwitchoverFault)
+                if not isinstance(
+                    action.provider, DrainFault | WithdrawFault | SwitchoverFault | RecoveryFault
+                )
                 and agent_fault_name(action.provider) is None
             ]
         raise_validation_errors(errors)
         return self
+
+    @property
+    def recovery(self) -> RecoveryFault | None:
+        faults = (action.provider for action in self.method)
+        return next((fault for fault in faults if isinstance(fault, RecoveryFault)), None)
 
     @property
     def clusters(self) -> tuple[str, ...]:

@@ -128,6 +128,9 @@ def show_drill_forecast(response: Row, console: Console) -> None:
     """Print a drill's forecast in 80 columns."""
     forecast = response["forecast"]
     console.print(Text(response["scenario"]["title"], style="bold"))
+    fault = response["scenario"]["method"][0]["provider"]
+    if fault["fault"] == "recovery" and "to" in fault:
+        console.print(f"Runs {fault['plan']} to {fault['to']} and back. Each switchover interrupts writes.")
     show_impact(forecast, console)
     show_loads(forecast["changes"], console)
     show_shares(forecast["changes"], console)

@@ -82,7 +82,7 @@ async def run(
 
     The drill is aborted and undone if a probe fails, if another failure occurs in the fleet, or on Ctrl-C,
     `gtm drill abort` or `gtm drill panic-stop`. If this process dies, injected faults end at once and the
-    drill's overrides expire within 30 s.
+    drill's overrides expire within 30 s, but a switchover or recovery is not undone.
 
     Exit codes: 0 passed; 1 an expectation failed; 3 rejected; 4 aborted and restored; 5 not restored; 130
     interrupted and restored.
