@@ -17,6 +17,8 @@ from pathlib import Path
 import msgspec
 
 from gtm.drill.report.result import Expectation, Report
+from gtm.drill.scenarios.parser import read_drill_scenario
+from gtm.lab.demo._standby import add_database
 from gtm.lab.lab import Lab
 from gtm.telemetry.log import configure_logging
 from tests.support.command import Command, Ran
@@ -36,11 +38,20 @@ async def run(files: Sequence[Path], times: int) -> bool:
         ) as lab:
             api = ",".join(node.api_address for node in lab.topology.managers)
             gtm = Command(Path(place), GTM_API=api, GTM_IDENTITY=str(lab.paths.operator))
-            runs = [(path, await _rehearse(gtm, path, Path(place))) for path in files for _ in range(times)]
+            runs = []
+            # A single-active database would make the safety checks reject other drills, so it comes last.
+            for path in sorted(files, key=_needs_database):
+                if _needs_database(path) and not lab.names(role="database"):
+                    await add_database(lab)
+                runs += [(path, await _rehearse(gtm, path, Path(place))) for _ in range(times)]
     found = [code == 0 for _, (code, _) in runs]
     print(f"{sum(found)} of {len(found)} drills passed")
     print("\n".join(["", *table([(path.stem, report) for path, (_, report) in runs if report])]))
     return all(found)
+
+
+def _needs_database(path: Path) -> bool:
+    return read_drill_scenario(path.read_text()).spec.recovery is not None
 
 
 def table(runs: Sequence[tuple[str, Report]]) -> list[str]:

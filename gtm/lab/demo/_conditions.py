@@ -11,6 +11,8 @@ from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.load import LoggedRequest
 from gtm.model.ledger import ClusterLedger
 
+DNS_CACHE_S = 4.0
+"""How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 RECENT_REQUESTS = 100
 
 

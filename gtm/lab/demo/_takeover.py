@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The demo step in which one site survives alone, takes over, and brings the other sites back."""
 
-import asyncio
-import os
-import sys
 import time
 from functools import partial
 
+from gtm.lab.demo._commands import run_command
 from gtm.lab.demo._conditions import RECENT_REQUESTS, etcd_connected, gateway_addresses
 from gtm.lab.demo.results import StepResult
-from gtm.lab.demo.runner import DemoRunner, StepFailed, weights_for
+from gtm.lab.demo.runner import DemoRunner, weights_for
 from gtm.lab.setup.manifests import CHECKOUT
 
 _LOST_SITES = ("us", "ap")
@@ -27,7 +25,7 @@ async def takeover(runner: DemoRunner) -> StepResult:
     await runner.until("the manager notices", lambda: etcd_connected(runner, expect_connected=False))
 
     command_at = time.monotonic()
-    await _run_command(runner, "takeover eu --yes")
+    await run_command(runner, "takeover eu --yes")
     await runner.until("the plan uses only eu", partial(_plan_uses_only_eu, runner))
     recovered_at = time.monotonic()
 
@@ -35,11 +33,11 @@ async def takeover(runner: DemoRunner) -> StepResult:
         if lab.processes.specs[name].role != "etcd":  # The rejoin starts the member.
             await lab.processes.restart(name)
     for site in _LOST_SITES:
-        await _run_command(runner, f"rejoin {site} --yes")
+        await run_command(runner, f"rejoin {site} --yes")
     await runner.until_recorded("requests after the rejoin", lambda records: len(records) >= RECENT_REQUESTS)
     step.result.expect(await _plan_uses_only_eu(runner), "us returned before the operator allowed it")
     for site in _LOST_SITES:
-        await _run_command(runner, f"override clear {site} --cluster-wide")
+        await run_command(runner, f"override clear {site} --cluster-wide")
     await runner.until("steady state", runner.steady)
     for site in _LOST_SITES:
         lab.pause_callers(site, paused=False)
@@ -55,25 +53,3 @@ async def takeover(runner: DemoRunner) -> StepResult:
 async def _plan_uses_only_eu(runner: DemoRunner) -> bool:
     routes = (await runner.api_get("plan"))["services"][CHECKOUT]["routes"]
     return weights_for(routes, "cluster:eu") == {"eu": 100}
-
-
-async def _run_command(runner: DemoRunner, arguments: str) -> None:
-    runner.on_progress(f"$ gtm {arguments}")
-    lab = runner.lab
-    access = {"GTM_API": lab.topology.managers[0].api_address, "GTM_IDENTITY": str(lab.paths.operator)}
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith("GTM_")}
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "gtm.cli.app", *arguments.split()),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-        env=inherited | access,
-    )
-    try:
-        output, _ = await process.communicate()
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    if process.returncode:
-        raise StepFailed(f"`gtm {arguments}` failed: {output.decode(errors='replace')}")

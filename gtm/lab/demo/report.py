@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gtm.drill.records import Event
 from gtm.drill.report.html import html_document, step_chart, table_section
+from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
 from gtm.lab.demo.results import DemoResult
 from gtm.lab.load import LoggedRequest
 from gtm.model.ids import MonotonicTime
@@ -109,12 +110,14 @@ def html_report(result: DemoResult, timeline: DemoRequestTimeline) -> str:
                 step_chart(f"Requests/s served by {name}", points, marks, duration_s, "var(--mark)")
             )
     notes = [(step.name, note) for step in result.steps for note in (*step.notes, *step.faults)]
+    recoveries = recovery_rows(step.recovery for step in result.steps if step.recovery)
     sections = [
         f"<h1>{title}</h1>",
         table_section("Steps", TABLE_HEADERS, table_rows(result)),
         f"<p>{' '.join(TABLE_LEGEND)}</p>",
         "<h2>Traffic by cluster</h2><p>Dashed lines mark the start of each step.</p>",
         *charts,
+        table_section("Recovery", RECOVERY_HEADERS, recoveries),
         table_section("Notes", ("step", "note"), notes),
     ]
     return html_document(title, sections)

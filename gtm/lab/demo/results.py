@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from gtm.drill.report.recovery import RecoveryResult
 from gtm.lab.load import LoggedRequest
 from gtm.model.ids import ErrorText, RequestCount
 
@@ -46,6 +47,8 @@ class StepResult(msgspec.Struct, kw_only=True):
     faults: list[ErrorText] = []
     """A message for each failed check."""
     notes: list[str] = []
+    recovery: RecoveryResult | None = None
+    """The report of the step's recovery run."""
 
     def expect(self, condition: bool, failure_message: str) -> None:
         """Record `failure_message` as a failure unless `condition` is true."""

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from gtm.lab.demo._conditions import (
+    DNS_CACHE_S,
     RECENT_REQUESTS,
     answered_by,
     etcd_connected,
@@ -24,6 +25,7 @@ from gtm.lab.demo._conditions import (
     watch_share,
     withdraws_public_listener,
 )
+from gtm.lab.demo._recovery import recovery
 from gtm.lab.demo._takeover import takeover
 from gtm.lab.demo.gray_failure import gray_errors, gray_latency
 from gtm.lab.demo.results import StepResult
@@ -32,8 +34,6 @@ from gtm.lab.faults.surge import surge
 from gtm.lab.topology import RAMP_STEP, ClusterLayout
 
 DemoStepFunction = Callable[[DemoRunner], Awaitable[StepResult]]
-_DNS_CACHE_S = 4.0
-"""How long a client can keep using an old DNS answer: the lab's longest TTL, and a second."""
 
 
 async def _no_undo(_runner: DemoRunner) -> None:
@@ -107,7 +107,7 @@ async def all_backends_killed(runner: DemoRunner) -> StepResult:
     await runner.lab.processes.kill(*runner.lab.names(site="eu", role="backend"))
     await runner.until("eu is out of rotation", lambda: eu_share_matches(runner, lambda share: share == 0))
     await runner.until_dns_omits("eu", gateway_addresses(runner, "eu"))
-    await runner.collect_samples(_DNS_CACHE_S)
+    await runner.collect_samples(DNS_CACHE_S)
     return runner.finish(
         step,
         ExpectedFaultEffects(
@@ -331,7 +331,7 @@ async def cluster_killed(runner: DemoRunner) -> StepResult:
     await runner.until("eu is LOST", lambda: has_liveness(runner, "eu", "LOST"))
     removed_at = time.monotonic()
     await runner.until_dns_omits("eu", gateway_addresses(runner, "eu"))
-    await runner.collect_samples(max(0.0, removed_at + _DNS_CACHE_S - time.monotonic()))
+    await runner.collect_samples(max(0.0, removed_at + DNS_CACHE_S - time.monotonic()))
     await runner.until_recorded(
         "requests after the failover", lambda records: len(records) >= 2 * RECENT_REQUESTS
     )
@@ -344,11 +344,11 @@ async def cluster_killed(runner: DemoRunner) -> StepResult:
             is_fault_report=withdraws_public_listener,
             dns_may_act_first=True,
         ),
-        may_fail=lambda request: request.at < removed_at + _DNS_CACHE_S,
+        may_fail=lambda request: request.at < removed_at + DNS_CACHE_S,
     )
     result.notes.append(f"removed by witness quorum after {removed_at - step.fault_at:.1f} s")
     result.notes.append(
-        f"requests may fail until {_DNS_CACHE_S:.0f} s after that, when cached DNS answers have expired"
+        f"requests may fail until {DNS_CACHE_S:.0f} s after that, when cached DNS answers have expired"
     )
     return result
 
@@ -456,6 +456,7 @@ CHAPTERS: tuple[DemoStep, ...] = (
     DemoStep(name="gray-errors", run=gray_errors, is_repeatable=False),
     DemoStep(name="gray-latency", run=gray_latency, is_repeatable=False),
     DemoStep(name="takeover", run=takeover, is_etcd_healthy=False, is_repeatable=False),
+    DemoStep(name="recovery", run=recovery, is_etcd_healthy=False, is_repeatable=False),
 )
 TOUR: tuple[DemoStep, ...] = (
     DemoStep(name="steady", run=steady_state, is_repeatable=False),

@@ -18,6 +18,7 @@ from rich.text import Text
 from gtm import __version__
 from gtm.cli.commands.inspect.explain import print_explanation
 from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, is_writable_file, make_table, show
+from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report
 from gtm.lab.demo.observer import Observer
@@ -186,7 +187,7 @@ def _draw_step(step: StepResult, console: Console) -> None:
 
 
 def print_summary(result: DemoResult, request_timeline: report.DemoRequestTimeline) -> None:
-    """Print the table of steps and the chart of traffic by cluster."""
+    """Print the table of steps, the chart of traffic by cluster and the recovery's report."""
 
     def draw(console: Console) -> None:
         table = make_table(*report.TABLE_HEADERS)
@@ -200,6 +201,12 @@ def print_summary(result: DemoResult, request_timeline: report.DemoRequestTimeli
         for line in report.text_chart(request_timeline, max(narrowest, min(widest, console.width)), blocks):
             console.print(line, soft_wrap=True)
         console.print()
+        if rows := recovery_rows(step.recovery for step in result.steps if step.recovery):
+            table = make_table(*RECOVERY_HEADERS)
+            for cells in rows:
+                table.add_row(*cells)
+            console.print(table)
+            console.print()
 
     _print(draw)
 
