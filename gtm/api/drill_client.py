@@ -58,4 +58,5 @@ class ApiDrillControl:
         return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
 
     async def unserved(self, service: str) -> Sequence[str]:
-        return unserved_sources((await self._client.get(f"services/{service}"))["plan"]["routes"])
+        plan = (await self._client.get(f"services/{service}"))["plan"]
+        return unserved_sources(plan["routes"], has_hosts=bool(plan["hosts"]))

@@ -150,7 +150,7 @@ class DrillControl(Protocol):
         ...
 
 
-def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
+def unserved_sources(routes: Iterable[Mapping[str, object]], *, has_hosts: bool = True) -> list[str]:
     """Return the sources whose routes have no target, or only last-resort targets."""
     sources = []
     for route in routes:
@@ -158,6 +158,8 @@ def unserved_sources(routes: Iterable[Mapping[str, object]]) -> list[str]:
         source = route["source"]
         assert isinstance(targets, Sequence)
         assert isinstance(source, Mapping)
+        if source["kind"] == "clients" and not has_hosts:
+            continue  # The service is not in DNS.
         if not targets or all(
             target["because"]["reason"] in NO_HEALTHY_CLUSTER_REASONS for target in targets
         ):

@@ -163,7 +163,7 @@ class InProcessDrillControl:
     async def unserved(self, service: str) -> Sequence[str]:
         service_plan = self._manager.plan.services.get(service)
         return (
-            unserved_sources(fleet.to_json_value(service_plan)["routes"])
+            unserved_sources(fleet.to_json_value(service_plan)["routes"], has_hosts=bool(service_plan.hosts))
             if service_plan is not None
             else ["all sources"]
         )

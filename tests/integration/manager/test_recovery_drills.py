@@ -158,3 +158,21 @@ async def test_a_drill_never_moves_to_a_broken_standby(fleet):
     report = await start(fleet)
     assert (report.outcome, fleet.take_hook_log()) == ("rollback-failed", BACK[:2])
     assert "gtm recovery resume" in report.why
+
+
+async def test_a_run_needs_the_approval_and_the_lock(fleet):
+    await prepare(fleet)
+    repository, spec = DrillRepository(fleet.manager), DrillPlanSpec.model_validate(scenario())
+    control = InProcessDrillControl(fleet.manager, spec, OPERATOR)
+    drill = await repository.begin(spec, OPERATOR, needs_approval=True)
+    assert "approval" in (await control.recover(drill.id, "there")).problem
+    assert (await control.recover(drill.id, "back")).run is None
+
+    async def is_lost():
+        return (await latest_drill(fleet))["outcome"] == "lost"
+
+    await repository.approve(drill.id, Actor(name="approver", reason=""))
+    await until_answered(is_lost, pause_s=1.0)
+    assert "expired" in await repository.beat(drill.id, "1", [], {})
+    assert "lock" in (await control.recover(drill.id, "there")).problem
+    assert not fleet.manager.world.recovery_runs
