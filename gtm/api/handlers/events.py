@@ -96,7 +96,7 @@ class Events:
         manager = self._manager
         return {
             "position": str(manager.world.position),
-            "plan_time": manager.world.clock,
+            "plan_time": manager.world.calendar.unix_time(manager.world.clock),
             "etcd_connected": manager.connected,
             "settled": manager.settled(),
             "digests": manager.digests(),

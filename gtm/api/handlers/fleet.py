@@ -23,6 +23,7 @@ from gtm.control.diagnostics.etcd_space import MonitorsDatabase
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.views import fleet
+from gtm.control.views._dates import date_of, plan_with_dates
 from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
@@ -92,7 +93,7 @@ class FleetHandlers:
             "name": manager.name,
             "version": __version__,
             "position": str(world.position),
-            "plan_time": world.clock,
+            "plan_time": world.calendar.unix_time(world.clock),
             "ready": manager.ready,
             "etcd_connected": manager.connected,
             "etcd_database": database,
@@ -110,7 +111,7 @@ class FleetHandlers:
             "services": len(plan.services),
             "held": fleet_pending_deletions(world).revision_by_key,
             "rejected": dict(sorted(world.rejected.items())),
-            "next_change_at": plan.next_change_at,
+            "next_change_at": date_of(plan.next_change_at, world.calendar),
         }
         if file := resource_file_of(manager):
             status["standalone"] = {"file": file.path, "state_dir": file.state_dir}
@@ -176,7 +177,7 @@ class FleetHandlers:
 
     async def plan(self, _request: web.Request) -> web.Response:
         """Show the complete routing plan."""
-        return json_response(self._manager.plan)
+        return json_response(plan_with_dates(self._manager.plan, self._manager.world.calendar))
 
     async def service(self, request: web.Request) -> web.Response:
         """Show one service in detail."""

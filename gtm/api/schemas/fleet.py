@@ -302,7 +302,7 @@ class Status(Struct):
     position: PositionText
     """The etcd position of this response, as `epoch.revision`."""
     plan_time: PlanTime
-    """The plan time in seconds. Ramps and expiries use this clock."""
+    """The Unix time at which plan time last advanced."""
     ready: bool
     """Whether any state has been loaded, however old."""
     etcd_connected: bool
@@ -334,7 +334,7 @@ class Status(Struct):
     rejected: dict[StoreKey, ErrorText]
     """Keys with invalid values, each with the reason. Their last known good values stay in effect."""
     next_change_at: PlanTime | None
-    """The plan time of the next scheduled change, or null if none is scheduled."""
+    """The Unix time of the next scheduled change, or null if none is scheduled."""
     etcd_database: Database | None = None
     """How full etcd is; null while that is unknown."""
     standalone: dict[str, str] | None = None

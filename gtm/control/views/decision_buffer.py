@@ -114,7 +114,7 @@ class DecisionBuffer:
                 Entry(
                     id=f"{self._process_id}.{self._count}",
                     at_s=now,
-                    plan_time=plan.plan_time,
+                    plan_time=self._manager.world.calendar.unix_time(plan.plan_time),
                     position=str(plan.position),
                     **msgspec.structs.asdict(decision),
                 )

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from immutables import Map
 
+from gtm.control.views._dates import date_of, with_dates
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import liveness as liveness_of
 from gtm.incidents import control_plane
@@ -75,7 +76,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
                 "state": view.lifecycle_state,
                 "has_agent": not view.is_agentless,
                 "liveness": verdict.liveness.value if verdict else None,
-                "silent_since": verdict.silent_since if verdict else None,
+                "silent_since": date_of(verdict.silent_since, world.calendar) if verdict else None,
                 "data_age_s": _data_age_s(world, verdict),
                 "sides_out": list(verdict.sides_out) if verdict else [],
                 "services_out": services_out.get(name, []),
@@ -268,7 +269,7 @@ def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> ApiJso
         "standing": _failback_rows(
             world.service_ledgers.get(service, ServiceLedger()), world.clock, world.calendar
         ),
-        "plan": to_json_value(plan),
+        "plan": to_json_value(with_dates(plan, world.calendar, "next_change_at")),
         "targets": to_json_value(_target_rows(world, service)),
     }
 
@@ -306,11 +307,11 @@ def _failback_rows(ledger: ServiceLedger, plan_time: float, calendar: Calendar) 
 
 
 def override_views(world: World) -> list[ApiJsonObject]:
-    """Return the overrides as stored, each with its remaining time in seconds."""
+    """Return the overrides, each with its dates and its remaining time in seconds."""
     return [
         {
             "id": override_id,
-            **to_json_value(override),
+            **to_json_value(with_dates(override, world.calendar, "created_at", "expires_at")),
             "remaining_s": None
             if override.expires_at is None
             else max(0.0, override.expires_at - world.clock),

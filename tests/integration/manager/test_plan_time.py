@@ -45,3 +45,19 @@ async def test_a_drain_just_after_an_outage_is_dated_after_the_outage(stage):
     assert override.created_at - before < time.time() - resumed_s + 10
     assert calendar.unix_time(override.created_at) > resumed_s - 10
     assert calendar.missed_s(before) > 10
+
+
+async def test_the_api_gives_unix_times_although_plan_time_is_behind(stage):
+    await stage.store.commit([], [Put(keys.CLOCK, codec.encode(5000.0))])
+    node, started_s = stage.node("m1", dns=None), time.time()
+    async with running(node) as app:
+        assert (await drain(stage, node, app)).created_at < 6000
+        status, plan, service = [
+            await stage.ask(node, path) for path in ("status", "plan", "services/shop/web")
+        ]
+    [row] = status["overrides"]
+    for date in (status["plan_time"], plan["plan_time"], row["created_at"], row["expires_at"] - 600):
+        assert started_s - 11 < date < time.time() + 11
+    for view in (status, plan, plan["services"]["shop/web"], service["plan"]):
+        assert started_s - 11 < view["next_change_at"] < time.time() + 611
+    assert row["expires_at"] - status["plan_time"] == pytest.approx(row["remaining_s"])
