@@ -83,12 +83,17 @@ async def processes_at(site: RecoverySite, world: World | None) -> Sequence[Site
     return await site.list_processes() if site.list_processes else declared_processes(site.host, world)
 
 
-async def read_states(processes: Sequence[SiteProcess]) -> list[ProcessState]:
-    """Return the state of each process that responds."""
+async def read_states(
+    processes: Sequence[SiteProcess], expired: list[str] | None = None
+) -> list[ProcessState]:
+    """Return the state of each process that responds. Adds a message to `expired` for an invalid identity."""
 
     async def try_to_read(process: SiteProcess) -> ProcessState | None:
-        with suppress(NoResponse):
+        try:
             return await read_state(process)
+        except NoResponse as error:
+            if isinstance(error, ExpiredIdentity) and expired is not None:
+                expired.append(f"{process.name} {error}")
         return None
 
     return [state for state in await asyncio.gather(*map(try_to_read, processes)) if state]

@@ -28,6 +28,7 @@ class Survey:
     """The latest lineages that any member or any of the site's processes knows."""
     serving: Sequence[str]
     """A sentence for each lost cluster that responds, and each member with an expired certificate."""
+    expired_processes: Sequence[str] = ()
 
     def is_replaced(self, member: MemberState) -> bool:
         """Return whether a later takeover has replaced the member's store."""
@@ -43,13 +44,14 @@ class Survey:
 async def survey_site(site: RecoverySite, seed: Listing | None, lost_sites: Sequence[str]) -> Survey:
     """The local checks run while the probes of the lost members wait for their timeout."""
     expired: list[str] = []
+    expired_processes: list[str] = []
     probing = asyncio.create_task(probe_others(site, expired))
     try:
         own = await own_state(site)
         listing = seed or (own.listing if own else None)
         world = await asyncio.to_thread(world_of, listing) if listing else None
         processes, serving, log = await asyncio.gather(
-            read_states(await processes_at(site, world)),
+            read_states(await processes_at(site, world), expired_processes),
             signs_of_life(world or World(), lost_sites, site.probe_timeout_s),
             read_log_state(site),
         )
@@ -64,6 +66,7 @@ async def survey_site(site: RecoverySite, seed: Listing | None, lost_sites: Sequ
         log_damage=log.damage,
         log_obstacle=log.damage or log.space_shortage,
         processes=processes,
+        expired_processes=sorted(expired_processes),
         lineages=latest_lineages((*stored, *lineages_known_at(site, processes))),
         serving=[*serving, *(f"another site still runs, but {message}" for message in sorted(expired))],
     )

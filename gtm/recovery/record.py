@@ -13,6 +13,7 @@ from gtm.recovery.lost_sites import clusters_at
 from gtm.recovery.member_state import world_of
 from gtm.retry import Backoff
 from gtm.store import codec, keys
+from gtm.store._plan_time import _MARK_S
 from gtm.store.epochs import listed_lineage, takeover_write
 from gtm.store.protocol import Delete, Put, Store
 
@@ -50,7 +51,8 @@ def override_changes(
             action=Action.FORCE_DOWN,
             owner=actor.name,
             reason=actor.reason,
-            created_at=world.clock,
+            # The stored plan time is dated before the outage, and every later one after it.
+            created_at=world.clock + _MARK_S,
         )
         for cluster in clusters_at(world, decision.lost_sites)
         if cluster not in earlier

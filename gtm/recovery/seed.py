@@ -3,7 +3,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import groupby
 from pathlib import Path
 
@@ -32,7 +32,7 @@ def read_snapshot(path: Path, prefix: str) -> Listing:
     return listing
 
 
-async def read_backup(path: Path) -> Listing:
+async def read_backup(path: Path, report: Callable[[str], None] = lambda _message: None) -> Listing:
     """Return the keys that restoring a `gtm backup` file writes to an empty store. Raises ConfigError."""
     from gtm.api.handlers.backup import Backup, plan_restore  # lazy: it loads the API and the Envoy builders
 
@@ -46,6 +46,8 @@ async def read_backup(path: Path) -> Listing:
     plan = plan_restore(World(clock=backup.plan_time), backup, time.time())
     if not plan.resource_change.documents:
         raise ConfigError([f"{path}: holds no resources"])
+    for warning in plan.warnings:
+        report(f"warning: {warning}")
     store = MemoryStore()
     actor = Actor(name="takeover", reason=f"from the backup {path.name}")
     await write_documents(store, World(), plan.resource_change.documents, [], actor, "restore")

@@ -67,6 +67,7 @@ class TakeoverPlan:
     """The changes that only the site's processes have, or None if they are unknown."""
     newer_backup: bytes = b""
     """A file for `gtm restore` with those changes."""
+    warnings: Sequence[str] = ()
 
 
 async def plan_takeover(site: RecoverySite, seed: Listing | None = None) -> TakeoverPlan:
@@ -79,6 +80,8 @@ async def plan_takeover(site: RecoverySite, seed: Listing | None = None) -> Take
     stage = _stage(site, survey, journal)
     decision = Decision(lineage_id=secrets.token_hex(8), site=host.site, lost_sites=lost_sites)
     plan = TakeoverPlan(stage=stage, decision=decision, own=own, others=survey.others, world=survey.world)
+    consequence = "Until then, it cannot follow the takeover"
+    plan = replace(plan, warnings=[f"{problem}. {consequence}" for problem in survey.expired_processes])
     if stage is Stage.COMMITTED:
         return plan
     known = [*survey.lineages, *(journal.known_lineages if journal else ())]

@@ -28,6 +28,7 @@ from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
 from gtm.model.override import Override
+from gtm.model.syntax._humanize import humanize_duration
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
 from gtm.retry import Backoff
@@ -38,6 +39,7 @@ from gtm.store._rebase import _shift_override
 from gtm.store.protocol import Compare, Put
 
 FORMAT = 1
+_NOTABLE_AGE_S = 60.0
 _ATTEMPTS = 8
 BATCH_CHANGES = 60
 """The maximum number of changes in one transaction. etcd's default limit is 128."""
@@ -146,6 +148,11 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
                 "Set it again if you still need it"
             )
             continue
+        if override.expires_at is not None and backup_age_s >= _NOTABLE_AGE_S:
+            warnings.append(
+                f"override {name} is shortened by {humanize_duration(backup_age_s)}, "
+                "which is the backup's age by the wall clock"
+            )
         failed_checks += check_override(after, shifted)
         after = after.evolve(overrides=after.overrides.set(name, shifted))
         missing_records.append(Put(keys.override(name), codec.encode(shifted)))

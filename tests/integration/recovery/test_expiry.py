@@ -9,7 +9,9 @@ from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.recovery.member_state import wait_for_quorum
 from gtm.recovery.rejoin import plan_rejoin
 from gtm.recovery.takeover import plan_takeover
+from tests.integration.manager.stage import running
 from tests.integration.recovery.machines import Machines
+from tests.integration.recovery.test_processes import manager_at_us
 from tests.support.expiry import DAY_S, with_dates
 
 pytestmark = pytest.mark.integration
@@ -27,3 +29,15 @@ async def test_recovery_names_the_expired_member(tmp_path):
         with pytest.raises(StoreUnavailable, match="etcd member eu expired at"):
             await plan_rejoin(site)
         assert "etcd member eu expired at" in " ".join((await plan_takeover(site)).failed_checks)
+
+
+@pytest.mark.faults
+async def test_the_preview_of_a_takeover_names_an_expired_manager(tmp_path):
+    async with Machines(tmp_path) as machines:
+        path = tmp_path / "manager/svid.pem"
+        path.write_bytes(with_dates(path.read_bytes(), tmp_path / "ca/intermediate.key", -DAY_S, -60))
+        async with running(await manager_at_us(machines)):
+            await machines.processes.kill(*machines.sites)
+            plan = await plan_takeover(machines.sites["us"])
+    assert "manager has an expired certificate; renew it with `sudo gtm ca renew`" in str(plan.warnings)
+    assert not plan.failed_checks

@@ -139,7 +139,7 @@ async def takeover(
 async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) -> TakeoverPlan:
     if snapshot:
         return await plan_takeover(site, read_snapshot(snapshot, site.prefix))
-    return await plan_takeover(site, await read_backup(backup) if backup else None)
+    return await plan_takeover(site, await read_backup(backup, print_progress) if backup else None)
 
 
 def _user_name() -> str:
@@ -175,6 +175,8 @@ def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recover
     else:
         _show_traffic(plan.world, decision, actor, console, is_recovery=is_recovery)
     _show_lost_changes(plan, console)
+    for warning in plan.warnings:
+        console.print(f"warning: {warning}")
     if plan.stage is Stage.UNFINISHED:
         console.print("This finishes an interrupted takeover.")
     console.print(
