@@ -15,8 +15,8 @@ class NameServerCheck(msgspec.Struct, frozen=True, kw_only=True):
     """The drained cluster, address or host name."""
     service: str
     """The service, as `namespace/name`."""
-    state: Literal["answers", "gone", "unknown"]
-    """`unknown` means that the server's answers could not be checked."""
+    state: Literal["answers", "gone", "unknown", "unverifiable"]
+    """`unknown` means that the server failed, and `unverifiable` that the setup prevents a check."""
     problem: str = ""
     """What was observed, unless the state is `gone`."""
     next_step: str = ""

@@ -31,11 +31,12 @@ _SAMPLES = 1000
 _INTERVAL_S = 2.0
 _ANSWERED_INTERVAL_S = 5.0
 _SETTLED_INTERVAL_S = 30.0
+_PROBLEMS = ("answers", "unknown")
 _SECONDARY_ADVICE = "It is a secondary, so check its zone transfers: see docs/guides/secondaries.md."
 
 
 class _Result(NamedTuple):
-    state: Literal["answers", "gone", "unknown"]
+    state: Literal["answers", "gone", "unknown", "unverifiable"]
     reason: str = ""
     ttl_s: int = 0
 
@@ -58,7 +59,7 @@ class DrainMonitor:
     @property
     def problems(self) -> list[NameServerCheck]:
         checks = (check for key in _drains(self._manager.world) for check in self._checks.get(key, ()))
-        return [check for check in checks if check.state != "gone"]
+        return [check for check in checks if check.state in _PROBLEMS]
 
     async def run(self) -> None:
         """Check at a low rate once all servers agree, because the queries count as their clients' traffic."""
@@ -90,7 +91,7 @@ class DrainMonitor:
                 return []
             published = {canonical(publication.spec.zone) for publication in world.dns_publications()}
             previous = self._checks.get(override_id, ())
-            settled = {(check.server, check.service) for check in previous if check.state == "gone"}
+            settled = {(check.server, check.service) for check in previous if check.state not in _PROBLEMS}
             checks = []
             for zone in table.zones.values():
                 if canonical(name_to_text(zone.origin)) not in published:
@@ -112,13 +113,14 @@ class DrainMonitor:
         advice = f"Run `{command_for(override, world.clock)}` on that server."
         if zone.transfer:
             advice += " If it is a secondary, check its zone transfers instead."
+        candidates = [server for server in servers if server.may_be_this_node]
 
         async def check_server(server: NameServer) -> list[NameServerCheck]:
             sampler, checks = _Sampler(server, clients), []
             for question in questions:
                 count = _BATCH if (str(server), question.service) in settled else _SAMPLES
                 result = await sampler.ask(question, 1 if server.is_secondary else count)
-                if not (result.state == "unknown" and server.may_be_this_node):
+                if not (result.state == "unverifiable" and candidates == [server]):  # That is this node.
                     checks.append(_describe(server, override.cluster, question.service, result, advice))
             return checks
 
@@ -142,6 +144,8 @@ class _Sampler:
                 self._failure = str(error)
                 if isinstance(error.__cause__, OSError):
                     self._endpoints.remove(endpoint)
+        if self._server.may_be_this_node:
+            return _Result("unverifiable", f"{self._failure}, but it may be this node behind NAT")
         return _Result("unknown", self._failure)
 
     async def _ask_at(self, endpoint: tuple[str, int], question: Question, count: int) -> _Result:
@@ -164,9 +168,9 @@ class _Sampler:
             if seen & question.drained_values:
                 return _Result("answers", ttl_s=ttl_s)
         if question.other_values is not None and seen - question.other_values:
-            return _Result("unknown", "it gives addresses that this node cannot assign to a site", ttl_s)
+            return _Result("unverifiable", "it gives addresses that this node cannot assign to a site", ttl_s)
         if varies and not self._clients:
-            return _Result("unknown", "`clientSubnet: false` hides its answers to other clients", ttl_s)
+            return _Result("unverifiable", "`clientSubnet: false` hides its answers to other clients", ttl_s)
         return _Result("gone", ttl_s=ttl_s)
 
 
@@ -176,6 +180,7 @@ def _describe(
     problem = {
         "answers": f"name server {server} still answers with {drained}",
         "unknown": f"name server {server} may still answer with {drained}: {result.reason}",
+        "unverifiable": f"name server {server} cannot be checked for {drained}: {result.reason}",
         "gone": "",
     }[result.state]
     return NameServerCheck(

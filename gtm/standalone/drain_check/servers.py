@@ -5,7 +5,7 @@ import asyncio
 import secrets
 import socket
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
 
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
@@ -27,7 +27,7 @@ class NameServer:
     """Alternative ways to reach the server. Empty if its name does not resolve."""
     is_secondary: bool = False
     may_be_this_node: bool = False
-    """A zone's only name server is this node behind NAT, unless it responds otherwise."""
+    """If no NS record has this node's address, any of them may reach it through NAT."""
 
     def __str__(self) -> str:
         return f"{self.name} ({self.endpoints[0][0]})" if self.endpoints else self.name
@@ -41,30 +41,42 @@ async def other_servers(
     # NS records have no port. Another node listens on port 53, or on the same port as this node.
     ports = sorted({port for _, port in listeners} | (set() if is_local else {_DNS_PORT}))
     notify_ports = {host: port for host, port, _ in zone.transfer.notify} if zone.transfer else {}
-    names = zone.nodes[zone.origin.lower()].sets[RRType.NS].rdatas
-    servers = []
-    for wire in names:
+    servers: dict[str, NameServer] = {}
+    is_listed = False
+    for wire in zone.nodes[zone.origin.lower()].sets[RRType.NS].rdatas:
         name = name_to_text(wire).lower().removesuffix(".")
         addresses = _glue(table, wire.lower())
         if is_local:
             addresses = {address for address in addresses if ip_address(address).is_loopback}
         elif not addresses and not (addresses := await resolve(f"{name}.")):
-            servers.append(NameServer(name=name, endpoints=(), may_be_this_node=len(names) == 1))
-        machines = list(_machines(addresses))
-        for hosts in machines:
-            if any(host in hosts for host, _ in listeners):
+            servers[name] = NameServer(name=name, endpoints=())
+        for hosts in _machines(addresses):
+            if any(_listens_on(listener, host) for listener, _ in listeners for host in hosts):
+                is_listed = True
                 continue
             notified = tuple((host, notify_ports[host]) for host in hosts if host in notify_ports)
-            is_secondary = bool(notified) or any(_may_transfer(zone, host) for host in hosts)
-            servers.append(
-                NameServer(
-                    name=name,
-                    endpoints=notified or tuple((host, port) for host in hosts for port in ports),
-                    is_secondary=is_secondary,
-                    may_be_this_node=len(names) == len(machines) == 1 and not is_secondary,
-                )
+            server = NameServer(
+                name=name,
+                endpoints=notified or tuple((host, port) for host in hosts for port in ports),
+                is_secondary=bool(notified) or any(_may_transfer(zone, host) for host in hosts),
             )
-    return servers
+            servers.setdefault(hosts[0], server)
+    return [
+        replace(server, may_be_this_node=not (is_listed or server.is_secondary))
+        for server in servers.values()
+    ]
+
+
+def _listens_on(listener: str, host: str) -> bool:
+    """The route to one of this machine's addresses has that address as its source. No packet is sent."""
+    if not ip_address(listener).is_unspecified:
+        return listener == host
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as route:
+            route.connect((host, _DNS_PORT))
+            return bool(route.getsockname()[0] == host)
+    except OSError:
+        return False
 
 
 async def resolve(name: str) -> set[str]:

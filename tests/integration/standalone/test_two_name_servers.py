@@ -114,6 +114,26 @@ async def test_a_drain_waits_for_the_other_name_server(tmp_path):
         assert "gone" not in unknown.out
 
 
+@pytest.mark.faults
+@pytest.mark.parametrize(
+    ("listener", "zone", "reason"),
+    [("127.0.0.3", {}, "behind NAT"), ("127.0.0.1", {"clientSubnet": False}, "clientSubnet")],
+)
+async def test_a_check_that_the_setup_rules_out_only_warns(tmp_path, listener, zone, reason):
+    first, second = node(tmp_path / "a"), node(tmp_path / "b")
+    for up, host in ((first, listener), (second, "127.0.0.2")):
+        up.words[up.words.index("--listen") + 1] = f"{host}:{first.port}"
+        up.file.write_text(manifest(**zone))
+    drain = ["drain", "eu", "--service", "shop/rare", "--step", "100%", "--reason", "upgrade"]
+    async with first.running(), second.running():
+        assert (await second.gtm(*drain)).code == 0
+        done = await first.gtm(*drain, "--wait", timeout_s=300)
+        assert done.code == 0, done
+        assert re.search(f"warning: name server .*{reason}", done.err)
+        assert "gone" not in done.out
+        assert not await incidents(first)
+
+
 async def servers_of(text, listener):
     world = fleet(*load_documents(text)[0])
     table = compile_table([zone_from_document(zone) for zone in world.dns_zones()], compute_plan(world)[0])
@@ -125,6 +145,16 @@ async def test_a_node_on_loopback_asks_no_other_network():
     assert await servers_of(text, ("127.0.0.1", 5353)) == []
     _, public = await servers_of(text, ("192.0.2.53", 5353))
     assert public.endpoints == (("192.0.2.54", 53), ("192.0.2.54", 5353))
+
+
+async def test_two_names_for_one_address_are_one_server():
+    (server,) = await servers_of(manifest("127.0.0.1"), ("127.0.0.3", 5353))
+    assert server.may_be_this_node
+
+
+async def test_a_node_on_a_wildcard_address_recognizes_itself():
+    (server,) = await servers_of(manifest(), ("0.0.0.0", 5353))
+    assert (str(server), server.may_be_this_node) == ("ns2.shop.test (127.0.0.2)", False)
 
 
 async def test_a_secondary_is_asked_at_its_notify_port():
@@ -159,10 +189,10 @@ SECONDARY = {"transfer": {"allow": [{"address": "127.0.0.2"}]}}
     [
         ({}, "rare", "192.0.2.3", "answers", "gtm override set eu force-down --service shop/rare"),
         ({}, "rare", "", "unknown", "SERVFAIL"),
-        ({"clientSubnet": False}, "geo", US["address"], "unknown", "clientSubnet"),
+        ({"clientSubnet": False}, "geo", US["address"], "unverifiable", "clientSubnet"),
         (SECONDARY, "rare", "192.0.2.3", "answers", "It is a secondary"),
         (SECONDARY, "rare", US["address"], "gone", ""),
-        (SECONDARY, "cname", "203.0.113.7", "unknown", "cannot assign"),
+        (SECONDARY, "cname", "203.0.113.7", "unverifiable", "cannot assign"),
     ],
 )
 async def test_only_observed_answers_count_as_gone(zone, service, address, state, text):

@@ -112,6 +112,7 @@ class ClusterDrainTracker:
         self._cached_until = self._longest_ttl_s = 0.0
         self._last_message = ""
         self._unknown_gateways: list[_Row] = []
+        self._unverifiable: set[str] = set()
         self._was_busy: dict[str, bool] = {}
         self._unresolved_services: list[str] = []
         self._hosts_by_service: dict[str, list[str]] = {}
@@ -152,8 +153,11 @@ class ClusterDrainTracker:
             cause = _UNREPORTED_CAUSES.get(row["state"], "upgrade its agent, and see `gtm xds bootstrap`")
             print_stderr(f"warning: {row['gateway']}: remaining traffic is not reported; {cause}")
         self._print_progress(
-            "no share left, but connections may remain" if self._unknown_gateways else "gone"
+            "no share left, but connections may remain" if self._unknown_gateways else self._outcome()
         )
+
+    def _outcome(self) -> str:
+        return "no share left here, but not every name server was checked" if self._unverifiable else "gone"
 
     def _print_unresolved(self) -> None:
         self._print_progress(
@@ -181,7 +185,12 @@ class ClusterDrainTracker:
         reported, unknown_rounds = set[tuple[str, str]](), 0
         while checks := await self._ask_name_servers():
             self._note_answers(self._clock(), max(self._longest_ttl_s, *(check.ttl_s for check in checks)))
-            problems = {check.problem: check for check in checks if check.state != "gone"}
+            self._unverifiable = {
+                f"{check.problem}. If it has no drain yet: {check.next_step}"
+                for check in checks
+                if check.state == "unverifiable"
+            }
+            problems = {check.problem: check for check in checks if check.state in ("answers", "unknown")}
             messages = [f"{problem}. {check.next_step}" for problem, check in problems.items()]
             for check, message in zip(problems.values(), messages, strict=True):
                 if (check.server, check.state) not in reported:
@@ -199,6 +208,8 @@ class ClusterDrainTracker:
 
     async def _wait_until_answers_expire(self) -> None:
         unknown = await self._wait_for_name_servers() if self.override_id else []
+        for warning in sorted(self._unverifiable):
+            print_stderr(f"warning: {warning}")
         for min_ttl_s in await wait_until_published(
             self._client, self._print_progress, self._hosts_by_service
         ):
@@ -307,4 +318,4 @@ class AddressDrainTracker(ClusterDrainTracker):
                 self._print_progress(f"DNS still returns {self._cluster}")
             await asyncio.sleep(_POLL_S)
         await self._wait_until_answers_expire()
-        self._print_progress("gone")
+        self._print_progress(self._outcome())

@@ -148,7 +148,7 @@ async def drain(
     other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
     closes no connections. Ctrl-C stops the wait but not the drain.
 
-    With `gtm up`, --wait also waits for the zone's other name servers. It fails if it cannot check one.
+    With `gtm up`, --wait also waits for the zone's other name servers. It fails if one is down.
 
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
