@@ -37,7 +37,7 @@ from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.sidecars.network_policy.network import ClusterNetwork
 from gtm_agent.sidecars.tokens import TokenVerifier, WorkloadServiceAccount
-from gtm_agent.sidecars.workload_ca import issue_workload_svid
+from gtm_agent.sidecars.workload_ca import issue_workload_svid, workload_trust_domain
 
 _log = structlog.get_logger()
 
@@ -93,13 +93,7 @@ class SidecarXdsServer:
         self._egress_addresses = egress_addresses
         self._tokens = TokenVerifier(settings.workloads, kubernetes)
         agent_identities = [files.current() for files in identities.in_use]
-        trial = issue_workload_svid(
-            settings.ca,
-            WorkloadServiceAccount("default", "default"),
-            settings.certificate_ttl,
-            agent_identities,
-        )
-        self._trust_domain = trial.spiffe_id.trust_domain
+        self._trust_domain = workload_trust_domain(settings.ca, settings.certificate_ttl, agent_identities)
         self._snapshots = SnapshotCache()
         self._groups_by_view: dict[str, _SidecarGroup] = {}
         self._certificates: dict[WorkloadServiceAccount, _SidecarCertificateState] = {}

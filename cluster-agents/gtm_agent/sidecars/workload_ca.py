@@ -5,9 +5,11 @@ Gateways, managers and etcd do not accept this CA for gtm's own identities, so i
 """
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import structlog
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
@@ -32,6 +34,8 @@ from gtm.federation.svid import (
 )
 from gtm.model.errors import ConfigError, WireError
 from gtm_agent.sidecars.tokens import WorkloadServiceAccount
+
+_log = structlog.get_logger()
 
 
 def issue_workload_svid(
@@ -58,6 +62,27 @@ def issue_workload_svid(
     except (OSError, ValueError, TypeError, WireError) as error:
         raise ConfigError([f"sidecars.ca: {ca_directory} is unusable: {error}"]) from error
     return issued
+
+
+def workload_trust_domain(ca_directory: Path, ttl_s: float, identities_to_protect: Iterable[Identity]) -> str:
+    """Test the CA at startup, and return its trust domain. Raises ConfigError like `issue_workload_svid`.
+
+    A CA outside its validity period is only logged, because the gateways need the agent too.
+    """
+    workload = WorkloadServiceAccount("default", "default")
+    try:
+        return issue_workload_svid(
+            ca_directory, workload, ttl_s, identities_to_protect
+        ).spiffe_id.trust_domain
+    except ConfigError as error:
+        for name in (SECRET_NAMES[0], "root.pem"):
+            with suppress(OSError, ValueError, WireError):
+                ca = load_pem_chain((ca_directory / name).read_bytes())[0]
+                (domain,) = certificate_trust_domains(ca)
+                if not ca.not_valid_before_utc <= datetime.now(UTC) <= ca.not_valid_after_utc:
+                    _log.error("sidecar_certificate_failed", faults=error.faults)
+                    return domain
+        raise
 
 
 def _check_ca_is_separate(workload_svid: IssuedSvid, agent_identity: Identity) -> None:

@@ -11,7 +11,8 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm_agent.sidecars.tokens import WorkloadServiceAccount
-from gtm_agent.sidecars.workload_ca import issue_workload_svid
+from gtm_agent.sidecars.workload_ca import issue_workload_svid, workload_trust_domain
+from tests.support.expiry import DAY_S, with_dates
 
 ORDERS = WorkloadServiceAccount("shop", "orders")
 
@@ -51,6 +52,8 @@ def test_a_ca_that_could_issue_the_agents_identities_is_rejected(tmp_path, own):
     for ca in (Authority.open(tmp_path / "cluster"), Authority.create(tmp_path / "same-name", "eu.test")):
         with pytest.raises(ConfigError, match="could issue gtm's own identities"):
             issue_workload_svid(ca.directory, ORDERS, 60, own)
+        with pytest.raises(ConfigError, match="could issue gtm's own identities"):
+            workload_trust_domain(ca.directory, 60, own)
 
 
 def test_a_ca_whose_root_is_in_the_agents_bundle_is_rejected(tmp_path, own):
@@ -66,3 +69,16 @@ def test_a_damaged_secret_is_reported(tmp_path, own, name):
     (folder / name).write_text("damaged")
     with pytest.raises(ConfigError, match="is unusable"):
         issue_workload_svid(folder, ORDERS, 60, own)
+
+
+@pytest.mark.parametrize("mounted", [False, True])
+@pytest.mark.parametrize("period", [(-DAY_S, -60), (3600, DAY_S)])
+def test_a_ca_outside_its_validity_period_lets_the_agent_start_but_signs_nothing(
+    tmp_path, own, mounted, period
+):
+    ca = Authority.create(tmp_path / "ca", "workloads.test")
+    path = as_secret(ca, tmp_path / "secret") / "tls.crt" if mounted else ca.directory / "root.pem"
+    path.write_bytes(with_dates(path.read_bytes(), ca.directory / "root.key", *period))
+    with pytest.raises(ConfigError):
+        issue_workload_svid(path.parent, ORDERS, 60, own)
+    assert workload_trust_domain(path.parent, 60, own) == "workloads.test"
