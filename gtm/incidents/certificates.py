@@ -18,9 +18,10 @@ def overdue_certificates(
     reported: list[CertificateDates] = []
     for name, heartbeat in heartbeats.items():
         if heartbeat.identity_from_s and heartbeat.identity_until_s:
-            reported.append(
-                CertificateDates.of_leaf(name, heartbeat.identity_from_s, heartbeat.identity_until_s)
-            )
+            own = CertificateDates.of_leaf(name, heartbeat.identity_from_s, heartbeat.identity_until_s)
+            # A heartbeat outlives an etcd outage, during which its sender may have renewed.
+            if own.needs_attention(heartbeat.wall_time_s or now_s):
+                reported.append(own)
         reported += heartbeat.overdue_certificates or ()
     # etcd accepted each sender, so a start in the future only shows that this process's clock is behind.
     started = [dates for dates in reported if dates.from_s <= now_s]

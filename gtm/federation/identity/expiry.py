@@ -18,6 +18,7 @@ from gtm.model.expiry import CertificateDates
 from gtm.waiting import cancel_and_wait
 
 _HANDSHAKE_TIMEOUT_S = 5.0
+_CLOSE_TIMEOUT_S = 1.0
 
 
 class CertificateExpired(ConfigError):
@@ -70,6 +71,11 @@ async def etcd_dates(
         try:
             tls = writer.get_extra_info("ssl_object")
             leaf = load_certificate(tls.getpeercert(True) if tls else b"")
+            # An abort can discard the handshake's last message, and etcd would log a rejected connection.
+            writer.close()
+            with suppress(OSError):
+                async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+                    await writer.wait_closed()
         finally:
             writer.transport.abort()
         return CertificateDates.of_leaf(f"etcd member {url.netloc}", _start_s(leaf), _end_s(leaf))

@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Certificates that expire, with a real etcd that requires them."""
 
+import asyncio
+
 import pytest
+import uvloop
 
 from gtm.api.client import ApiUnreachable
+from gtm.federation.identity.expiry import etcd_dates
 from gtm.manager.break_glass import BreakGlassClient
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.recovery.local_member import DirectMember
@@ -98,3 +102,16 @@ async def test_commands_name_the_expired_certificate(stage):
     redate(stage.pki, operator, -DAY_S, -60)
     with pytest.raises(ConfigError, match=r"expired at .*gtm ca issue CA_DIR operator op --out"):
         stage.client(stage.node("m1"))
+
+
+async def test_reading_a_members_certificate_leaves_no_warning_in_its_log(stage):
+    files, member = stage.pki.manager(), stage.etcd.members[0]
+    member.log.clear()
+    for _ in range(5):
+        reading = etcd_dates(stage.etcd.endpoints[0], files.svid_path, files.key_path)
+        assert await asyncio.to_thread(uvloop.run, reading)
+    _, writer = await asyncio.open_connection("127.0.0.1", member.client_port)
+    writer.write(b"plain text marks the end of the log")
+    await until(lambda: "does not look like a TLS handshake" in str(member.log))
+    writer.close()
+    assert len([line for line in member.log if "rejected connection" in line]) == 1, member.log

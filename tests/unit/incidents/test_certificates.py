@@ -70,3 +70,11 @@ def test_a_stopped_member_is_checked_by_its_files(tmp_path):
     redate(pki, pki.etcd(), -DAY_S, -60)
     with pytest.raises(ConfigError, match=r"etcd member eu .*svid.pem\) expired at .*gtm ca renew"):
         require_valid_certificates(settings)
+
+
+@pytest.mark.parametrize(("written_s", "names"), [(20, []), (95, ["eu"])])
+def test_a_heartbeat_from_before_an_outage_does_not_show_a_missed_renewal(written_s, names):
+    heartbeat = WitnessHeartbeat(
+        instance="i", sequence=1, wall_time_s=written_s, identity_from_s=1, identity_until_s=100
+    )
+    assert [dates.name for dates in overdue_certificates({"eu": heartbeat}, (), 300)] == names
