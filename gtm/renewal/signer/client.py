@@ -26,7 +26,7 @@ from gtm.files.encoding import decode_lines
 from gtm.files.owned_directory import OwnedDirectory, open_directory
 from gtm.model.errors import ConfigError, WireError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
-from gtm.renewal.signer.offers import Offer, apply_offers, missing_roots, verify_response
+from gtm.renewal.signer.offers import Offer, apply_offers, is_premature, missing_roots, verify_response
 from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
 from gtm.settings.address import DialAddress
@@ -114,7 +114,14 @@ async def _renew_identity(path: Path, signers: Sequence[DialAddress], report: Re
         offers = await _collect_offers(path, identity, signers, report)
         if not offers:
             return
-        updated = apply_offers(identity, offers, datetime.now(UTC))
+        now = datetime.now(UTC)
+        updated = apply_offers(identity, list(offers.values()), now)
+        for signer, offer in offers.items():
+            if is_premature(identity, updated, offer, now):
+                raise WireError(
+                    f"signer {signer} is {now.timestamp() - offer.signer_now_s:.0f} s behind this machine, "
+                    "so its site would reject a new certificate; check the clocks"
+                )
         if (files := updated.to_data()) != identity.to_data():
             fcntl.flock(directory.descriptor, fcntl.LOCK_EX)
             if _read_files(directory) != stored:
@@ -134,8 +141,8 @@ def _read_files(directory: OwnedDirectory) -> dict[str, bytes]:
 
 async def _collect_offers(
     path: Path, identity: IdentitySecret, signers: Sequence[DialAddress], report: RenewalReport
-) -> list[Offer]:
-    """Return the verified responses, or none unless one of them has a certificate.
+) -> dict[str, Offer]:
+    """Return the verified responses by signer, or none unless one of them has a certificate.
 
     Asks even when nothing is due, to learn of a new root and to report a broken setup early.
     """
@@ -163,7 +170,7 @@ async def _collect_offers(
         if missing_roots(offer, identity, offers)
     ]
     if any(offer.chain for offer in offers):
-        return offers
+        return offer_by_signer
     reasons += [
         f"signer {signer} does not list it; copy {_CHAIN_FILE} to a new file in the CA's `renew` directory, "
         "or use `gtm ca issue --renew`"
@@ -173,7 +180,7 @@ async def _collect_offers(
         report.errors += [f"{path}: not renewed: {reason}" for reason in reasons]
     else:
         report.warnings += [f"{path}: {reason}" for reason in reasons]
-    return []
+    return {}
 
 
 async def _ask(signer: DialAddress, request: bytes) -> RenewalResponse:

@@ -16,8 +16,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from gtm.federation.ca.authority import RESPONSE_CONTEXT
 from gtm.federation.svid import chains_to_anchor, check_leaf, check_validity, load_pem_chain
 from gtm.model.errors import WireError
+from gtm.model.expiry import CertificateDates
 from gtm.renewal.identity_secret import IdentitySecret
-from gtm.renewal.signer.protocol import Renewal, RenewalResponse, signed_content
+from gtm.renewal.signer.protocol import TIMEOUT_S, Renewal, RenewalResponse, signed_content
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,7 @@ class Offer:
     chain: tuple[x509.Certificate, ...]
     roots: tuple[x509.Certificate, ...]
     signing_root: x509.Certificate
+    signer_now_s: float
 
 
 def verify_response(
@@ -37,7 +39,7 @@ def verify_response(
     renewal = msgspec.json.decode(response.renewal, type=Renewal)
     roots = load_pem_chain(renewal.bundle_pem)
     if not renewal.chain_pem:
-        return Offer((), tuple(roots), root)
+        return Offer((), tuple(roots), root, renewal.now_s)
     chain = load_pem_chain(renewal.chain_pem)
     if check_leaf(chain[0]) != identity.spiffe_id or chain[0].public_key() != identity.key.public_key():
         raise WireError("it sent the certificate of another identity")
@@ -48,7 +50,7 @@ def verify_response(
             check_validity(certificate, now)
     except WireError as error:
         raise WireError(f"its clock and this machine's disagree: {error}") from error
-    return Offer(tuple(chain), tuple(roots), root)
+    return Offer(tuple(chain), tuple(roots), root, renewal.now_s)
 
 
 def missing_roots(offer: Offer, identity: IdentitySecret, offers: Sequence[Offer]) -> list[x509.Certificate]:
@@ -82,6 +84,19 @@ def apply_offers(identity: IdentitySecret, offers: Sequence[Offer], now: datetim
         chain=best.chain if is_unusable or is_extended else identity.chain,
         trust_bundle_pem=b"".join(root.public_bytes(Encoding.PEM) for root in roots),
     )
+
+
+def is_premature(current: IdentitySecret, renewed: IdentitySecret, offer: Offer, now: datetime) -> bool:
+    """Return whether the site of this signer would reject the new certificate as not valid yet.
+
+    Either clock may be the wrong one, so a certificate that is about to expire is replaced regardless.
+    """
+    if renewed.chain == current.chain or not chains_to_anchor(current.chain, offer.roots):
+        return False
+    from_s = current.chain[0].not_valid_before_utc.timestamp()
+    if CertificateDates.of_leaf("", from_s, current.not_after.timestamp()).is_urgent(now.timestamp()):
+        return False
+    return renewed.chain[0].not_valid_before_utc.timestamp() > offer.signer_now_s + TIMEOUT_S
 
 
 def _signing_root(identity: IdentitySecret, content: bytes, signature: bytes) -> x509.Certificate:

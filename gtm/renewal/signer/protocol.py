@@ -25,6 +25,8 @@ class Renewal(msgspec.Struct, frozen=True):
     chain_pem: bytes
     """Empty if the certificate is not listed. The bundle still reveals a missed root rotation."""
     bundle_pem: bytes
+    now_s: float
+    """The Unix time by the signer's clock."""
 
 
 class RenewalResponse(msgspec.Struct, frozen=True, omit_defaults=True):

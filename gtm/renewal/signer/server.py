@@ -2,6 +2,7 @@
 """The signer. It reads its CAs for each request, so no change to them needs a restart."""
 
 import asyncio
+import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -68,5 +69,5 @@ def _respond(directory: Path, line: bytes) -> RenewalResponse:
 def _renew(ca: Authority, fingerprint: str) -> Renewal:
     for _, listed in listed_certificates(ca.directory):
         if key_fingerprint(listed) == fingerprint:
-            return Renewal(ca.renew(listed), ca.bundle().pem())
-    return Renewal(b"", ca.bundle().pem())
+            return Renewal(ca.renew(listed), ca.bundle().pem(), time.time())
+    return Renewal(b"", ca.bundle().pem(), time.time())

@@ -44,6 +44,19 @@ for kind in (*PROCESS_KINDS, "root", "operator", "person"):
     issued = issue_identity(ca, kind, "eu", machine / kind, ip_addresses=["127.0.0.1"], ttl_s=30 * 86400)
     add_certificate(ca, issued.chain_pem)
 """
+_RENEW_BESIDE_A_SIGNER = """
+import asyncio, sys
+from pathlib import Path
+from gtm.renewal.signer.client import renew_machine
+from gtm.renewal.signer.server import start_signer
+from gtm.settings.address import ListenAddress
+async def main(machine):
+    server = await start_signer(machine.parent / "eu", ListenAddress("127.0.0.1:0"))
+    with (machine / "signers").open("a") as signers:
+        print(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", file=signers)
+    (machine / "errors").write_text(str((await renew_machine(machine)).errors))
+asyncio.run(main(Path(sys.argv[1])))
+"""
 
 
 def _issue_at(offset, directory):
@@ -192,6 +205,20 @@ async def test_certificates_from_a_clock_that_was_ahead_are_replaced(machine, tm
     _issue_at("+700d", tmp_path)
     assert not (await _renew(machine, "eu")).errors
     _assert_valid(machine)
+
+
+@pytest.mark.faults
+@pytest.mark.parametrize(("ahead", "is_renewed"), [("+12d", False), ("+710h", True)])
+async def test_a_site_whose_clock_is_ahead_keeps_its_certificates_until_their_last_day(
+    machine, tmp_path, ahead, is_renewed
+):
+    await _renew(machine, "eu")
+    before = _leaf(machine / "etcd")
+    shutil.rmtree(tmp_path / "us/control/renew")
+    async with _signers(machine, "us"):
+        assert await _run("faketime", "-f", ahead, sys.executable, "-c", _RENEW_BESIDE_A_SIGNER, machine) == 0
+    assert (_leaf(machine / "etcd") != before) is is_renewed
+    assert ("check the clocks" in (machine / "errors").read_text()) is not is_renewed
 
 
 async def test_a_root_rotation_reaches_a_machine_despite_an_outdated_signer(machine, tmp_path):
