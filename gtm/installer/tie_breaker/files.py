@@ -86,8 +86,6 @@ def write_files(directory: Path, files: Mapping[str, bytes]) -> None:
 
 
 def describe_setup(fleet: FleetFile, machine: RecordedMachine, directory: Path) -> list[str]:
-    target = f"[{machine.address}]:" if ":" in machine.address else f"{machine.address}:"
-    install = f"sudo sh {directory.name}/install-tie-breaker.sh && rm -r {directory.name}"
     version = _etcd_version(fleet) or "in the clusters' version"
     return [
         f"warning: the tie-breaker {machine.name} has no vote yet. To finish:",
@@ -95,9 +93,25 @@ def describe_setup(fleet: FleetFile, machine: RecordedMachine, directory: Path) 
         "  2. Let the clusters reach its TCP ports 2379, 2380 and 8080, and this computer its port 2379.",
         "     Let the VM reach the clusters' load balancers.",
         "  3. Copy and install its files, which include private keys:",
+        *_install_commands(machine, directory),
+        "  4. Run `gtm fleet apply` again.",
+    ]
+
+
+def describe_repair(machine: RecordedMachine, directory: Path) -> list[str]:
+    return [
+        f"warning: the tie-breaker {machine.name} has no valid certificate. Install its new files:",
+        *_install_commands(machine, directory),
+        "  The next `gtm fleet apply` deletes this computer's copy, which includes private keys.",
+    ]
+
+
+def _install_commands(machine: RecordedMachine, directory: Path) -> list[str]:
+    target = f"[{machine.address}]:" if ":" in machine.address else f"{machine.address}:"
+    install = f"sudo sh {directory.name}/install-tie-breaker.sh && rm -r {directory.name}"
+    return [
         f"       {shlex.join(['scp', '-rp', str(directory), target])}",
         f"       {shlex.join(['ssh', '-t', machine.address, install])}",
-        "  4. Run `gtm fleet apply` again.",
     ]
 
 

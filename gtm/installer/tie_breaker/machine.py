@@ -6,16 +6,20 @@ cost the quorum.
 """
 
 import shutil
+import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from gtm.federation.identity.expiry import etcd_dates
+from gtm.installer.addresses import host_port
 from gtm.installer.certificates.desired import stored_ca
 from gtm.installer.certificates.inventory import CONTROL, managed_trust_domains
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, in_parallel
+from gtm.installer.etcd.sites import root_config
 from gtm.installer.etcd_members import EtcdMembershipClient, peer_url
 from gtm.installer.installation import Installation
 from gtm.installer.membership import change_members
@@ -23,18 +27,20 @@ from gtm.installer.saved_fleet import saved_fleet_path
 from gtm.installer.state import RecordedMachine, read_record
 from gtm.installer.tie_breaker.files import (
     STOP_COMMAND,
+    describe_repair,
     describe_setup,
     identity_files,
     settings_files,
     write_files,
 )
 from gtm.installer.tie_breaker.record import desired_machine, is_listed
+from gtm.installer.values import ETCD_CLIENT_PORT
 from gtm.model.errors import GuardRefused
 from gtm.renewal.ca_secret import RotationStage
 
 
 async def update_machine(installation: Installation) -> None:
-    """Remove a VM that has left the file, or give a VM that has started its vote."""
+    """Remove a VM that has left the file, give a started VM its vote, or replace expired certificates."""
     machine = installation.machine
     if machine is None or not installation.options.wait_for_ready:
         return
@@ -64,6 +70,18 @@ async def update_machine(installation: Installation) -> None:
         await installation.save_records()
         shutil.rmtree(_directory(installation, machine), ignore_errors=True)
         installation.progress(f"  {machine.name}: the tie-breaker is a voting member of etcd")
+        if await _has_expired(installation, machine):
+            await _write_member_files(installation, installation.machine)
+            for line in remaining_steps(installation):  # A later stage may fail for lack of this member.
+                installation.progress(line)
+
+
+async def _has_expired(installation: Installation, machine: RecordedMachine) -> bool:
+    async with root_config(installation.bootstrap_cluster()) as config:
+        assert config.tls is not None
+        endpoint = host_port(machine.address, ETCD_CLIENT_PORT)
+        dates = await etcd_dates(endpoint, config.tls.certificate, config.tls.key)
+    return dates is not None and not dates.is_valid(time.time())
 
 
 async def invite_machine(installation: Installation) -> None:
@@ -75,6 +93,12 @@ async def invite_machine(installation: Installation) -> None:
     for name, state in installation.state_by_cluster.items():
         if state.addresses.etcd == machine.address:
             raise InstallError(f"tie_breaker.address: {machine.address} belongs to the etcd member of {name}")
+    await _write_member_files(installation, machine)
+
+
+async def _write_member_files(installation: Installation, machine: RecordedMachine) -> None:
+    """An existing member keeps its ID, and with it its data and its vote."""
+    fleet = installation.fleet
     files = await _issue_identities(installation, machine)
     installation.machine = machine
     await installation.save_records()
@@ -91,9 +115,12 @@ async def invite_machine(installation: Installation) -> None:
 def remaining_steps(installation: Installation) -> list[str]:
     """Return the operator's steps after `invite_machine`."""
     machine = installation.machine
-    if machine is None or installation.machine_has_vote:
+    if machine is None:
         return []
-    return describe_setup(installation.fleet, machine, _directory(installation, machine))
+    directory = _directory(installation, machine)
+    if installation.machine_has_vote:
+        return describe_repair(machine, directory) if directory.exists() else []
+    return describe_setup(installation.fleet, machine, directory)
 
 
 async def reject_root_rotation(clusters: Sequence[ClusterClient]) -> None:

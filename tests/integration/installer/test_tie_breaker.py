@@ -124,6 +124,32 @@ async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(t
         await reject_root_rotation(installation.clusters)
 
 
+@pytest.mark.faults
+async def test_an_expired_vm_gets_new_files_and_keeps_its_data(test_fleet, tmp_path):
+    async with (
+        _machine(tmp_path / "vm") as machine,
+        _installed(test_fleet, _SITES, tie_breaker=machine.entry) as fleet,
+    ):
+        installation = await _add(fleet, machine)
+        secret = ClusterSecretRef("eu", "gtm-ca")
+        ca = CaSecret.from_data((await SecretStore(installation.clusters, [secret]).read())[secret])
+        issued_at = datetime.now(UTC) - timedelta(days=40)
+        expired = identity_files(installation.fleet, installation.machine, ca, issued_at, timedelta(days=30))
+        write_files(machine.directory, expired)
+
+        await update_machine(installation)
+        (copy_command,) = (line for line in remaining_steps(installation) if "scp" in line)
+        machine.install(Path(copy_command.split()[2]))
+        assert await machine.presents("etcd", 2380)
+        await update_machine(installation)
+        assert not remaining_steps(installation)
+
+        await machine.start("etcd")
+        await fleet.nodes["eu"].lose()
+        await fleet.put("us", "test/without-eu", b"")
+        assert len(list(machine.directory.glob("state/etcd/*/member"))) == 1
+
+
 async def _voters(fleet):
     await fleet.get("us", "test/first")
     return set(await fleet.call("us", lambda store: MemberClient(store).membership.voter_urls()))
