@@ -49,14 +49,19 @@ class RecoveryClient:
 
     async def execute(self, request: RecoveryRequest) -> RecoveryProgress:
         """Return once the run has succeeded, stopped or been aborted. GuardRefused means no change."""
+        return await self.follow(await self.submit(request))
+
+    async def submit(self, request: RecoveryRequest) -> RecoveryRun:
+        """Return once the managers have the request."""
         response = await self._retry(
             lambda: self.client.post(self._path, request, within_s=_REQUEST_TIMEOUT_S)
         )
-        run = msgspec.convert(response, RecoveryPreview).run
-        return RecoveryProgress(run=run) if run.state is RecoveryState.SUCCEEDED else await self.follow(run)
+        return msgspec.convert(response, RecoveryPreview).run
 
     async def follow(self, run: RecoveryRun) -> RecoveryProgress:
         """Report each change after `run`, until the run has succeeded, stopped or been aborted."""
+        if run.state is RecoveryState.SUCCEEDED:
+            return RecoveryProgress(run=run)
         waiting, waiting_since = "", time.monotonic()
         while True:
             progress = msgspec.convert(await self._retry(partial(self._read, run)), RecoveryProgress)

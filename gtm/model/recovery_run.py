@@ -141,6 +141,8 @@ class RecoveryRun(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the operator has accepted a loss that is unknown or above the objective."""
     left_demoted: tuple[tuple[ServiceName, ClusterName], ...] = ()
     """The databases that an aborted run may have left read-only in their active cluster."""
+    was_unprotected: bool = False
+    """Whether an earlier run had moved a database, and no check had passed since."""
     last_rehearsal: Rehearsal | None = None
     """The plan's latest successful planned run, which may be this one."""
 
@@ -161,6 +163,17 @@ class RecoveryRun(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the run has stopped before it changed anything, so that a new run may replace it."""
         has_acted = any(step.attempts for step in self.steps if step.action != "check")
         return self.state is RecoveryState.STOPPED and not has_acted
+
+    @property
+    def is_outstanding(self) -> bool:
+        """Whether the run still has to finish or be aborted. A rejected planned run needs neither."""
+        return not self.is_finished and (self.is_fenced or not self.is_rejected)
+
+    @property
+    def leaves_unprotected(self) -> bool:
+        """Whether the application is unprotected after this run, until a check passes."""
+        has_opened = any(step.action == "open" and step.state == "succeeded" for step in self.steps)
+        return self.was_unprotected or has_opened or self.state is RecoveryState.SUCCEEDED
 
     @property
     def position(self) -> int:

@@ -13,6 +13,9 @@ def advise(world: World, run: RecoveryRun) -> str:
     """Return complete sentences, or "" for a finished run."""
     if run.is_finished:
         return ""
+    if not run.is_outstanding:
+        command = f"gtm recovery run {run.plan} --to {run.target}"
+        return f"Nothing was changed. Fix the cause, and run `{command}` again."
     groups = switchovers.groups_of(world, run)
     to_fence = {name for group in groups for name in clusters_to_fence(group, run.target)}
     needs_source = any(step.action == "demote" and step.state != "succeeded" for step in run.steps)
@@ -29,4 +32,10 @@ def advise(world: World, run: RecoveryRun) -> str:
         resume = f"make sure that the database in {names} takes no writes, also after a reboot, and {resume}"
     closed = [name for group in groups if switchovers.is_held_by(group, run) for name in group.services]
     effect = f"All clusters are closed for {', '.join(closed)}. " if closed else ""
-    return f"{effect}To continue, {resume}. To cancel instead, run `gtm recovery abort {run.plan}`."
+    advice = f"{effect}To continue, {resume}. "
+    if (step := run.current_step) and step.state == "failed" and step.action in ("run", "move"):
+        advice += "Add --skip-step to continue without this step. "
+    if liveness(world, run.target) is not Liveness.FRESH:
+        back = f"gtm recovery run {run.plan} --to {run.source} --fenced {run.target}"
+        advice += f"If {run.target} is lost, fence its database and run `{back}`. "
+    return f"{advice}To cancel instead, run `gtm recovery abort {run.plan}`."

@@ -155,3 +155,12 @@ async def test_promote_fails_while_the_database_rejects_writes(hooks):
     await us.run("pg_ctl", "reload")
     await us.run("pg_ctl", "promote")
     fails(await hooks.run("promote", to="us", GTM_FENCED="true", WAIT_SECONDS="1"), "read-only transaction")
+
+
+@pytest.mark.faults
+async def test_a_primary_that_is_stated_as_fenced_but_takes_writes_prevents_the_promotion(hooks):
+    eu, us = hooks.servers.values()
+    fails(await hooks.run("promote", to="us", GTM_FENCED="true"), "eu still takes writes")
+    assert await us.query(IS_STANDBY) == "t"
+    await eu.run("pg_ctl", "stop", "--mode=immediate")
+    succeeds(await hooks.run("promote", to="us", GTM_FENCED="true"))

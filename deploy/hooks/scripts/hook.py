@@ -37,7 +37,10 @@ def is_fenced() -> bool:
 def demote_output() -> str:
     output = os.environ.get("GTM_DEMOTE_OUTPUT", "").strip()
     if not output:
-        raise HookError("the old primary is neither demoted nor fenced, so this database was not promoted")
+        raise HookError(
+            "the old primary is neither demoted nor fenced, so this database was not promoted. "
+            "If you have stopped the old primary yourself, resume with --fenced"
+        )
     return output
 
 

@@ -109,7 +109,9 @@ def _verify_final_position() -> None:
 def promote() -> None:
     replication.require_site("GTM_TO")
     wait_for("the local server", lambda: query("select 1"))
-    if not hook.is_fenced():
+    if hook.is_fenced():
+        replication.require_no_new_writes()
+    else:
         _verify_final_position()
     query("select pg_promote(wait => false) where pg_is_in_recovery()")
     replication.wait_for_write()

@@ -12,6 +12,8 @@ from hook import HookError, UnavailableError, is_fenced, log, seconds, setting, 
 
 _QUERY_TIMEOUT_S = 20
 _HEARTBEAT_INTERVAL_S = 2
+_SILENCE_S = 8
+"""The longest expected gap between the heartbeats of a running primary."""
 _WRITE_HEARTBEAT = """
     insert into public.gtm_heartbeat values (:'site', to_timestamp(:'time'))
     on conflict (site) do update set written_at = excluded.written_at
@@ -91,6 +93,23 @@ def check() -> None:
         raise HookError(f"{error}. See the logs of PostgreSQL and of this site's heartbeat") from None
     finally:
         _log_data_age()
+
+
+def require_no_new_writes() -> None:
+    """Fail if a heartbeat that is written from now on arrives. This never contacts the fenced site."""
+    started_at = float(query(_NOW))
+    first = _read_heartbeat() if query("select to_regclass('public.gtm_heartbeat')") else ""
+    deadline = time.monotonic() + _SILENCE_S
+    while first and is_standby() and time.monotonic() < deadline:
+        now, newest = float(query(_NOW)), _read_heartbeat()
+        if newest != first and float(newest) > started_at:
+            raise HookError(
+                f"the database in {setting('GTM_FROM')} still takes writes, so this one was not promoted. "
+                "Stop it and resume. If it is fenced in another way, stop this site's heartbeat and resume"
+            )
+        if now - float(newest) > _SILENCE_S:
+            return
+        time.sleep(0.2)
 
 
 def require_same_database(system_id: str) -> None:

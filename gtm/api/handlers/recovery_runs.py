@@ -8,7 +8,7 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.hook_orders import HookOrders
 from gtm.control.manager_protocol import Manager
-from gtm.control.writes.recovery_runs import hook_result, submit_request
+from gtm.control.writes.recovery_runs import log_tail, submit_request
 from gtm.model.ids import ServiceKey
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.recovery_plans.run.messages import HookLog, RecoveryProgress, RecoveryRequest
@@ -49,8 +49,7 @@ class RecoveryRunHandlers:
         """Read the end of the failed hook's log. It may hold secrets, so viewers cannot."""
         body = await read_body(request, ReasonedRequest)
         actor_of(request, body.reason, services=[service_in_path(request)])
-        result = await hook_result(self._orders(), self._run_of(request))
-        return json_response(HookLog(text=result.log_tail if result else ""))
+        return json_response(HookLog(text=await log_tail(self._orders(), self._run_of(request))))
 
     def _orders(self) -> HookOrders:
         return HookOrders(self._manager.store, self._manager.signer)

@@ -51,8 +51,10 @@ async def submit_request(
     evidence = Evidence(world=world, routing=routing, now=world.clock, nonce=uuid.uuid4().hex, hook=hook)
     preview, transition = await asyncio.to_thread(decide, key, request, owner, evidence, inventories)
     is_new = stored is None or stored.id != preview.run.id
+    is_outstanding = stored is not None and stored.is_outstanding
+    begins = is_new or (request.action == "resume" and not is_outstanding)
     # Like a takeover, a recovery from a lost site ignores the override lock.
-    if transition and is_new and not (request.force or transition.run.is_fenced):
+    if transition and begins and not (request.force or transition.run.is_fenced):
         locked = await transactions.override_lock_errors(manager.store)
         preview = replace(preview, refused=(*preview.refused, *locked))
     if actor is None:
@@ -69,6 +71,8 @@ async def submit_request(
     action = "resume" if request.action == "start" and not is_new else request.action
     fenced = f", with {', '.join(request.fenced)} stated as fenced" if request.fenced else ""
     events = [f"{owner} {_PAST_TENSE[action]} the run{fenced}"]
+    if stored and stored.is_outstanding and is_new:
+        events.append(f"It replaces the unfinished run to {stored.target}")
     if request.accept_data_loss and run.accepts_data_loss:
         events.append(f"{owner} accepted the data loss")
     await write_transition(
@@ -109,6 +113,15 @@ def ordered_step(run: RecoveryRun | None) -> RecoveryStep | None:
 async def hook_result(orders: HookOrders, run: RecoveryRun | None) -> HookResult | None:
     step = ordered_step(run)
     return await orders.result(step.cluster, step.order_id) if step else None
+
+
+async def log_tail(orders: HookOrders, run: RecoveryRun) -> str:
+    """Return the log of the current hook, or of the checks whose data loss awaits acceptance."""
+    results = [await hook_result(orders, run)]
+    if run.needs_acceptance:
+        checks = [step for step in run.steps if step.action == "check" and step.order_id]
+        results = [await orders.result(step.cluster, step.order_id) for step in checks]
+    return "\n".join(result.log_tail for result in results if result and result.log_tail)
 
 
 async def delete_orders(orders: HookOrders, run: RecoveryRun) -> None:

@@ -113,7 +113,7 @@ class _Evaluation:
         findings += self._check_findings()
         record = self._world.readiness.get(self._plan.plan_key, ReadinessRecord())
         if run and record.protected_after_run != run.id and not self._have_checks_passed():
-            if run.state is RecoveryState.SUCCEEDED and self._standby:
+            if run.leaves_unprotected and self._standby:
                 fix = f"the database in {self._standby} must replicate from {self._active}"
                 findings.append((Readiness.UNPROTECTED, f"{fix}; rebuild it if it cannot"))
             findings += [

@@ -11,7 +11,7 @@ from gtm.model.world import World
 def unfinished_run(world: World, plan: ServiceKey) -> RecoveryRun | None:
     """Return the run in progress or stopped, unless it was planned and its first check rejected it."""
     run = world.recovery_runs.get(plan)
-    return run if run and not (run.is_finished or (run.is_rejected and not run.is_fenced)) else None
+    return run if run and run.is_outstanding else None
 
 
 def active_cluster(world: World, plan: RecoveryPlan) -> str:

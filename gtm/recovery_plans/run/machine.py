@@ -16,9 +16,9 @@ from gtm.model.plan import Liveness
 from gtm.model.recovery_run import DataLoss, RecoveryRun, RecoveryState, RecoveryStep, Rehearsal
 from gtm.recovery_plans.run import moves, switchovers
 from gtm.recovery_plans.run.messages import describe_loss, describe_step
+from gtm.recovery_plans.run.steps import is_old_check
 from gtm.recovery_plans.run.transition import Evidence, StepFailed, Transition, reset, succeed, with_step
 
-_MAX_CHECK_AGE_S = 60.0
 _REPORT_WITHIN_S = 30.0
 """How long after a hook's deadline its agent may take to report the result."""
 _ACTIONS = {"close": switchovers.close_source, "open": switchovers.open_target, "move": moves.move}
@@ -93,8 +93,7 @@ def _repeat_old_check(run: RecoveryRun, evidence: Evidence) -> RecoveryRun:
     if group and switchovers.is_held_by(group, run):
         return run
     for index, check in enumerate(run.steps):
-        is_old = evidence.world.calendar.age_s(check.ended_at or 0.0, evidence.now) > _MAX_CHECK_AGE_S
-        if check.action == "check" and check.services == step.services and is_old:
+        if check.services == step.services and is_old_check(check, evidence):
             return with_step(with_step(run, reset(step)), reset(check), index)
     return run
 
@@ -105,6 +104,9 @@ def _follow_hook(run: RecoveryRun, step: RecoveryStep, evidence: Evidence) -> Tr
     result, agent = evidence.hook, liveness(evidence.world, step.cluster)
     if result is not None and result.state is HookState.RUNNING:
         deadline = (step.started_at or 0.0) + START_WITHIN_S + result.timeout_s + _REPORT_WITHIN_S
+        if step.action == "check" and run.is_fenced:
+            # The check may hang on its lost primary, and the outage lasts meanwhile.
+            deadline = min(deadline, (step.started_at or 0.0) + run.timeout_s)
         if agent is Liveness.LOST or evidence.now > deadline:
             result = HookResult(state=HookState.UNKNOWN, reason=f"{step.cluster} has reported no result")
     if result is None or not result.has_ended:
@@ -163,7 +165,9 @@ def _finish(run: RecoveryRun, now: float, calendar: Calendar) -> RecoveryRun:
             f"{run.plan} is unprotected until its check passes in {run.source}. "
             "gtm rebuilds no database; see `gtm recovery status`."
         )
-        run = replace(run, message=message)
+        promoted = {step.services[0] for step in run.steps if step.action == "promote" and step.attempts}
+        left_demoted = tuple(entry for entry in run.left_demoted if entry[0] not in promoted)
+        run = replace(run, message=message, left_demoted=left_demoted)
     if not run.is_fenced and all(step.state == "succeeded" for step in run.steps):
         rehearsal = Rehearsal(date=run.date, target=run.target, outage_s=round(outage_s, 3))
         run = replace(run, last_rehearsal=rehearsal)

@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `move` step: drains services in the source once the target can serve them, and checks the effect."""
 
+from collections.abc import Iterable
+from math import ceil
+
 from msgspec.structs import replace
 
 from gtm.health.overrides import is_unexpired
@@ -9,6 +12,7 @@ from gtm.model.override import Action, Override
 from gtm.model.plan import Route, SourceKind
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep, move_override_id
 from gtm.model.world import World
+from gtm.recovery_plans.readiness.capacity import FleetCapacity
 from gtm.recovery_plans.run.transition import (
     Evidence,
     Transition,
@@ -29,6 +33,8 @@ def move(run: RecoveryRun, step: RecoveryStep, evidence: Evidence) -> Transition
         if reason := obstacle(world, run, service) or unavailable(evidence, run, service):
             return Transition(wait(run, now, reason))
     if step.applied_at is None:
+        if not (run.is_fenced or run.is_forced) and (reason := shortfall(world, run, step.services)):
+            return Transition(wait(run, now, f"{reason}; scale it up, or resume with --force"))
         drains, ended = override_changes(world, run, step)
         run = with_step(run, replace(step, applied_at=now, message=""))
         return Transition(run, drains=drains, ended_drains=ended)
@@ -106,6 +112,17 @@ def unavailable(evidence: Evidence, run: RecoveryRun, service: str) -> str:
         usable = {*route.weights, *(fallback.cluster for fallback in route.fallbacks)}
         if usable == {run.source}:
             return f"{route.source} cannot use {run.target} for {service}; see `gtm explain {service}`"
+    return ""
+
+
+def shortfall(world: World, run: RecoveryRun, services: Iterable[str]) -> str:
+    """Return the demand that would exceed the declared capacity without the source, or ""."""
+    capacity = FleetCapacity(world)
+    for name in services:
+        if service := capacity.service(ServiceKey.parse(name)):
+            spare_rps = capacity.at_standby(service, run.source, run.target, is_scalable=False).spare_rps
+            if spare_rps is not None and spare_rps < 0:
+                return f"{run.target} lacks capacity for {ceil(-spare_rps)} requests/s of {name}"
     return ""
 
 

@@ -14,7 +14,12 @@ from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.recovery_plans.run import moves, switchovers
 from gtm.recovery_plans.run.messages import RecoveryPreview, RecoveryRequest, describe_step
 from gtm.recovery_plans.run.safety_checks import Inventories, check_run
-from gtm.recovery_plans.run.steps import plan_steps, remaining_work, with_final_result
+from gtm.recovery_plans.run.steps import (
+    plan_steps,
+    remaining_work,
+    with_final_result,
+    without_outdated_losses,
+)
 from gtm.recovery_plans.run.transition import Evidence, Transition, with_step
 from gtm.recovery_plans.run_advice import advise
 from gtm.switchover import machine
@@ -39,6 +44,8 @@ def decide(
         return _start(world.recovery_plans()[key], request, owner, evidence, inventories)
     if request.action == "abort":
         return _abort(run, request, owner, evidence)
+    if may_replace and turns_back(run, request) and run.target in world.recovery_plans()[key].spec.clusters:
+        return _turn_back(run, request, owner, evidence, inventories)
     is_running = run.state is RecoveryState.RUNNING and world.lineage.has_all_writes_of(run.lineage_id)
     # After the loss of a site, the usual command continues a run that was already leaving that site.
     continues = request.to == run.target and (is_running or run.source in request.fenced)
@@ -50,6 +57,33 @@ def decide(
         warning = f"{run.owner} has already started this run, and this command only follows it"
         return RecoveryPreview(run=run, steps=_describe_steps(run), warnings=(warning,)), None
     return _resume(run, request, owner, evidence, inventories)
+
+
+def turns_back(run: RecoveryRun, request: RecoveryRequest) -> bool:
+    """Return whether the request recovers from the loss of an unfinished run's target."""
+    return request.to == run.source and run.target in request.fenced
+
+
+def _turn_back(
+    run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence, inventories: Inventories
+) -> Decision:
+    """Abort the run and start the opposite one, in one transition."""
+    key, world = ServiceKey.parse(run.plan), evidence.world
+    ended, abort = _abort(run, request, owner, evidence)
+    active = abort.active
+    if any(service in active for service, _ in ended.run.left_demoted):
+        # Without an active cluster, the new run promotes the database before it opens it.
+        active = {service: replace(record, cluster="") for service, record in active.items()}
+    world = world.evolve(
+        recovery_runs=world.recovery_runs.set(key, ended.run),
+        active=world.active.update({ServiceKey.parse(service): record for service, record in active.items()}),
+    )
+    evidence = dataclasses.replace(evidence, world=world)
+    started, _ = _start(world.recovery_plans()[key], request, owner, evidence, inventories)
+    steps = (f"abort the unfinished run to {run.target} by {run.owner}", *started.steps)
+    return replace(started, steps=steps, refused=(*ended.refused, *started.refused)), Transition(
+        started.run, active
+    )
 
 
 def _with_request(run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence) -> RecoveryRun:
@@ -99,6 +133,9 @@ def _start(
         request_number=previous.request_number if previous else 0,
         last_rehearsal=previous.last_rehearsal if previous else None,
     )
+    readiness = world.readiness.get(plan.plan_key)
+    if previous and not (readiness and readiness.protected_after_run == previous.id):
+        run = replace(run, was_unprotected=previous.leaves_unprotected, left_demoted=previous.left_demoted)
     run = remaining_work(world, _with_request(run, request, owner, evidence))
     if _is_complete(run, previous, evidence):
         message = f"{run.plan} is already in {run.target}. Nothing was changed."
@@ -108,7 +145,7 @@ def _start(
     refused, warnings = check_run(run, evidence, inventories, is_new=True)
     warnings += [
         f"the aborted run may have left {service} read-only in {cluster}, and this run does not promote it"
-        for service, cluster in (previous.left_demoted if previous else ())
+        for service, cluster in run.left_demoted
         if cluster == run.target and _is_skipped(run, service)
     ]
     return _decision(run, refused, warnings)
@@ -155,7 +192,7 @@ def _resume(
     run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence, inventories: Inventories
 ) -> Decision:
     refused, notes = list(_running_hook(run, request, evidence)), []
-    step, index = run.current_step, run.position
+    step, index, is_new = run.current_step, run.position, not run.is_outstanding
     run = with_final_result(run, evidence.hook, evidence.now)
     if request.skip_step and run.position == index:
         if step and step.state == "failed" and step.action not in ("check", "close", "open"):
@@ -165,17 +202,20 @@ def _resume(
             notes.append(f"gtm will not {describe_step(step)}, so you must have done that work")
         else:
             refused.append("--skip-step skips only a failed move, or a failed run, demote or promote hook")
+    run = without_outdated_losses(run, evidence)
     run = remaining_work(evidence.world, _with_request(run, request, owner, evidence))
     notes += [
         f"the hook {pending.hook} may have done some or all of its work, and runs again"
         for pending in run.steps
         if pending.state == "pending" and pending.may_have_run and pending.action != "check"
     ]
-    failed_checks, warnings = check_run(run, evidence, inventories, is_new=False)
+    failed_checks, warnings = check_run(run, evidence, inventories, is_new=is_new)
     return _decision(run, refused + failed_checks, notes + warnings)
 
 
-def _abort(run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence) -> Decision:
+def _abort(
+    run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evidence
+) -> tuple[RecoveryPreview, Transition]:
     refused = list(_running_hook(run, request, evidence))
     run = with_final_result(run, evidence.hook, evidence.now)
     if (step := run.current_step) and step.state == "running":
@@ -198,7 +238,7 @@ def _abort(run: RecoveryRun, request: RecoveryRequest, owner: str, evidence: Evi
         if started & {"demote", "promote"}:
             run = replace(run, left_demoted=((service, run.source),))
             notes.append(f"{service} may have been demoted in {run.source}, so that database needs promoting")
-    if any(step.action in ("run", "open", "move") and step.attempts for step in run.steps):
+    if any(step.action in ("open", "move") and step.attempts for step in run.steps):
         notes.append(f"gtm undoes no step. To move back, run `gtm recovery run {run.plan} --to {run.source}`")
     run = replace(
         run,

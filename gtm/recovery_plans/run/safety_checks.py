@@ -13,6 +13,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep
 from gtm.model.world import World
+from gtm.recovery_plans.readiness.standbys import is_scaled_to_zero
 from gtm.recovery_plans.run import moves, switchovers
 from gtm.recovery_plans.run.transition import Evidence, StepFailed
 from gtm.routing.guards.wait_period import check_wait
@@ -37,14 +38,22 @@ def check_run(
             refused += _switchover_problems(world, run, step)
             warnings += _direct_clients(world, step)
         elif step.action == "move":
-            may_scale_up = any(earlier.action in ("run", "promote") for earlier in pending[:index])
+            earlier = {other.action for other in pending[:index]}
             for service in step.services:
                 if problem := moves.obstacle(world, run, service):
                     (refused if must_finish else warnings).append(problem)
                 elif problem := moves.unavailable(evidence, run, service):
-                    (refused if must_finish and not may_scale_up else warnings).append(
+                    # A promotion can make endpoints healthy, but it starts none.
+                    has_endpoints = not is_scaled_to_zero(world, ServiceKey.parse(service), run.target)
+                    may_recover = "run" in earlier or (
+                        "promote" in earlier and (has_endpoints or run.is_forced)
+                    )
+                    (refused if must_finish and not may_recover else warnings).append(
                         f"at present, {problem}"
                     )
+                elif problem := moves.shortfall(world, run, [service]):
+                    may_start = "run" in earlier or run.is_forced
+                    (refused if must_finish and not may_start else warnings).append(f"at present, {problem}")
             if must_finish and not run.is_forced:
                 drains, ended = moves.override_changes(world, run, step)
                 refused += check_wait(world, ended, list(drains.values()))
@@ -62,7 +71,7 @@ def _conflicts(world: World, run: RecoveryRun) -> Iterator[str]:
     if len(set(switched)) < len(switched):
         yield "two switchover steps name services of one group; keep one step, which moves the whole group"
     for other in world.recovery_runs.values():
-        if other.plan != run.plan and not other.is_finished and (shared := run.services & other.services):
+        if other.plan != run.plan and other.is_outstanding and (shared := run.services & other.services):
             yield f"the unfinished run of {other.plan} also moves {min(shared)}; finish or abort it first"
 
 

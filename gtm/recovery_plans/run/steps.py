@@ -8,8 +8,10 @@ from gtm.model.hook import HookResult, HookState
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep
 from gtm.model.world import World
 from gtm.recovery_plans.run import switchovers
-from gtm.recovery_plans.run.transition import reset, succeed, with_step
+from gtm.recovery_plans.run.transition import Evidence, reset, succeed, with_step
 from gtm.switchover.observation import Group
+
+_MAX_CHECK_AGE_S = 60.0
 
 
 def plan_steps(world: World, plan: RecoveryPlan, target: str) -> tuple[RecoveryStep, ...]:
@@ -42,6 +44,25 @@ def with_final_result(run: RecoveryRun, result: HookResult | None, now: float) -
         return run
     run = with_step(run, replace(step, may_have_run=True))
     return succeed(run, now) if result.state is HookState.SUCCEEDED and step.action != "check" else run
+
+
+def is_old_check(step: RecoveryStep, evidence: Evidence) -> bool:
+    age_s = evidence.world.calendar.age_s(step.ended_at or 0.0, evidence.now)
+    return step.action == "check" and age_s > _MAX_CHECK_AGE_S
+
+
+def without_outdated_losses(run: RecoveryRun, evidence: Evidence) -> RecoveryRun:
+    """Discard the loss of each database that has stayed open in a live source since an old check."""
+    outdated = {
+        step.services[0]
+        for step in run.steps
+        if is_old_check(step, evidence)
+        and (group := switchovers.find_group(evidence.world, step.services[0]))
+        and (group.record.cluster, group.record.switchover) == (run.source, None)
+        and not group.cluster(run.source).cannot_confirm
+    }
+    losses = tuple(loss for loss in run.losses if loss.service not in outdated)
+    return run if losses == run.losses else replace(run, losses=losses, accepts_data_loss=False)
 
 
 def remaining_work(world: World, run: RecoveryRun) -> RecoveryRun:

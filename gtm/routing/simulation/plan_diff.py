@@ -11,7 +11,8 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName, SourceName, WholePercent
-from gtm.model.plan import Route, RoutingPlan
+from gtm.model.plan import Route, RoutingPlan, ServicePlan, SourceKind
+from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of
@@ -89,9 +90,7 @@ def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
     outcomes: list[str] = []
     for service in sorted(before.services.keys() | after.services.keys()):
         if before.services.get(service) is (service_plan := after.services.get(service)):
-            outcomes += _panic_or_outage_messages(
-                service, service_plan.routes if service_plan is not None else ()
-            )
+            outcomes += _panic_or_outage_messages(service, service_plan)
             continue
         old = _routes(before, service)
         new = _routes(after, service)
@@ -108,7 +107,7 @@ def compare_plans(before: RoutingPlan, after: RoutingPlan) -> Comparison:
                 for cluster in sorted(old_shares.keys() | new_shares.keys())
                 if old_shares.get(cluster, 0) != new_shares.get(cluster, 0)
             ]
-        outcomes += _panic_or_outage_messages(service, new.values())
+        outcomes += _panic_or_outage_messages(service, service_plan)
     return Comparison(shares=tuple(shares), outcomes=tuple(outcomes))
 
 
@@ -147,8 +146,18 @@ def compare_with_baseline(
     )
 
 
-def _panic_or_outage_messages(service: str, routes: Iterable[Route]) -> list[str]:
-    return sorted(f"{service} from {route.source}: {route.outcome}" for route in routes if route.outcome)
+def _panic_or_outage_messages(service: str, plan: ServicePlan | None) -> list[str]:
+    if plan is None:
+        return []
+    outcomes = ((route.source, _describe_outcome(plan, route)) for route in plan.routes if route.outcome)
+    return sorted(f"{service} from {source}: {outcome}" for source, outcome in outcomes if outcome)
+
+
+def _describe_outcome(plan: ServicePlan, route: Route) -> str:
+    """A service without hosts has no DNS clients."""
+    if not plan.hosts and route.outcome and route.outcome.reason is Reason.ALL_DOWN_NO_DATA:
+        return "" if route.source.kind is SourceKind.CLIENTS else "no cluster is in rotation"
+    return str(route.outcome)
 
 
 def _totals(loads: Iterable[LoadChange]) -> tuple[ClusterTotal, ...]:

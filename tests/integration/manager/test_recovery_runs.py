@@ -18,6 +18,7 @@ from tests.support.command import Command
 from tests.support.etcd import EtcdCluster
 from tests.support.gateway_world import cluster_document, service_document
 from tests.support.pki import cluster_trust_domain
+from tests.support.ports import free_port
 from tests.support.recovery_simulator import SWITCHOVER, recovery_plan
 from tests.support.waiting import until
 
@@ -31,7 +32,12 @@ class Fleet(TwoClusters):
     async def start(self):
         stage = Stage(self.etcd, self.pki, self.directory, self.manager.store)
         self.stack.push_async_callback(stage.store.close)
-        node = stage.node("m1", dns=None, xds={"listen": f"127.0.0.1:{self.manager_port}"})
+        self.access_file = self.directory / "access.yaml"
+        self.access_file.write_text("{}")
+        api = {"listen": f"127.0.0.1:{free_port()}", "access_file": str(self.access_file)}
+        self.node = node = stage.node(
+            "m1", dns=None, api=api, xds={"listen": f"127.0.0.1:{self.manager_port}"}
+        )
         self.command = Command(
             self.directory, GTM_API=node.api, GTM_IDENTITY=str(self.pki.operator().directory)
         )

@@ -21,7 +21,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from gtm.store.state_file import dump_world, load_world
 from tests.support.fleet_records import WEB
-from tests.support.single_active_fleet import DB, QUEUE, failing, silent
+from tests.support.single_active_fleet import DB, QUEUE, failing, silent, with_reports
 from tests.support.standby_fleet import (
     FAILED,
     HOOKS,
@@ -242,3 +242,16 @@ def test_whatif_replaces_an_outage_only_with_a_recovery_that_would_work(result, 
     forecast = _forecast(settle_ledgers(checked(fleet(), result)), WhatIf(without=lost), {}, ANY_OBSERVER)
     assert [entry["state"] for entry in forecast["recoveries"]] == [state]
     assert bool(forecast["outcomes"]) == (state != "ready")
+
+
+@pytest.mark.parametrize(("lost", "has_outage"), [("us", False), ("eu", True)])
+def test_a_forecast_says_nothing_about_dns_for_a_database_without_hosts(lost, has_outage):
+    world = without_plan()
+    db = world.global_services()[DB]
+    db = db.model_copy(update={"spec": db.spec.model_copy(update={"hosts": ()})})
+    served = replace(world.services[DB]["eu"].served, public=())
+    world = with_reports(restore_world(world, {keys.document(db.key): db}), "eu", [DB], served=served)
+    forecast = _forecast(settle_ledgers(world), WhatIf(without=[lost]), {}, ANY_OBSERVER)
+    outcomes = " ".join(text for text in forecast["outcomes"] if text.startswith("shop/db "))
+    assert "DNS" not in outcomes
+    assert bool(outcomes) == has_outage

@@ -58,8 +58,8 @@ _Force = Annotated[
     bool,
     typer.Option(
         "--force",
-        help="Ignore the override lock and wait periods, and take over although the lost site responds. "
-        "Requires --reason. It replaces neither --fenced nor a passed check.",
+        help="Ignore the override lock, wait periods and missing capacity, and take over although the lost "
+        "site responds. Requires --reason. It replaces neither --fenced nor a passed check.",
     ),
 ]
 

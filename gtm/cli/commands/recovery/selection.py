@@ -57,5 +57,5 @@ async def list_plans(client: ApiClient) -> ClustersByPlan:
     }
     runs = msgspec.convert(await client.get("recovery-runs"), list[RecoveryRun])
     return plans | {
-        ServiceKey.parse(run.plan): [run.source, run.target] for run in runs if not run.is_finished
+        ServiceKey.parse(run.plan): [run.source, run.target] for run in runs if run.is_outstanding
     }

@@ -53,6 +53,7 @@ class Submission:
         self._can_ask = output is Output.TABLE and sys.stdin.isatty()
         self._started_at = time.monotonic()
         self._runs: list[RecoveryRun] = []
+        self._prompt = asyncio.Lock()
 
     async def run(self) -> None:
         _validate(self._request)
@@ -169,10 +170,14 @@ class Submission:
             skip_step=False,
         )
         version = (await plan.preview(request)).version
-        emit(f"{progress.run.message}\n")
-        if not ask_yes_or_no(f"Accept this data loss for {plan.plan}?"):
-            return progress
-        return await plan.execute(replace(request, version=version))
+        # A prompt blocks the event loop, so each answer is submitted before the next plan asks.
+        async with self._prompt:
+            await _print_log(plan)
+            emit(f"{progress.run.message}\n")
+            if not ask_yes_or_no(f"Accept this data loss for {plan.plan}?"):
+                return progress
+            run = await plan.submit(replace(request, version=version))
+        return await plan.follow(run)
 
     def _print_progress(self, plan: str, message: str) -> None:
         if self._output is Output.TABLE:
@@ -193,12 +198,16 @@ def _awaits_acceptance(run: RecoveryRun) -> bool:
     return run.state is RecoveryState.STOPPED and run.needs_acceptance
 
 
-async def _report_stop(plan: RecoveryClient, progress: RecoveryProgress) -> int:
-    run, step = progress.run, progress.run.current_step
-    print_stderr(f"{run.plan} stopped: {run.message}")
+async def _print_log(plan: RecoveryClient) -> None:
     with suppress(GtmError):
         for line in (await plan.log_tail()).splitlines():
             print_stderr(f"  | {line}")
+
+
+async def _report_stop(plan: RecoveryClient, progress: RecoveryProgress) -> int:
+    run, step = progress.run, progress.run.current_step
+    print_stderr(f"{run.plan} stopped: {run.message}")
+    await _print_log(plan)
     print_stderr(progress.next_step)
     return EXIT_REFUSED if run.needs_acceptance or (step and step.action == "check") else EXIT_FAILED
 

@@ -44,6 +44,7 @@ from gtm.recovery.takeover import (
 )
 from gtm.recovery.unmanaged import plan_unmanaged
 from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
+from gtm.recovery_plans.run.requests import turns_back
 from gtm.recovery_plans.run.steps import plan_steps, remaining_work
 from gtm.routing.simulation.impact import forecast
 from gtm.routing.simulation.scenarios import with_override_changes
@@ -319,7 +320,7 @@ def _require_fenced_site(plan: TakeoverPlan, request: RecoveryRequest) -> None:
 
 def _describe_runs(world: World, selection: Selection, request: RecoveryRequest) -> list[str]:
     plans = world.recovery_plans()
-    runs = {key: run for key, run in world.recovery_runs.items() if not run.is_finished}
+    runs = {key: run for key, run in world.recovery_runs.items() if run.is_outstanding}
     clusters = {key: plan.spec.clusters for key, plan in plans.items()}
     clusters |= {key: (run.source, run.target) for key, run in runs.items()}
     lines = []
@@ -327,6 +328,9 @@ def _describe_runs(world: World, selection: Selection, request: RecoveryRequest)
         run = runs.get(key)
         if run is None and request.action != "start":
             raise GuardRefused(f"{key} has no unfinished run to {request.action}; use `gtm recovery run`")
+        if run and key in plans and turns_back(run, request):
+            lines.append(f"Then gtm aborts the unfinished run of {key} to {run.target}.")
+            run = None
         if run is None:
             source, steps = (
                 plans[key].spec.other_cluster(request.to),
