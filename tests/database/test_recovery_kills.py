@@ -35,6 +35,7 @@ pytestmark = [
 ]
 
 MANAGERS, AGENTS = ("manager-1", "manager-2"), ("agent-eu", "agent-us")
+EXIT_NO_ETCD = 6
 HOOKS = {"check": "db-check", "run": "scale-up", "demote": "db-demote", "promote": "db-promote"}
 
 
@@ -74,7 +75,9 @@ class InterruptedMove:
             await until(lambda: self.has_logged("start", "demote"))
             await self.lab.processes.kill(f"agent-{self.target}")
             await self.finish_hook("demote")
-            run = await self.application.wait_for_run(lambda run: run.current_step.action == "promote")
+            run = await self.application.wait_for_run(
+                lambda run: run.current_step and run.current_step.action == "promote"
+            )
             await wait_for_key(self.lab, hook_keys.order(self.target, run.current_step.order_id))
             await self.lab.processes.kill(*self.processes)
             await self.restart()
@@ -123,13 +126,21 @@ class InterruptedMove:
         for name in self.processes:
             await self.lab.processes.restart(name)
         if "command" in self.victims:
-            await self.application.wait_for_run(lambda run: run.target == self.target)
+            await self.application.wait_for("status", lambda status: status["etcd_connected"])
             await self.start_command()
 
     async def start_command(self):
-        """The same command starts the run, or follows it."""
-        self.command = await self.application.start_move(self.target)
-        assert await self.command.stdout.readline(), await finish(self.command)
+        """The same command starts the run or follows it, once a restarted manager has reached etcd."""
+
+        async def is_accepted():
+            self.command = await self.application.start_move(self.target)
+            if await self.command.stdout.readline():
+                return True
+            ran = await finish(self.command)
+            assert ran.code == EXIT_NO_ETCD, ran.err
+            return False
+
+        await until_answered(is_accepted)
 
     async def kill_command(self):
         if self.command and self.command.returncode is None:
