@@ -130,7 +130,7 @@ async def test_an_aborted_drill_returns_unless_an_operator_has_acted(fleet):
     drill = start(fleet, hold="1h")
     await until_run(fleet, "us", "succeeded")
     await fleet.gtm("recovery run shop --to eu --yes")
-    drill.cancel()
+    await DrillRepository(fleet.manager).stop(OPERATOR)
     assert "not this drill's" in (await drill).why
     assert fleet.take_hook_log() == THERE + BACK
     assert fleet.manager.world.overrides
