@@ -4,6 +4,7 @@
 gtm_agent.reporting.etcd_writer decides when they are written.
 """
 
+import time
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import UNSET
@@ -24,6 +25,9 @@ from gtm_agent.health.gateway_checks import unsupported_check
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.health.summary import ready_endpoints, summarize
 from gtm_agent.reporting.etcd_writer import ReportPublisher
+
+_URGENT_AFTER_SWITCHOVER_S = 5.0
+"""A switchover uses up the deferred writes, but a recovery's next `move` waits for synced gateways."""
 
 
 class ClusterReporter:
@@ -58,6 +62,8 @@ class ClusterReporter:
         self._served: dict[ServiceKey, Served] = {}
         self._last_healthy_gateways: _GatewayServicesByListener = {}
         self._statuses: dict[str, GatewayStatus] = {}
+        self._gate_changes: dict[ServiceKey, str] = {}
+        self._urgent_until_s = 0.0
         self._shard_counts: dict[ServiceKey, int] = {}
 
     def set_region(self, region: str) -> None:
@@ -112,6 +118,7 @@ class ClusterReporter:
             self._publish_endpoints(key, observed)
             if observed is None:
                 self._served.pop(key, None)
+                self._gate_changes.pop(key, None)
                 self._publisher.drop(report_key)
                 continue
             served = self._served[key] = self._served_by(key, observed, healthy_gateways)
@@ -123,6 +130,9 @@ class ClusterReporter:
                 report = replace(report, unsupported_check=unsupported_check(observed.service) or UNSET)
             if gate := self._gate_reports().get(key):
                 report = replace(report, gate=gate)
+                if self._gate_changes.get(key, gate.change_id) != gate.change_id:
+                    self._urgent_until_s = time.monotonic() + _URGENT_AFTER_SWITCHOVER_S
+                self._gate_changes[key] = gate.change_id
             self._publisher.want(report_key, encode(report))
 
     def _publish_endpoints(self, key: ServiceKey, observed_service: ObservedService | None) -> None:
@@ -145,11 +155,13 @@ class ClusterReporter:
         for name, replicas in self._replicas.items():
             status = replace(replicas.status, assignment=received_assignment_version)
             previous = self._statuses.get(name)
-            # Digest changes are informational, so they are not urgent.
+            # Digest changes are usually informational, so they are not urgent.
             is_urgent = previous is None or (status.connected, status.nacks) != (
                 previous.connected,
                 previous.nacks,
             )
+            if status.applied_digest == status.wanted_digest and time.monotonic() < self._urgent_until_s:
+                is_urgent = True
             self._statuses[name] = status
             self._publisher.want(
                 keys.gateway_status(self._cluster, name), encode(status), is_urgent=is_urgent

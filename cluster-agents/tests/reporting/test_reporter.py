@@ -2,11 +2,14 @@
 """The agent's reports about headless services, and their withdrawal."""
 
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 from gtm.model.ids import ServiceKey
-from gtm.model.report import HeadlessEndpointShard, ServicePort
+from gtm.model.report import GatewayStatus, HeadlessEndpointShard, ServicePort
+from gtm.model.single_active import GateReport
 from gtm.store.codec import decode
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
+from gtm_agent.gateways.session import ServicesByListener
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.health.summary import evaluate_endpoints
 from gtm_agent.reporting.reporter import ClusterReporter
@@ -21,9 +24,10 @@ class Wanted:
     """Takes what a publisher takes."""
 
     values: dict[str, bytes] = field(default_factory=dict)
+    is_urgent: dict[str, bool] = field(default_factory=dict)
 
     def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
-        self.values[key] = value
+        self.values[key], self.is_urgent[key] = value, is_urgent
 
     def drop(self, key: str) -> None:
         self.values.pop(key, None)
@@ -75,3 +79,30 @@ def test_endpoints_of_headless_services_come_and_go_by_shards() -> None:
     del known[WEB]
     reporter.publish_services([WEB])
     assert not wanted.values
+
+
+def test_a_synced_gateway_is_urgent_only_after_a_switchover() -> None:
+    wanted, gates = Wanted(), dict[ServiceKey, GateReport]()
+    gateway = SimpleNamespace(serving=ServicesByListener(ingress=frozenset(), public=frozenset()))
+    reporter = ClusterReporter(
+        "eu",
+        lambda _: (),
+        {"gw": gateway},
+        lambda *_: True,
+        lambda: {WEB: judgement(1)},
+        ExternalLoadBalancerTracker(lambda: None),
+        wanted,
+        lambda: gates,
+    )
+
+    def is_urgent(change_id: str, applied: str, desired: str) -> bool:
+        gates[WEB] = GateReport(change_id=change_id)
+        gateway.status = GatewayStatus(connected=True, applied_digest=applied, wanted_digest=desired)
+        reporter.publish_services([WEB])
+        reporter.publish_gateways()
+        return wanted.is_urgent["clusters/eu/gateways/gw"]
+
+    assert is_urgent("first", "a", "a")
+    assert not is_urgent("first", "b", "b")
+    assert not is_urgent("closed", "b", "c")
+    assert is_urgent("opened", "c", "c")
