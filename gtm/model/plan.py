@@ -179,7 +179,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     subset_split: SubsetSplit | msgspec.UnsetType = msgspec.UNSET
     """The effect of the service's rollout between subsets, if it has one."""
     next_change_at: PlanTime | None = None
-    """Plan time of the next scheduled change, or None if there is none."""
+    """Plan time of the next scheduled change, or None if there is none. The API gives Unix time."""
     impaired: dict[ClusterName, Impairment] | msgspec.UnsetType = msgspec.UNSET
     """The clusters that are impaired by a gray failure or are recovering from one. Absent if there are none.
     """
@@ -225,7 +225,7 @@ class ClusterVerdict(msgspec.Struct, frozen=True, kw_only=True):
     active: bool
     """Whether the Cluster resource has `state: active`."""
     silent_since: PlanTime | None = None
-    """Plan time at which the agent's heartbeat stopped, or None if it has not."""
+    """Plan time at which the agent's heartbeat stopped, or None if it has not. The API gives Unix time."""
     sides_out: tuple[SideName, ...] = ()
     """Listeners that a witness quorum took out of rotation."""
     links_down: tuple[ClusterName, ...] = ()
@@ -245,13 +245,13 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     position: Position
     plan_time: PlanTime
-    """The clock for ramps and expiries, in seconds."""
+    """The clock for ramps and expiries, in seconds. The API gives Unix time."""
     services: dict[ServiceName, ServicePlan] = {}
     """By `namespace/name`."""
     clusters: dict[ClusterName, ClusterVerdict] = {}
     """By name."""
     next_change_at: PlanTime | None = None
-    """Plan time of the next scheduled change, or None if there is none."""
+    """Plan time of the next scheduled change, or None if there is none. The API gives Unix time."""
 
     def digest(self, service_digests: Mapping[str, str] | None = None) -> str:
         """Return a hash of the plan without position and time. It is equal on replicas with the same state.

@@ -58,7 +58,7 @@ class ClusterRow(Struct):
     quorum cannot reach the cluster). Null until the cluster is in the plan.
     """
     silent_since: PlanTime | None
-    """The plan time at which the agent went silent, or null if it is reporting."""
+    """The Unix time at which the agent went silent, or null if it is reporting."""
     sides_out: list[SideName]
     """The listeners that a witness quorum took out of rotation: `ingress`, `public`."""
     links_down: list[SourceClusterName]
