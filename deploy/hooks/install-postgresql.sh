@@ -17,6 +17,9 @@ content=$(sed $'1s/^\xef\xbb\xbf//; s/\r$//' "$2")
 for variable in SITE PEER POSTGRESQL_UNIT PGDATA; do
     grep -q "^$variable=." <<<"$content" || fail "$2 does not set $variable. See $here/postgresql.env"
 done
+if line=$(grep -Eo -m 1 "^[A-Z_]+=(\"[^\"]*\"|'[^']*'|[^\"']*)[[:space:]]+#" <<<"$content"); then
+    fail "$2 has a comment after ${line%%=*}, which systemd reads as part of the value. Give it its own line"
+fi
 install -D -m 600 /dev/stdin "$settings" <<<"$content"
 install -D -m 644 -t "$scripts" "$here"/scripts/{hook,replication,postgresql}.py
 install -m 644 -t "$units" "$here"/../systemd/gtm-hook@.{socket,service}

@@ -142,10 +142,19 @@ async def test_wrong_input_changes_neither_server(hooks):
         fails(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=output), message)
     fails(await hooks.run("promote", to="us", GTM_FENCED="true", GTM_HOOK_ROLE="check"), "the role check")
     fails(await hooks.run("demote", to="us", GTM_FROM="ap"), "SITE is eu")
-    await disconnect(eu)
-    fails(await hooks.run("demote", to="us"), "primary_conninfo is empty")
     assert not (eu.data_dir / "standby.signal").exists()
     assert (await eu.query(IS_STANDBY), await us.query(IS_STANDBY)) == ("f", "t")
+
+
+@pytest.mark.faults
+async def test_a_primary_without_primary_conninfo_moves_and_then_fails_its_check(hooks):
+    eu, us = hooks.servers.values()
+    await disconnect(eu)
+    await eu.query(INSERT)
+    succeeds(await hooks.run("promote", to="us", GTM_DEMOTE_OUTPUT=await demote(hooks, "us")))
+    assert await us.query(COUNT) == "1"
+    await restart(eu)
+    fails(await hooks.run("check", to="eu", CHECK_SECONDS="3"), "a heartbeat to replicate from us")
 
 
 @pytest.mark.faults

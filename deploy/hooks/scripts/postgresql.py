@@ -42,7 +42,8 @@ def _validate_server() -> None:
     if Path(directory).resolve() != Path(setting("PGDATA")).resolve():
         raise HookError(f"PGDATA is {setting('PGDATA')}, but the server uses {directory}")
     if not query("show primary_conninfo"):
-        raise HookError("primary_conninfo is empty, so this server cannot follow the other. Set it first")
+        # The service is already closed when `demote` runs, and the move loses nothing without this setting.
+        log("warning: primary_conninfo is empty, so this server cannot follow the other")
 
 
 def _final_position() -> str:

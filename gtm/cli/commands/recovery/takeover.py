@@ -4,7 +4,7 @@
 import getpass
 import os
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -43,6 +43,7 @@ from gtm.recovery.takeover import (
     verify_takeover,
 )
 from gtm.recovery.unmanaged import plan_unmanaged
+from gtm.recovery_plans.readiness.sites import without_outages_of
 from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
 from gtm.recovery_plans.run.requests import turns_back
 from gtm.recovery_plans.run.steps import plan_steps, remaining_work
@@ -161,7 +162,7 @@ def _review(plan: TakeoverPlan, actor: Actor, *, yes: bool, dry_run: bool) -> bo
     return not dry_run
 
 
-def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recovery: bool = False) -> None:
+def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, recovered: Collection[str] = ()) -> None:
     decision = plan.decision
     table = make_table("site", "role", "etcd member")
     table.add_row(decision.site, "survivor", _describe_member(plan.own))
@@ -174,7 +175,7 @@ def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, *, is_recover
         console.print("The data is unreadable until the member restarts, so gtm cannot forecast the change")
         console.print("or check the lost sites' gateways. All clusters at the lost sites leave rotation.")
     else:
-        _show_traffic(plan.world, decision, actor, console, is_recovery=is_recovery)
+        _show_traffic(plan.world, decision, actor, console, recovered)
     _show_lost_changes(plan, console)
     for warning in plan.warnings:
         console.print(f"warning: {warning}")
@@ -214,7 +215,7 @@ def _describe_member(state: MemberState | None) -> str:
 
 
 def _show_traffic(
-    world: World, decision: Decision, actor: Actor, console: Console, *, is_recovery: bool
+    world: World, decision: Decision, actor: Actor, console: Console, recovered: Collection[str]
 ) -> None:
     removed, added = override_changes(world, decision, actor)
     console.print(
@@ -222,12 +223,10 @@ def _show_traffic(
     )
     for override_id in removed:
         console.print(f"The earlier takeover's force-down of {world.overrides[override_id].cluster} ends.")
-    plans = world.recovery_plans().values() if is_recovery else ()
-    planned = {plan.service_key(step.service) for plan in plans for step in plan.spec.switchovers}
     if names := [
         str(key)
         for key, service in world.global_services().items()
-        if service.spec.routing.single_active in ("manual", "healthCheck") and key not in planned
+        if service.spec.routing.single_active in ("manual", "healthCheck") and str(key) not in recovered
     ]:
         console.print(
             f"The takeover opens no cluster for these single-active services: {', '.join(names)}. "
@@ -237,7 +236,8 @@ def _show_traffic(
     if not world.profiles and not world.target_clusters():
         console.print("The data has no agent reports, so gtm cannot forecast the change or check gateways.")
         return
-    outlook = msgspec.to_builtins(forecast(world, with_override_changes(world, removed, added.values())))
+    changes = forecast(world, with_override_changes(world, removed, added.values()))
+    outlook = msgspec.to_builtins(without_outages_of(changes, recovered))
     show_shares(outlook, console)
     show_addresses(outlook, console)
     for outcome in outlook["outcomes"]:
@@ -270,11 +270,11 @@ async def regain_quorum(
             raise GuardRefused(
                 f"no manager with a working etcd responded, and gtm did not take over:\n{error}"
             ) from error
-        lines = _describe_runs(plan.world, selection, request) if plan.world else []
+        lines, recovered = _describe_runs(plan.world, selection, request) if plan.world else ([], set())
 
         def print_preview(console: Console) -> None:
             console.print(f"etcd has no quorum, so {name} takes over first.\n")
-            _show_plan(plan, actor, console, is_recovery=True)
+            _show_plan(plan, actor, console, recovered)
             console.print("", *lines, sep="\n")
 
         show(None, Output.TABLE, print_preview)
@@ -318,12 +318,15 @@ def _require_fenced_site(plan: TakeoverPlan, request: RecoveryRequest) -> None:
         )
 
 
-def _describe_runs(world: World, selection: Selection, request: RecoveryRequest) -> list[str]:
+def _describe_runs(
+    world: World, selection: Selection, request: RecoveryRequest
+) -> tuple[list[str], set[str]]:
+    """Return the lines to print, and the services that the runs restore."""
     plans = world.recovery_plans()
     runs = {key: run for key, run in world.recovery_runs.items() if run.is_outstanding}
     clusters = {key: plan.spec.clusters for key, plan in plans.items()}
     clusters |= {key: (run.source, run.target) for key, run in runs.items()}
-    lines = []
+    lines, recovered = [], set[str]()
     for key in selection.among(clusters, request):
         run = runs.get(key)
         if run is None and request.action != "start":
@@ -346,4 +349,5 @@ def _describe_runs(world: World, selection: Selection, request: RecoveryRequest)
             pending = [step for step in steps if step.state == "pending" or step.action == "open"]
             lines.append(f"Then {key} moves from {run.source} to {run.target}:")
             lines += [f"  {number}. {describe_step(step)}" for number, step in enumerate(pending, start=1)]
-    return lines
+            recovered |= run.services
+    return lines, recovered
