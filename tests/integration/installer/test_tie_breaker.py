@@ -19,6 +19,7 @@ from gtm.installer.cluster import InstallError
 from gtm.installer.etcd.checks import check_members
 from gtm.installer.etcd.repair import repair_etcd
 from gtm.installer.etcd.sites import open_site
+from gtm.installer.installation import FleetApplyStage
 from gtm.installer.membership import remove_etcd_member
 from gtm.installer.outage.detection import find_down_clusters
 from gtm.installer.releases import MANAGER
@@ -40,6 +41,7 @@ from gtm.renewal.ca_secret import CaSecret
 from gtm.store.etcd.rbac import bootstrap_etcd
 from tests.integration.installer.test_etcd_recovery import _installed
 from tests.support.etcd_pods import _is_older_etcd
+from tests.support.expiry import DAY_S, with_dates
 from tests.support.fleet_api import fleet_api
 from tests.support.kubernetes import needs
 from tests.support.ports import free_port
@@ -148,6 +150,37 @@ async def test_an_expired_vm_gets_new_files_and_keeps_its_data(test_fleet, tmp_p
         await fleet.nodes["eu"].lose()
         await fleet.put("us", "test/without-eu", b"")
         assert len(list(machine.directory.glob("state/etcd/*/member"))) == 1
+
+
+@pytest.mark.faults
+async def test_apply_repairs_two_sites_whose_certificates_have_expired(test_fleet, tmp_path):
+    async with _installed(test_fleet, _SITES) as fleet:
+        clusters, ca = (await fleet.inspect()).clusters, ClusterSecretRef("eu", "gtm-ca")
+        key_file = tmp_path / "ca.key"
+        key_file.write_bytes((await SecretStore(clusters, [ca]).read())[ca]["ca.key"])
+        secrets = [
+            ClusterSecretRef(site, name) for site in _SITES for name in ("gtm-root", "gtm-etcd-identity")
+        ]
+
+        def expire(stored):
+            return {
+                secret: {**data, "tls.crt": with_dates(data["tls.crt"], key_file, -40 * DAY_S, -10 * DAY_S)}
+                for secret, data in stored.items()
+            }
+
+        async def reload_secrets():
+            """These pods read a Secret only when they start."""
+            for node in fleet.nodes.values():
+                await node.lose()
+                node.come_back()
+                await node.sync()
+
+        await SecretStore(clusters, secrets).update(expire)
+        await reload_secrets()
+        await fleet.apply(stop_after=FleetApplyStage.IDENTITIES)
+        await reload_secrets()
+        await fleet.apply()
+        assert await fleet.get("us", "test/first") == b"kept"
 
 
 async def _voters(fleet):
