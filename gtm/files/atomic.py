@@ -8,20 +8,26 @@ from pathlib import Path
 
 
 @contextmanager
-def replacing(path: Path, temporary_name: str = "") -> Iterator[Path]:
+def replacing(path: Path, temporary_name: str = "", *, dir_fd: int | None = None) -> Iterator[Path]:
     """Yield a temporary path for the block to create, and rename it to `path` if the block succeeds.
 
     A symlink at `path` is replaced, not followed. A sole writer should pass a fixed `temporary_name`, so that
-    crashes leave at most one file behind. Raises OSError, and removes the temporary file.
+    crashes leave at most one file behind. Raises OSError, and removes the temporary file. With `dir_fd`,
+    both paths are relative to that open directory.
     """
     temporary = path.with_name(temporary_name or f".{path.name}.{os.urandom(4).hex()}")
     try:
         yield temporary
-        temporary.replace(path)
+        rename(temporary, path, dir_fd)
     except BaseException:
         with suppress(OSError):
-            temporary.unlink()
+            os.unlink(temporary, dir_fd=dir_fd)
         raise
+
+
+def rename(old: Path | str, new: Path | str, dir_fd: int | None = None) -> None:
+    """Rename atomically, relative to the open directory `dir_fd` if there is one. Raises OSError."""
+    os.replace(old, new, src_dir_fd=dir_fd, dst_dir_fd=dir_fd)
 
 
 def replace_file(path: Path, content: bytes, mode: int) -> None:
@@ -56,9 +62,12 @@ def write_file(path: Path, content: bytes, mode: int | None = None, *, fsync: bo
             os.fsync(file.fileno())
 
 
-def sync_to_disk(path: Path) -> None:
-    """Fsync a file, or a directory so that a power loss cannot undo a rename in it. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY)
+def sync_to_disk(path: Path | int) -> None:
+    """Fsync a file, or a directory so that a power loss cannot undo a rename in it. Raises OSError.
+
+    As in `os.stat`, the path may be an open descriptor.
+    """
+    descriptor = os.dup(path) if isinstance(path, int) else os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

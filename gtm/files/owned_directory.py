@@ -9,9 +9,11 @@ import errno
 import os
 import stat
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
+
+from gtm.files.atomic import rename, replacing, sync_to_disk
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 _MAX_LINK_DEPTH = 16
@@ -61,7 +63,7 @@ class OwnedDirectory:
             _set_permissions(descriptor, permissions)
             file.write(content)
             file.flush()
-            os.fsync(descriptor)
+            sync_to_disk(descriptor)
 
     @contextmanager
     def new_subdirectory(self, name: str) -> Iterator["OwnedDirectory"]:
@@ -73,30 +75,25 @@ class OwnedDirectory:
                 raise OSError(f"another process replaced {name}")
             _set_permissions(descriptor, self._own._replace(mode=self._own.mode & 0o755 | 0o700))
             yield OwnedDirectory(descriptor)
-            os.fsync(descriptor)
+            sync_to_disk(descriptor)
         finally:
             os.close(descriptor)
 
     def replace(self, content_and_mode_by_name: Mapping[str, tuple[bytes, int]]) -> None:
         """Replace files in order, after all of them are written. Only a new file gets the given mode."""
-        temporaries = {name: _temporary_name(name) for name in content_and_mode_by_name}
-        try:
-            for name, (content, mode) in content_and_mode_by_name.items():
-                self.create(temporaries[name], content, self.permissions_for(name, mode))
-            for name, temporary in temporaries.items():
-                self.rename(temporary, name)
-        finally:
-            for temporary in temporaries.values():
-                self._discard(temporary)
+        with ExitStack() as renames:
+            # The stack renames the last entry first.
+            for name, (content, mode) in reversed(list(content_and_mode_by_name.items())):
+                temporary = renames.enter_context(replacing(Path(name), dir_fd=self.descriptor))
+                self.create(temporary.name, content, self.permissions_for(name, mode))
 
     def link(self, name: str, target: str) -> None:
         """Atomically make `name` a symlink."""
-        temporary = _temporary_name(name)
-        os.symlink(target, temporary, dir_fd=self.descriptor)
-        try:
-            self.rename(temporary, name)
-        finally:
-            self._discard(temporary)
+        with replacing(Path(name), dir_fd=self.descriptor) as temporary:
+            os.symlink(target, temporary, dir_fd=self.descriptor)
+
+    def rename(self, old: str, new: str) -> None:
+        rename(old, new, self.descriptor)
 
     def link_target(self, name: str) -> str:
         """Return the target of a symlink, or "" for anything else."""
@@ -104,13 +101,6 @@ class OwnedDirectory:
             return os.readlink(name, dir_fd=self.descriptor)
         except OSError:
             return ""
-
-    def rename(self, old: str, new: str) -> None:
-        os.replace(old, new, src_dir_fd=self.descriptor, dst_dir_fd=self.descriptor)
-
-    def _discard(self, name: str) -> None:
-        with suppress(OSError):
-            os.unlink(name, dir_fd=self.descriptor)
 
 
 @contextmanager
@@ -161,7 +151,3 @@ def _set_permissions(descriptor: int, permissions: Permissions) -> None:
     # Without CAP_CHOWN, as in most containers, the file stays the writer's.
     with suppress(PermissionError):
         os.fchown(descriptor, permissions.uid, permissions.gid)
-
-
-def _temporary_name(name: str) -> str:
-    return f".{name}.{os.urandom(4).hex()}"

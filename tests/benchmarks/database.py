@@ -29,8 +29,9 @@ from tests.support.envoy import Envoy, eventually, write_file
 from tests.support.gateway_world import service_document
 from tests.support.ports import free_port
 from tests.support.postgres import running_postgres
+from tests.support.waiting import until
 
-_ROUNDS, _CLIENTS, _IDLE_S = 5, 8, 10
+_ROUNDS, _CLIENTS, _STATS_INTERVAL_S = 5, 8, 5
 _MODES = ("leader", "healthCheck")
 _ADDRESSES = {"eu": "127.0.2.1", "us": "127.0.2.2"}
 _WORKLOADS = {
@@ -178,6 +179,12 @@ async def traffic(fleet, server):
     return results
 
 
+async def cores_in_use(proxy):
+    started_at, before_s = time.monotonic(), proxy.cpu_s()
+    await until(lambda: time.monotonic() > started_at + _STATS_INTERVAL_S)
+    return (proxy.cpu_s() - before_s) / (time.monotonic() - started_at)
+
+
 async def idle(fleet, server):
     results, ports = {}, {DB: fleet.db_port}
     gateway = Proxy(fleet.eu.address, fleet.db_port, (fleet.eu.envoy.pid,))
@@ -186,12 +193,8 @@ async def idle(fleet, server):
         for mode in _MODES:
             await serve_databases(fleet, server, mode, ports)
             await wait_until_serving(server, gateway._replace(port=list(ports.values())[-1]))
-            await asyncio.sleep(_IDLE_S / 2)
-            started_at, before_s = time.monotonic(), gateway.cpu_s()
-            await asyncio.sleep(_IDLE_S)
-            results[f"{mode}_idle_{count}"] = cores = (gateway.cpu_s() - before_s) / (
-                time.monotonic() - started_at
-            )
+            cores = median([await cores_in_use(gateway) for _ in range(3)])
+            results[f"{mode}_idle_{count}"] = cores
             print(f"{mode}, {count} idle services: {cores:.3f} cores", flush=True)
     return results
 

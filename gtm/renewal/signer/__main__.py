@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The command of gtm-signer.service."""
+"""The command of gtm-signer.service, which serves renewal requests until it is stopped."""
 
 import argparse
 import asyncio

@@ -146,9 +146,8 @@ async def drain(
 
     While it waits, the command shows the remaining traffic. Clients that ignore the TTL are forwarded to
     other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
-    closes no connections. Ctrl-C stops the wait but not the drain.
-
-    With `gtm up`, --wait also waits for the zone's other name servers. It fails if one is down.
+    closes no connections. Ctrl-C stops the wait but not the drain. With `gtm up`, --wait also waits for the
+    zone's other name servers, and fails if one is down.
 
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
@@ -184,9 +183,8 @@ async def drain(
         if wait:
             progress.override_id = response["id"]
             await _wait_until_drained(progress, timeout_s)
-    show_line(
-        response, output, f"{response['id']} is set; end it with: gtm undrain {cluster} {scope_flag(service)}"
-    )
+    undrain_command = f"gtm undrain {cluster} {scope_flag(service)}"
+    show_line(response, output, f"{response['id']} is set; end it with: {undrain_command}")
 
 
 async def _demand_advice(
