@@ -93,6 +93,9 @@ def promote() -> None:
         _verify_final_position(token)
     elif token and replica.get("promotionToken") != token:
         raise HookError("this Cluster was promoted without the old primary's token, so it may lack commits")
+    elif not token and replica["primary"] != replica["self"]:
+        wait_for("the local server", lambda: query("select 1"))
+        replication.require_no_new_writes()
     _set_primary(replica["self"], token)
     wait_for("CloudNativePG to promote and restart the server", _is_promotion_complete)
     replication.wait_for_write()
