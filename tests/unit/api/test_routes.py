@@ -63,4 +63,4 @@ def test_the_released_names_follow_the_table():
     application = web.Application()
     deprecated.add_drills(application, Nobody())
     deprecated.add_switches(application.router, Nobody())
-    assert len([route for route in application.router.routes() if route.method != "HEAD"]) == 13 + 4
+    assert len([route for route in application.router.routes() if route.method != "HEAD"]) == 14 + 4
