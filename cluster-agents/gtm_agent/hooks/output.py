@@ -33,7 +33,9 @@ class LogScanner:
         tail = "\n".join(self._tail.decode(errors="replace").splitlines()[-_TAIL_LINES:])
         fields: dict[str, object] = {"log_tail": _UNPRINTABLE.sub("", tail)}
         if self._role == "check":
-            fields["data_age_s"] = _seconds(self._last_line if self._age is None else self._age)
+            # A failed script may have stopped after printing any number, which would understate the loss.
+            unmarked = b"" if failure else self._last_line
+            fields["data_age_s"] = _seconds(unmarked if self._age is None else self._age)
         if self._role == "demote" and self._output and not failure:
             text = self._output.decode(errors="ignore")
             if len(self._output) > MAX_OUTPUT_BYTES:

@@ -22,7 +22,9 @@ import threading
 import time
 from contextlib import suppress
 from io import FileIO
+from pathlib import Path
 
+from gtm.files.atomic import sync_to_disk
 from gtm_agent.hooks.output import LogScanner
 
 _VARIABLES = ("HOOK_ROLE", "NAMESPACE", "PLAN", "SERVICE", "FROM", "TO", "FENCED", "DEMOTE_OUTPUT")
@@ -77,7 +79,7 @@ class _Hook:
         connection.settimeout(_AGENT_TIMEOUT_S)
         os.makedirs(self._records, 0o700, exist_ok=True)
         with connection, connection.makefile("rb") as lines, suppress(ConnectionError, TimeoutError):
-            problem = "" if shutil.which(self._command[0]) else "its command is missing or not executable"
+            problem = _command_problem(self._command[0])
             send({"role": self._role, "timeout_s": self._timeout_s, "problem": problem})
             request = json.loads(lines.readline(_READ_BYTES) or "null")
             if not request or not request["execution"].isalnum():
@@ -134,12 +136,8 @@ class _Hook:
 
     def _append(self, record: FileIO, content: bytes) -> None:
         record.write(content)
-        os.fsync(record)
-        directory = os.open(self._records, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_to_disk(record.fileno())
+        sync_to_disk(Path(self._records))
 
     def _delete_old_records(self) -> None:
         with suppress(FileNotFoundError):  # another execution is deleting them
@@ -147,6 +145,19 @@ class _Hook:
                 with FileIO(entry.path) as record, suppress(BlockingIOError):
                     fcntl.flock(record, fcntl.LOCK_EX | fcntl.LOCK_NB)
                     os.unlink(entry)
+
+
+def _command_problem(program: str) -> str:
+    path = shutil.which(program)
+    if path is None:
+        return "its command is missing or not executable"
+    with suppress(OSError), open(path, "rb") as file:
+        first_line = file.readline(256)
+        if first_line.startswith(b"\xef\xbb\xbf"):
+            return "its script starts with a byte order mark; save it without one"
+        if first_line.startswith(b"#!") and first_line.endswith(b"\r\n"):
+            return "its script has CRLF line endings; convert them to LF"
+    return ""
 
 
 def _recorded_result(record: FileIO) -> object:

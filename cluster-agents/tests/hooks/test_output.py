@@ -30,7 +30,12 @@ def scan(request):
         (b"", None),
     ],
 )
-def test_a_failed_check_still_reports_its_data_age(scan, log, age_s):
+def test_a_passed_check_reports_its_data_age(scan, log, age_s):
+    assert scan("check", log)["data_age_s"] == age_s
+
+
+@pytest.mark.parametrize(("log", "age_s"), [(b"gtm-data-age: 500\n0", 500), (b"0", None)])
+def test_a_failed_check_reports_only_a_marked_age(scan, log, age_s):
     assert scan("check", log, "exit code 1")["data_age_s"] == age_s
 
 

@@ -88,6 +88,14 @@ async def test_invalid_orders_start_nothing(site):
     assert not site.starts()
 
 
+@pytest.mark.parametrize(("text", "cause"), [("#!/bin/sh\r\n", "CRLF"), ("\ufeff#!/bin/sh\n", "byte order")])
+async def test_a_script_saved_on_windows_is_rejected_with_the_cause(site, tmp_path, text, cause):
+    site.install("saved")
+    (tmp_path / "hooks/shop/saved").write_text(f"{text}# gtm-hook-role: run\n")
+    async with site.agent():
+        assert cause in (await site.run(order("saved"))).reason
+
+
 async def test_a_restarted_agent_reports_the_running_hook(site, tmp_path):
     site.install("slow", script=f"{WAIT_FOR_GO}; echo broken >&2; exit 3")
     async with site.agent():
