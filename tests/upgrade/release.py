@@ -80,7 +80,7 @@ def old_release(name: str = "0.1.0") -> Release:
 
 
 def _extract(commit: str, target: Path) -> None:
-    directories = ["gtm", "cluster-agents/gtm_agent", "deploy", "docs"]
+    directories = ["gtm", "cluster-agents", "deploy", "docs"]
     command = ["git", "-C", str(ROOT), "archive", commit, *directories]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
