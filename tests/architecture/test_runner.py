@@ -201,7 +201,7 @@ def test_a_tool_that_cannot_be_installed_fails_setup_only_in_ci(tmp_path, group,
     script = (ROOT / ".ci" / "setup").read_text().replace(":/usr/sbin:/sbin", "")
     (tmp_path / ".ci" / "setup").write_text(script)
     shutil.copy(ROOT / "tests" / "spire" / "go.mod", tmp_path / "tests" / "spire")
-    for program in ("dirname", "awk", "bash"):
+    for program in ("dirname", "uname", "awk", "bash"):
         (tmp_path / "bin" / program).symlink_to(shutil.which(program))
     environment = {"PATH": str(tmp_path / "bin"), "HOME": str(tmp_path), "CI": ci}
     command = ["bash", tmp_path / ".ci" / "setup", group]

@@ -103,10 +103,11 @@ _FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in _LABS}
 # These tests compare gtm with a plain Envoy under the same load, so nothing else may take the CPU.
 _FAULTS["overload"] = replace(_FAULTS["overload"], alone=True)
 
-# CI has time for one disaster, the database guide and the overload. Its demo and bystander add more faults.
+# CI has time for one disaster and the database guide. Its demo adds more faults.
 _SHORT_FAILOVERS = "recover_from_a_partition or twenty_switchovers"
-_CI_FAULTS = [_select(_FAULTS["failovers"], _SHORT_FAILOVERS), _FAULTS["overload"]]
+_CI_FAULTS = [_select(_FAULTS["failovers"], _SHORT_FAILOVERS)]
 _LONG_FAULTS = [
+    _FAULTS["overload"],
     *(_FAULTS[name] for name in ("faults", "lab-faults", "lab-decisions", "vms")),
     _select(_FAULTS["failovers"], f"not ({_SHORT_FAILOVERS})"),
 ]
