@@ -29,6 +29,7 @@ from urllib.request import urlopen
 
 import uvloop
 
+from tests.benchmarks.dns_servers import cpu_seconds
 from tests.support.checked_servers import KEEP_ALIVE_OK, OK, Ca, server_context
 from tests.support.ports import free_port
 from tests.upgrade.release import CURRENT
@@ -127,9 +128,10 @@ def measure(directory, check, options, release, warm_up_rounds=2):
                 if read_metrics(port)[1] > warm_up_rounds * options.targets:
                     break
                 pause(1)
-            before = read_metrics(port)
+            (server,) = multiprocessing.active_children()
+            before, server_before_s = read_metrics(port), cpu_seconds(server.pid)
             pause(options.seconds)
-            after = read_metrics(port)
+            after, server_s = read_metrics(port), cpu_seconds(server.pid) - server_before_s
             peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{gtm.pid}/status").read_text())[1]
         finally:
             gtm.terminate()
@@ -138,6 +140,7 @@ def measure(directory, check, options, release, warm_up_rounds=2):
         "checks_per_s": round(checks / options.seconds),
         "not_passed": int(after[1] - after[2]),
         "cores": round(cpu_s / options.seconds, 3),
+        "server_cores": round(server_s / options.seconds, 3),
         "ms_per_check": round(cpu_s / checks * 1000, 3),
         "peak_mib": int(peak_kib) // 1024,
     }
