@@ -3,6 +3,7 @@
 
 import asyncio
 import os
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -91,6 +92,7 @@ class Leader:
             local_cluster.balancers,
             self._publisher,
             lambda: local_cluster.gates.reports,
+            monotonic_s=time.monotonic,
         )
         self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
         self._hooks = HookExecutor(

@@ -4,7 +4,7 @@
 gtm_agent.reporting.etcd_writer decides when they are written.
 """
 
-import time
+import math
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import UNSET
@@ -45,7 +45,9 @@ class ClusterReporter:
         balancers: ExternalLoadBalancerTracker,
         publisher: ReportPublisher,
         gate_reports: Callable[[], Mapping[ServiceKey, GateReport]] = dict,
+        monotonic_s: Callable[[], float] = lambda: math.inf,
     ) -> None:
+        self._monotonic_s = monotonic_s
         self._gate_reports = gate_reports
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
@@ -131,7 +133,7 @@ class ClusterReporter:
             if gate := self._gate_reports().get(key):
                 report = replace(report, gate=gate)
                 if self._gate_changes.get(key, gate.change_id) != gate.change_id:
-                    self._urgent_until_s = time.monotonic() + _URGENT_AFTER_SWITCHOVER_S
+                    self._urgent_until_s = self._monotonic_s() + _URGENT_AFTER_SWITCHOVER_S
                 self._gate_changes[key] = gate.change_id
             self._publisher.want(report_key, encode(report))
 
@@ -160,7 +162,7 @@ class ClusterReporter:
                 previous.connected,
                 previous.nacks,
             )
-            if status.applied_digest == status.wanted_digest and time.monotonic() < self._urgent_until_s:
+            if status.applied_digest == status.wanted_digest and self._monotonic_s() < self._urgent_until_s:
                 is_urgent = True
             self._statuses[name] = status
             self._publisher.want(

@@ -205,7 +205,7 @@ class _LocalPublications:
     async def get(self, _path: str, /) -> object:
         return msgspec.to_builtins(self.publisher.views())
 
-    async def post(self, path: str, _body: object, /) -> object:
+    async def post(self, path: str, body: object) -> object:
         publish = self.publisher.publish_function(path.rpartition("/")[2])
         if publish is None:
             raise GtmError("it has been deleted")
