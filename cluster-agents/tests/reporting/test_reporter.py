@@ -93,6 +93,7 @@ def test_a_synced_gateway_is_urgent_only_after_a_switchover() -> None:
         ExternalLoadBalancerTracker(lambda: None),
         wanted,
         lambda: gates,
+        monotonic_s=lambda: 0.0,
     )
 
     def is_urgent(change_id: str, applied: str, desired: str) -> bool:

@@ -29,10 +29,13 @@ from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.renewal.signer.offers import Offer, apply_offers, is_premature, missing_roots, verify_response
 from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
+from gtm.retry import Backoff
 from gtm.settings.address import DialAddress
 
 _CHAIN_FILE = SVID_FILE_NAMES[0]
 _MAX_DEPTH = 3
+_SIGNER_START_S = 30.0
+"""At boot, a renewal can start before the machine's own signer listens."""
 
 
 @dataclass(slots=True)
@@ -63,6 +66,7 @@ async def renew_machine(directory: Path) -> RenewalReport:
             report.errors.append(f"{path}: not renewed: {error}")
 
     await asyncio.gather(*map(renew, paths))
+    report.errors = list(dict.fromkeys(report.errors))  # A second attempt can repeat an error.
     return report
 
 
@@ -140,7 +144,12 @@ def _read_files(directory: OwnedDirectory) -> dict[str, bytes]:
 
 
 async def _collect_offers(
-    path: Path, identity: IdentitySecret, signers: Sequence[DialAddress], report: RenewalReport
+    path: Path,
+    identity: IdentitySecret,
+    signers: Sequence[DialAddress],
+    report: RenewalReport,
+    *,
+    wait_s: float = 0,
 ) -> dict[str, Offer]:
     """Return the verified responses by signer, or none unless one of them has a certificate.
 
@@ -151,7 +160,7 @@ async def _collect_offers(
             identity.spiffe_id.trust_domain, key_fingerprint(identity.chain[0]), secrets.token_hex(16)
         )
     )
-    responses = await asyncio.gather(*(_ask(signer, request) for signer in signers))
+    responses = await asyncio.gather(*(_ask(signer, request, wait_s) for signer in signers))
     now = datetime.now(UTC)
     offer_by_signer: dict[str, Offer] = {}
     reasons = []
@@ -177,19 +186,24 @@ async def _collect_offers(
         for signer in offer_by_signer
     ]
     if identity.is_old(now) or identity.starts_after(now):
+        if not wait_s and any(response.error for response in responses):
+            return await _collect_offers(path, identity, signers, report, wait_s=_SIGNER_START_S)
         report.errors += [f"{path}: not renewed: {reason}" for reason in reasons]
     else:
         report.warnings += [f"{path}: {reason}" for reason in reasons]
     return {}
 
 
-async def _ask(signer: DialAddress, request: bytes) -> RenewalResponse:
-    try:
+async def _ask(signer: DialAddress, request: bytes, wait_s: float) -> RenewalResponse:
+    async def exchange() -> RenewalResponse:
         async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_connection(*signer.pair)
             with closing(writer):
                 writer.write(request)
                 return msgspec.json.decode(await reader.readline(), type=RenewalResponse)
+
+    try:
+        return await Backoff(0.2, 1.0).call(exchange, retry_on=ConnectionRefusedError, timeout_s=wait_s)
     except OSError as error:
         return RenewalResponse(
             error=f"unreachable ({str(error) or 'timed out'}); check gtm-signer.service there"

@@ -28,6 +28,8 @@ from gtm.renewal.signer.protocol import Renewal, RenewalRequest, RenewalResponse
 from gtm.renewal.signer.server import start_signer
 from gtm.settings.address import ListenAddress
 from tests.support.etcd import EtcdCluster, EtcdTls
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 
@@ -299,3 +301,19 @@ class TestAsRoot:
         (error,) = (await _renew(machine, "eu")).errors
         assert "different owners" in error
         assert key.stat().st_uid == 0
+
+
+async def test_a_due_renewal_waits_for_a_signer_that_is_still_starting(machine):
+    address, attempts = f"127.0.0.1:{free_port()}", []
+
+    def hang_up(_reader, writer):
+        attempts.append(writer)
+        writer.close()
+
+    async with await asyncio.start_server(hang_up, "127.0.0.1") as other:
+        (machine / "signers").write_text(f"{address}\n127.0.0.1:{other.sockets[0].getsockname()[1]}\n")
+        renewal = asyncio.create_task(renew_machine(machine))
+        await until(lambda: len(attempts) >= len(PROCESS_KINDS))
+        async with await start_signer(machine.parent / "eu", ListenAddress(address)):
+            report = await renewal
+    assert (report.errors, len(report.renewed)) == ([], len(PROCESS_KINDS))
