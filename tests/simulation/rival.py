@@ -142,7 +142,7 @@ class _OutlierDetection:
     def step(self, now_s, second):
         """Count one second's responses. Return the part of it that passed before its ejections."""
         if second is not self._second:
-            self._second, self._outcomes = second, list(_outcomes(second))
+            self._second, self._outcomes = second, list(link_outcomes(second))
         moments = []
         for link, successes, prompt_errors, hung in self._outcomes:
             if hung:
@@ -151,7 +151,7 @@ class _OutlierDetection:
             host = self._hosts[link]
             host.responses += successes + errors
             host.errors += errors
-            streaks = _expected_streaks(successes, errors)
+            streaks = expected_streaks(successes, errors)
             host.streaks = host.streaks + streaks if errors else 0.0
             if host.streaks >= 1:
                 if self._eject(link, now_s):
@@ -188,19 +188,19 @@ class _OutlierDetection:
                         self._eject(link, now_s)
 
 
-def _outcomes(second):
-    """Yield each link with its rates of responses below 500, of 5xx responses and of hung requests."""
+def link_outcomes(second, error_outcomes=("5xx",)):
+    """Yield each link with its rates of other responses, of errors and of hung requests."""
     for (gateway, cluster), forwarded in second.forwarded.items():
         rates = defaultdict(float)
         for attempts, rate in second.attempts[cluster].items():
             if (attempts.caller == "east-west") == (gateway != cluster):
                 rates[attempts.outcome] += rate
         scale = forwarded / sum(rates.values())
-        errors, hung = rates.pop("5xx", 0), rates.pop("hung", 0)
+        errors, hung = sum(rates.pop(outcome, 0) for outcome in error_outcomes), rates.pop("hung", 0)
         yield (gateway, cluster), scale * sum(rates.values()), scale * errors, scale * hung
 
 
-def _expected_streaks(successes, errors):
+def expected_streaks(successes, errors, length=_CONSECUTIVE_5XX):
     """With an error ratio of p, n errors in a row take (1 - p^n) / ((1 - p) p^n) responses on average."""
-    all_fail = (errors / (successes + errors)) ** _CONSECUTIVE_5XX if errors else 0.0
-    return successes * all_fail / (1 - all_fail) if all_fail < 1 - 1e-9 else errors / _CONSECUTIVE_5XX
+    all_fail = (errors / (successes + errors)) ** length if errors else 0.0
+    return successes * all_fail / (1 - all_fail) if all_fail < 1 - 1e-9 else errors / length

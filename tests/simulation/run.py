@@ -127,14 +127,17 @@ class _FrozenRouter:
         self.routes = self._fleet.routes
 
 
-def simulate(scenario, *, make_fleet=Fleet, observe=None, gtm_only=False):
+def simulate(
+    scenario, *, make_fleet=Fleet, make_traffic=Traffic, observe=None, gtm_only=False, with_rival=False
+):
     """Return the run. `observe(run, fleet)` is called after every second.
 
     `gtm_only` computes only what gtm's score needs: no frozen routing and no incident list.
+    `with_rival` adds the frozen routes, which the rival starts from.
     """
     run, timeline, fleet = Run(scenario), Timeline(scenario), make_fleet(scenario)
-    frozen = _FrozenRouter(scenario, fleet, is_static=gtm_only)
-    traffic, frozen_traffic = Traffic(scenario, fleet.routes), Traffic(scenario, frozen.routes)
+    frozen = _FrozenRouter(scenario, fleet, is_static=gtm_only and not with_rival)
+    traffic, frozen_traffic = make_traffic(scenario, fleet.routes), Traffic(scenario, frozen.routes)
     gateways = {name: GatewayStats(scenario, name) for name in scenario.names if scenario.has_agents}
     links = LinkProbes(scenario)
     ticks, scored_s = run.ticks, scenario.last_incident_end_s + _SCORED_TAIL_S

@@ -41,7 +41,7 @@ def score_gtm(run):
     kind = OVERLAPPING if len(scenario.incidents) > 1 else scenario.kind
     return Result(
         kind=FAULTY_VERSION if scenario.has_faulty_version else kind,
-        losses={"gtm": _loss(run, ((tick.gtm, 1) for tick in run.scored_ticks))},
+        losses={"gtm": loss_of(run, ((tick.gtm, 1) for tick in run.scored_ticks))},
         return_s=None if since_s is None else max(0, since_s - scenario.last_incident_end_s),
         may_shift=scenario.may_shift,
     )
@@ -51,15 +51,15 @@ def score(run):
     """Return a result with the loss of every router and the violated invariants."""
     result = score_gtm(run)
     result.losses |= {
-        "frozen": _loss(run, ((tick.frozen, 1) for tick in run.scored_ticks)),
-        "rival": _loss(run, rival_seconds(run)),
-        "ideal": _loss(run, ((tick.ideal, 1) for tick in run.scored_ticks)),
+        "frozen": loss_of(run, ((tick.frozen, 1) for tick in run.scored_ticks)),
+        "rival": loss_of(run, rival_seconds(run)),
+        "ideal": loss_of(run, ((tick.ideal, 1) for tick in run.scored_ticks)),
     }
     result.violations = tuple(map(str, violations(run)))
     return result
 
 
-def _loss(run, seconds):
+def loss_of(run, seconds):
     """Sum pairs of a second's traffic and its duration, without the errors of a healthy service."""
     scenario, conditions = run.scenario, None
     causes = scenario.incidents_of(OUTAGES | GRAY_FAILURES | OPERATIONS)
