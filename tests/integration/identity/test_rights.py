@@ -33,6 +33,7 @@ pytestmark = pytest.mark.integration
 SAMPLES: dict[str, object] = {
     "key": DocumentKey("Cluster", "", "eu"),
     "service": ServiceKey("shop", "web"),
+    "plan": ServiceKey("shop", "shop"),
     "cluster": "us",
     "witness": "us",
     "override_id": "drain-us",
