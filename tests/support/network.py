@@ -19,7 +19,11 @@ SKIP_REASON = (
 
 @contextmanager
 def own_network() -> Iterator[None]:
-    """This thread, and every process that it starts, is in a new network until the end of the block."""
+    """This thread, and every process that it starts, is in a new network until the end of the block.
+
+    Older threads stay outside. gRPC connects from threads that an earlier test may have started, so a gRPC
+    client must run in a new process.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     original_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:

@@ -22,12 +22,11 @@ from gtm.model.document import Document, Witness
 from gtm.model.document_base import CoordinatesPart
 from gtm.model.locality import Locality
 from gtm.store import codec, keys
-from gtm.store.protocol import Put
 from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 from tests.integration.kubernetes.world import AGENT, Cluster, running_cluster
 from tests.support.command import Command
 from tests.support.envoy import Backend, Envoy, write_file
-from tests.support.etcd import EtcdCluster, patient_store
+from tests.support.etcd import EtcdCluster
 from tests.support.gateway_world import cluster_document
 from tests.support.pki import CONTROL, LabPki, cluster_trust_domain, make_pki
 from tests.support.ports import free_port
@@ -258,10 +257,11 @@ async def _write_documents(
         Witness.model_validate(manager),
         *more,
     ]
-    store = patient_store(etcd.endpoints)
-    puts = [Put(keys.document(document.key), codec.encode(document)) for document in documents]
-    await store.commit([], [*puts, Put(keys.trust(CONTROL), pki.control.bundle_json().encode())])
-    await store.close()
+    values = {keys.document(document.key): codec.encode(document).decode() for document in documents}
+    values[keys.trust(CONTROL)] = pki.control.bundle_json()
+    # This process's gRPC client cannot be used inside `own_network`.
+    for key, value in values.items():
+        await etcd.ctl("put", "--dial-timeout=30s", "--command-timeout=30s", key, value)
 
 
 async def _start_manager(
