@@ -3,9 +3,10 @@
 
     python -m tests.benchmarks.health_checks [--targets 5000] [--seconds 120] [--tls13-only] [--close]
 
-The targets are loopback addresses of one server in another process. It has an RSA-2048 certificate, and with
---close it ends each connection after one response. The measurement starts after two rounds. The control is
-the CPU time of a blocking request with the system's TLS settings.
+The targets are loopback addresses of one server. It has an RSA-2048 certificate, and with --close it ends
+each connection after one response. The server has two processes and a higher priority than gtm, because a
+server that is short of CPU fails its checks. The measurement starts after two rounds. The control is the CPU
+time of a blocking request with the system's TLS settings.
 Budgets: no failed check, one core, 300 MiB.
 """
 
@@ -52,8 +53,7 @@ class Responder(asyncio.Protocol):
             self.transport.close()
 
 
-def serve(listener, certificate, options):
-    context = server_context(certificate)
+def serve(listener, context, options):
     if options.tls13_only:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
 
@@ -110,11 +110,15 @@ def read_metrics(port):
     ]
 
 
+def server_cpu_seconds():
+    return sum(cpu_seconds(process.pid) for process in multiprocessing.active_children())
+
+
 def measure(directory, check, options, release, warm_up_rounds=2):
     port, pause = free_port(), threading.Event().wait
     (directory / "gtm.yaml").write_text(manifests(check, options.targets))
     (directory / "settings.yaml").write_text(f"health: {{listen: '127.0.0.1:{port}'}}")
-    command = [sys.executable, "-m", "gtm.cli.app", "up", "-f", directory / "gtm.yaml"]
+    command = ["nice", sys.executable, "-m", "gtm.cli.app", "up", "-f", directory / "gtm.yaml"]
     command += ["--config", directory / "settings.yaml", "--state-dir", directory / "state"]
     command += ["--listen", f"127.0.0.1:{free_port()}", "--api-listen", f"127.0.0.1:{free_port()}"]
     environment = os.environ | release.environment
@@ -128,10 +132,9 @@ def measure(directory, check, options, release, warm_up_rounds=2):
                 if read_metrics(port)[1] > warm_up_rounds * options.targets:
                     break
                 pause(1)
-            (server,) = multiprocessing.active_children()
-            before, server_before_s = read_metrics(port), cpu_seconds(server.pid)
+            before, server_before_s = read_metrics(port), server_cpu_seconds()
             pause(options.seconds)
-            after, server_s = read_metrics(port), cpu_seconds(server.pid) - server_before_s
+            after, server_s = read_metrics(port), server_cpu_seconds() - server_before_s
             peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{gtm.pid}/status").read_text())[1]
         finally:
             gtm.terminate()
@@ -156,15 +159,20 @@ def target_server(options):
         listener.listen(4096)
         port = listener.getsockname()[1]
         ca = Ca(Path(directory), use_rsa=True)
-        server = multiprocessing.get_context("fork").Process(
-            target=serve, args=(listener, ca.issue(HOST), options)
-        )
-        server.start()
+        # The processes share one context, so each can resume the other's sessions.
+        arguments = (listener, server_context(ca.issue(HOST)), options)
+        servers = [
+            multiprocessing.get_context("fork").Process(target=serve, args=arguments) for _ in range(2)
+        ]
+        for server in servers:
+            server.start()
         try:
             spec = {"protocol": "HTTPS", "port": port, "tls": {"ca": ca.pem}, "expect": {"body": "ok"}}
             yield Path(directory), {**spec, "host": HOST, "interval": f"{INTERVAL_S}s"}
         finally:
-            server.kill()
+            for server in servers:
+                server.kill()
+                server.join()
 
 
 def ratios(targets=5000, seconds=75):

@@ -35,7 +35,7 @@ from tests.benchmarks.dns_speed import cpu_seconds, run_dnsperf
 from tests.benchmarks.failover_peers import until_answer
 from tests.benchmarks.failover_servers import ZONE, gtm_up
 from tests.benchmarks.health_checks import HOST, INTERVAL_S, control_ms, serve
-from tests.support.checked_servers import Ca
+from tests.support.checked_servers import Ca, server_context
 from tests.support.ports import free_port
 
 CLUSTERS = ("fra", "fra", "nyc", "nyc", "sin")
@@ -127,7 +127,7 @@ def start_targets(stack, directory, options):
     listener.listen(4096)
     ca = Ca(directory, use_rsa=True)
     server = multiprocessing.get_context("fork").Process(
-        target=serve, args=(listener, ca.issue(HOST), options)
+        target=serve, args=(listener, server_context(ca.issue(HOST)), options)
     )
     server.start()
     stack.callback(server.kill)
