@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Converts plan time, which stops during outages, to dates and ages. No expiry or ramp depends on it."""
 
+import math
+
 import msgspec
 
 from gtm.model.ids import PlanTime, UnixTime
@@ -21,6 +23,15 @@ class Calendar(msgspec.Struct, frozen=True):
     def unix_time(self, plan_time: PlanTime) -> UnixTime:
         """Return the date of a plan time. A future date assumes that there is no further outage."""
         return plan_time + self.offset_s(plan_time)
+
+    def plan_time(self, date: UnixTime) -> PlanTime:
+        """Return the plan time at a date. During an outage, it is the value at which plan time stopped."""
+        period_end = math.inf
+        for after, offset_s in reversed(self.offsets):
+            if date - offset_s > after:
+                return min(date - offset_s, period_end)
+            period_end = after
+        return min(date, period_end)
 
     def age_s(self, since: PlanTime, now: PlanTime, unix_now: UnixTime = 0.0) -> float:
         """Return an age that includes outages. With `unix_now`, it also includes an outage in progress."""

@@ -2,17 +2,20 @@
 """Fills an empty member from a snapshot or a backup, when no member's data has survived."""
 
 import asyncio
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
 from pathlib import Path
 
 import msgspec
 
+from gtm.control.writes._restored_overrides import describe_restored
 from gtm.control.writes.transactions import Actor, write_documents
+from gtm.model.calendar import Calendar
 from gtm.model.errors import ConfigError
+from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
 from gtm.recovery.database import read_database
+from gtm.recovery.lost_sites import clusters_at
 from gtm.recovery.member_state import MemberClient, has_resources, world_of
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS, CHUNK_BYTES
@@ -32,8 +35,13 @@ def read_snapshot(path: Path, prefix: str) -> Listing:
     return listing
 
 
-async def read_backup(path: Path, report: Callable[[str], None] = lambda _message: None) -> Listing:
-    """Return the keys that restoring a `gtm backup` file writes to an empty store. Raises ConfigError."""
+async def read_backup(
+    path: Path, report: Callable[[str], None] = lambda _message: None, *, site: str = ""
+) -> Listing:
+    """Return the keys that restoring a `gtm backup` file writes to an empty store at the surviving `site`.
+
+    Raises ConfigError.
+    """
     from gtm.api.handlers.backup import Backup, plan_restore  # lazy: it loads the API and the Envoy builders
 
     try:
@@ -43,22 +51,49 @@ async def read_backup(path: Path, report: Callable[[str], None] = lambda _messag
         raise ConfigError([f"{path}: {error.strerror}"]) from error
     except (msgspec.DecodeError, ValueError) as error:
         raise ConfigError([f"{path}: is not a file of `gtm backup`: {error}"]) from error
-    plan = plan_restore(World(clock=backup.plan_time), backup, time.time())
+    # The store resumes at the moment of the backup, and the time since then counts as an outage.
+    plan = plan_restore(World(clock=backup.plan_time), backup, backup.taken_at)
     if not plan.resource_change.documents:
         raise ConfigError([f"{path}: holds no resources"])
-    for warning in plan.warnings:
-        report(f"warning: {warning}")
     store = MemoryStore()
     actor = Actor(name="takeover", reason=f"from the backup {path.name}")
     await write_documents(store, World(), plan.resource_change.documents, [], actor, "restore")
+    survivors = clusters_at(world_of(await store.list()), [site])
+    calendar = Calendar().with_offset(0.0, backup.taken_at - backup.plan_time)
     for put in (
-        *plan.missing_records,
+        *_records_for_takeover(plan.missing_records, survivors, backup.plan_time, report),
+        Put(keys.CALENDAR, codec.encode(calendar)),
         Put(keys.EPOCH, codec.encode(codec.Epoch(number=epoch, cluster_id=0))),
         Put(keys.CLOCK, codec.encode(backup.plan_time)),
     ):
         await store.commit([], [put])
     listing = await store.list()
     return Listing(listing.entries, revision, 0)
+
+
+def _records_for_takeover(
+    puts: Iterable[Put], survivors: Collection[str], plan_time: float, report: Callable[[str], None]
+) -> Iterator[Put]:
+    """Report each override, and turn the force-downs of surviving clusters into drains.
+
+    Such a force-down may have ended long ago, and could leave no cluster. A drained one is the last resort.
+    """
+    for put in puts:
+        override = codec.decode(put.key, put.value)
+        if not isinstance(override, Override):
+            yield put
+            continue
+        if override.action is Action.FORCE_DOWN and override.cluster in survivors:
+            if put.key.startswith(keys.override(TAKEOVER_PREFIX)):
+                yield put  # The takeover ends it, and says so.
+                continue
+            override = msgspec.structs.replace(override, action=Action.DRAIN, step=1.0, side=msgspec.UNSET)
+            report(
+                f"warning: the backup's force-down of {override.cluster} becomes a drain, "
+                f"so {override.cluster} serves if no other cluster can"
+            )
+        report(f"warning: {describe_restored(override, plan_time)}")
+        yield Put(put.key, codec.encode(override))
 
 
 async def write_seed(client: MemberClient, seed: Listing) -> None:

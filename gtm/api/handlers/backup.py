@@ -20,6 +20,7 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control._plan_time import _start_of_duration
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import transactions
+from gtm.control.writes._restored_overrides import describe_restored, resume_override
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
 from gtm.health.overrides import is_unexpired
@@ -27,19 +28,16 @@ from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
-from gtm.model.override import Override
-from gtm.model.syntax._humanize import humanize_duration
+from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
 from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_wait, override_restore_records
 from gtm.store import codec, keys
-from gtm.store._rebase import _shift_override
 from gtm.store.protocol import Compare, Put
 
 FORMAT = 1
-_NOTABLE_AGE_S = 60.0
 _ATTEMPTS = 8
 BATCH_CHANGES = 60
 """The maximum number of changes in one transaction. etcd's default limit is 128."""
@@ -119,7 +117,8 @@ class RestorePlan:
 
 def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     """Plan a restore. Resources return to their backed-up state, and newer resources are deleted. Existing
-    overrides and bundles stay, because they are newer. Overrides that would have expired are skipped.
+    overrides and bundles stay, because they are newer. Other overrides resume with the time that they had
+    left, except those of drills.
 
     Raises ConfigError with every unreadable record.
     """
@@ -136,29 +135,25 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
     missing_records = []
     missing_overrides = []
     failed_checks = []
-    warnings = []
     backup_age_s = max(0.0, now_s - backup.taken_at)
     for name, override in overrides.items():
-        shifted = _shift_override(override, world.clock - backup.plan_time - backup_age_s)
-        if name in world.overrides or not is_unexpired(override, backup.plan_time):
+        if (
+            name in world.overrides
+            or name.startswith(DRILL_PREFIX)
+            or not is_unexpired(override, backup.plan_time)
+        ):
             continue
-        if not is_unexpired(shifted, world.clock):
-            warnings.append(
-                f"override {name} is skipped: by the wall clock, it has expired since the backup. "
-                "Set it again if you still need it"
-            )
-            continue
-        if override.expires_at is not None and backup_age_s >= _NOTABLE_AGE_S:
-            warnings.append(
-                f"override {name} is shortened by {humanize_duration(backup_age_s)}, "
-                "which is the backup's age by the wall clock"
-            )
+        shifted = resume_override(override, backup.plan_time, backup_age_s, world)
         failed_checks += check_override(after, shifted)
         after = after.evolve(overrides=after.overrides.set(name, shifted))
         missing_records.append(Put(keys.override(name), codec.encode(shifted)))
         missing_overrides.append(shifted)
     if missing_overrides:
         failed_checks += check_wait(before_overrides, (), missing_overrides)
+    if failed_checks:
+        failed_checks.append(
+            "The backup's overrides may be outdated. To leave them out, use --skip-overrides"
+        )
     missing_records += [
         Put(keys.trust(domain), text.encode())
         for domain, text in bundle_by_domain.items()
@@ -172,7 +167,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         missing_records=missing_records,
         missing_overrides=missing_overrides,
         failed_checks=failed_checks,
-        warnings=warnings,
+        warnings=[describe_restored(override, world.clock) for override in missing_overrides],
     )
 
 
@@ -253,8 +248,9 @@ class Restores:
     async def _restore(self, body: Restore, actor: transactions.Actor | None) -> dict[str, object]:
         world = self._manager.world
         has_overrides = any(key.startswith(keys.override("")) for key in body.backup.records)
-        if actor is not None and has_overrides and not world.clock:  # no planner has run on this store yet
-            world = world.evolve(clock=await _start_of_duration(self._manager))
+        if actor is not None and has_overrides:
+            started_at = await _start_of_duration(self._manager)
+            world = self._manager.world.evolve(clock=started_at)
         plan = await asyncio.to_thread(plan_restore, world, body.backup, time.time())
         failed_checks = [
             *check_file_owned(

@@ -132,6 +132,10 @@ async def test_a_backup_brings_back_documents_overrides_and_bundles_after_a_loss
     shown = await gtm(stage, node, "restore", str(file), exits=1)
     assert "removed Cluster/ap" in shown.out
     assert f"added {override.key}" in shown.out
+    assert "gtm override clear eu weight --cluster-wide" in " ".join(shown.out.split())
+    skipped = await gtm(stage, node, "restore", str(file), "--skip-overrides", exits=1)
+    assert "removed Cluster/ap" in skipped.out
+    assert override.key not in skipped.out
     await gtm(stage, node, "override", "lock", "--reason", "sale")
     refused = await gtm(stage, node, "restore", str(file), "--yes", "--reason", "r", exits=3)
     assert "locked (by op: sale)" in refused.err
@@ -142,6 +146,9 @@ async def test_a_backup_brings_back_documents_overrides_and_bundles_after_a_loss
     assert {entry.key: entry.value for entry in (await stage.store.list("config/")).entries} == before
     assert (await stage.store.list(keys.trust("partner.test"))).entries[0].value == b'{"keys": []}'
     assert (await stage.store.list(override.key)).entries
+    await stage.settled(node)
+    await gtm(stage, node, "override", "clear", "eu", "weight", "--cluster-wide")
+    assert not (await stage.store.list(override.key)).entries
 
 
 async def test_a_restore_that_would_empty_the_fleet_is_refused(

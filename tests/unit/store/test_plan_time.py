@@ -1,14 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Remaining times, dates and leases after an outage or a change of the store's history."""
 
-import time
-
-import msgspec
 import pytest
 from immutables import Map
 from msgspec.structs import replace
 
-from gtm.api.handlers.backup import plan_restore, take_backup
 from gtm.control.writes.transactions import Actor
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.model.calendar import Calendar
@@ -17,7 +13,6 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.world import World
 from gtm.recovery.record import Decision, override_changes
-from gtm.recovery.seed import read_backup
 from gtm.store import codec, keys
 from gtm.store._plan_time import _mark_plan_time
 from gtm.store.fold import fold_batch, fold_listing
@@ -48,23 +43,6 @@ def test_records_that_a_new_store_lacks_keep_their_remaining_time(plan_time, is_
     assert world.clock == plan_time
     assert world.overrides["new"].expires_at == plan_time + 30
     assert world.service_ledgers[WEB].returned == {"eu/public": plan_time - 10}
-
-
-@pytest.mark.parametrize(("age_s", "expiries"), [(-3600, [130]), (10, [120]), (3600, [])])
-def test_a_restore_keeps_an_override_or_says_that_it_has_expired(age_s, expiries):
-    backup = take_backup(fleet().evolve(clock=5000.0, overrides=Map({"drain": DRAIN})), 1.8e9)
-    plan = plan_restore(World(clock=100.0), backup, 1.8e9 + age_s)
-    assert [override.expires_at for override in plan.missing_overrides] == expiries
-    assert len(plan.warnings) == 1 - len(expiries)
-
-
-@pytest.mark.parametrize(("age_s", "text"), [(3600, "is shortened by"), (9000, "is skipped")])
-async def test_a_takeover_from_a_backup_names_the_overrides_that_lose_time(tmp_path, age_s, text):
-    world = fleet().evolve(clock=5000.0, overrides=Map({"drain": replace(DRAIN, expires_at=5000 + 7200)}))
-    path, warnings = tmp_path / "backup.json", []
-    path.write_bytes(msgspec.json.encode(take_backup(world, time.time() - age_s)))
-    await read_backup(path, warnings.append)
-    assert f"override drain {text}" in str(warnings)
 
 
 def test_a_takeovers_force_down_is_dated_after_the_outage():

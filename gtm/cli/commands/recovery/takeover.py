@@ -141,7 +141,8 @@ async def takeover(
 async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) -> TakeoverPlan:
     if snapshot:
         return await plan_takeover(site, read_snapshot(snapshot, site.prefix))
-    return await plan_takeover(site, await read_backup(backup, print_progress) if backup else None)
+    seed = await read_backup(backup, print_progress, site=site.host.site) if backup else None
+    return await plan_takeover(site, seed)
 
 
 def _user_name() -> str:

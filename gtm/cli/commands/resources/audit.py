@@ -191,12 +191,15 @@ async def restore(
     reason: ReasonOption = "",
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
+    skip_overrides: Annotated[
+        bool, typer.Option("--skip-overrides", help="Leave out the backup's overrides.")
+    ] = False,
 ) -> None:
     """Compare the fleet with a backup, and restore it with --yes. Without --yes, differences exit with 1.
 
     Resources return to their saved state, and newer resources are deleted. A mass deletion is rejected (exit
     code 3) unless you pass --force. Missing overrides and trust bundles are restored, but existing ones are
-    never replaced.
+    never replaced. An override gets the time that it had left, however old the backup is.
 
     Examples:
 
@@ -208,6 +211,11 @@ async def restore(
         content = msgspec.json.decode(read_file(file, 2 * MAX_BACKUP_BYTES))
     except msgspec.DecodeError as error:
         raise ConfigError([f"{file}: isn't a backup: {error}"]) from error
+    # The manager reports a file of the wrong shape.
+    if skip_overrides and isinstance(content, dict) and isinstance(records := content.get("records"), dict):
+        content["records"] = {
+            key: value for key, value in records.items() if not key.startswith("overrides/")
+        }
     body = {"backup": content, "dry_run": not yes, "reason": reason, "force": force}
     async with access.connect() as client:
         known_findings = await existing_findings(client, output, RESTORE_TIMEOUT_S)
