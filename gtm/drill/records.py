@@ -96,7 +96,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     """The reason given for the drill."""
     began_at: PlanTime
-    """Plan time at which it began."""
+    """Plan time at which it began. The API gives Unix time."""
     wall_time_s: UnixTime
     """Unix time at which it began."""
     plan: str = ""

@@ -89,7 +89,7 @@ class ImpairmentEvidence(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Impairment(msgspec.Struct, frozen=True, kw_only=True):
-    """The gray failure of one service in one cluster."""
+    """The gray failure of one service in one cluster. The API gives its plan times as Unix times."""
 
     state: ImpairmentState = ImpairmentState.SUSPECT
     """`baseline`: the usual numbers of a healthy cluster. `suspect`: not confirmed yet.

@@ -29,7 +29,7 @@ class Reopening(msgspec.Struct, frozen=True, kw_only=True):
     """Lets the managers cancel a switchover whose client stops before its command has started."""
 
     lease_ends_at: float
-    """The plan time after which the client counts as dead. Its requests extend it."""
+    """The plan time after which the client counts as dead. Requests extend it. The API gives Unix time."""
     target_passed: bool
     """Whether the target passed its health check before the switchover."""
 
@@ -53,7 +53,7 @@ class Switchover(msgspec.Struct, frozen=True, kw_only=True):
     run_id: str = ""
     """The client run that may advance it. Empty if that run has stopped."""
     updated_at: float = 0.0
-    """The plan time of the last step."""
+    """The plan time of the last step. The API gives Unix time."""
     closes_all: bool = False
     """Whether every other cluster must confirm, because the record was missing or old."""
     needs_command: bool = False

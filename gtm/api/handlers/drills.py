@@ -17,6 +17,7 @@ from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
+from gtm.control.views._dates import run_with_dates, with_dates
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import Direction, Event
@@ -102,7 +103,9 @@ class DrillReads:
 
     async def one(self, request: web.Request) -> web.Response:
         """Show one drill, with its report once it has ended."""
-        return json_response(await history.read_drill(self._manager.store, request.match_info["id"]))
+        drill = await history.read_drill(self._manager.store, request.match_info["id"])
+        drill["state"]["began_at"] = self._manager.world.calendar.unix_time(drill["state"]["began_at"])
+        return json_response(drill)
 
     async def forecast(self, request: web.Request) -> web.Response:
         """Forecast a drill and run its safety checks. Nothing is changed."""
@@ -137,7 +140,7 @@ class DrillChanges:
         state = await self._repository.begin(
             spec, actor, needs_approval=body.approval, plan_name=body.plan, is_lab=body.lab
         )
-        return json_response(state)
+        return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
 
     async def start(self, request: web.Request) -> web.Response:
         """Run a drill in this process, for clients that cannot stay connected, such as browsers. Approval and
@@ -147,7 +150,8 @@ class DrillChanges:
         spec, actor = self._spec_and_actor(request, body)
         if body.approval:
             raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
-        return json_response(await self._local_drills.start(spec, actor, body.plan))
+        state = await self._local_drills.start(spec, actor, body.plan)
+        return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
 
     def _spec_and_actor(self, request: web.Request, drill_request: Wanted) -> tuple[DrillPlanSpec, Actor]:
         actor = actor_of(request, drill_request.reason, forced=drill_request.force)
@@ -179,7 +183,9 @@ class DrillChanges:
         body = await read_body(request, DrillRecoveryRequest)
         drill_id = request.match_info["id"]
         actor = actor_of(request, drill_id)
-        return json_response(await advance_recovery(self._manager, drill_id, body.direction, actor))
+        progress = await advance_recovery(self._manager, drill_id, body.direction, actor)
+        run = progress.run and run_with_dates(progress.run, self._manager.world.calendar)
+        return json_response(msgspec.structs.replace(progress, run=run))
 
     async def restore(self, request: web.Request) -> web.Response:
         """Remove the drill's overrides."""

@@ -2,12 +2,14 @@
 """Starts, resumes, aborts and shows the runs of recovery plans."""
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from gtm.api.handlers.changes import ReasonedRequest, actor_of, service_in_path
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.hook_orders import HookOrders
 from gtm.control.manager_protocol import Manager
+from gtm.control.views._dates import run_with_dates
 from gtm.control.writes.recovery_runs import log_tail, submit_request
 from gtm.model.ids import ServiceKey
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
@@ -24,7 +26,9 @@ class RecoveryRunHandlers:
 
     async def runs(self, _request: web.Request) -> web.Response:
         """List the latest run of each RecoveryPlan."""
-        return json_response([run for _, run in sorted(self._manager.world.recovery_runs.items())])
+        return json_response(
+            [self._dated(run) for _, run in sorted(self._manager.world.recovery_runs.items())]
+        )
 
     async def progress(self, request: web.Request) -> web.Response:
         """Show a RecoveryPlan's latest run."""
@@ -35,21 +39,23 @@ class RecoveryRunHandlers:
         elif run.state is RecoveryState.RUNNING and world.rivals:
             waiting = "two sites have taken over; see `gtm status`"
         next_step = advise(world, run) if run.state is RecoveryState.STOPPED else ""
-        return json_response(RecoveryProgress(run=run, next_step=next_step, waiting=waiting))
+        return json_response(RecoveryProgress(run=self._dated(run), next_step=next_step, waiting=waiting))
 
     async def submit(self, request: web.Request) -> web.Response:
         """Start, resume or abort a run, which the managers drive. With `dry_run`, only show its steps."""
         body, scope = await read_body(request, RecoveryRequest), [service_in_path(request)]
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force, services=scope)
-        return json_response(
-            await submit_request(self._manager, self._orders(), _key_of(request), body, actor)
-        )
+        preview = await submit_request(self._manager, self._orders(), _key_of(request), body, actor)
+        return json_response(replace(preview, run=self._dated(preview.run)))
 
     async def log(self, request: web.Request) -> web.Response:
         """Read the end of the failed hook's log. It may hold secrets, so viewers cannot."""
         body = await read_body(request, ReasonedRequest)
         actor_of(request, body.reason, services=[service_in_path(request)])
         return json_response(HookLog(text=await log_tail(self._orders(), self._run_of(request))))
+
+    def _dated(self, run: RecoveryRun) -> RecoveryRun:
+        return run_with_dates(run, self._manager.world.calendar)
 
     def _orders(self) -> HookOrders:
         return HookOrders(self._manager.store, self._manager.signer)

@@ -260,7 +260,7 @@ class RolloutRepository:
             service_plan = self._manager.plan.services.get(str(run.service))
             is_planned = loaded_record is not None and loaded_record.events == run.record.events
             split = service_plan.subset_split if service_plan and is_planned else None
-            return run_row(run.service, run.record, world.clock, split or None)
+            return run_row(run.service, run.record, world.clock, split or None, calendar=world.calendar)
         if (rollout := self._resource(world)) is None:
             raise self._not_found()
         return unstarted_row(rollout)

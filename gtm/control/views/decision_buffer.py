@@ -30,7 +30,7 @@ class Entry(RoutingDecision, frozen=True, kw_only=True):
     at_s: UnixTime
     """Unix time."""
     plan_time: PlanTime
-    """The plan time in seconds. Ramps and expiries use this clock."""
+    """The plan time, as Unix time."""
     position: PositionText
     """The etcd position of the decision, as `epoch.revision`."""
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from immutables import Map
 
-from gtm.control.views._dates import date_of, with_dates
+from gtm.control.views._dates import date_of, service_with_dates, with_dates
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import liveness as liveness_of
 from gtm.incidents import control_plane
@@ -269,7 +269,7 @@ def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> ApiJso
         "standing": _failback_rows(
             world.service_ledgers.get(service, ServiceLedger()), world.clock, world.calendar
         ),
-        "plan": to_json_value(with_dates(plan, world.calendar, "next_change_at")),
+        "plan": to_json_value(service_with_dates(plan, world.calendar)),
         "targets": to_json_value(_target_rows(world, service)),
     }
 

@@ -7,6 +7,7 @@ from typing import Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from gtm.control.manager_protocol import Manager
+from gtm.control.views._dates import switchover_with_dates
 from gtm.control.views.fleet import ApiJsonObject
 from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
@@ -59,7 +60,8 @@ def single_active_rows(manager: Manager) -> list[SingleActiveRow]:
     for group in observe_groups(manager.world):
         row = status_row(group, is_stale=not manager.connected)
         state = "" if manager.connected else state_without_etcd(group, facts)
-        rows.append(replace(row, state=state or row.state))
+        switchover = row.switchover and switchover_with_dates(row.switchover, group.calendar)
+        rows.append(replace(row, state=state or row.state, switchover=switchover))
     return rows
 
 

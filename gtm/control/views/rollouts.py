@@ -3,6 +3,7 @@
 
 import msgspec
 
+from gtm.model.calendar import Calendar
 from gtm.model.document import Rollout
 from gtm.model.ids import ClusterName, FractionOfOne, OneBasedIndex, ServiceKey, ServiceName, WholePercent
 from gtm.model.plan import SubsetSplit
@@ -110,7 +111,9 @@ def rollout_rows(world: World) -> list[RolloutRow]:
         )
     }
     for service, record in sorted(world.rollouts.items(), key=lambda item: recency(item[1])):
-        row = run_row(service, msgspec.structs.replace(record, events=()), world.clock)
+        row = run_row(
+            service, msgspec.structs.replace(record, events=()), world.clock, calendar=world.calendar
+        )
         rows[row.name] = row
     return [rows[name] for name in sorted(rows)]
 
@@ -135,9 +138,15 @@ def unstarted_row(rollout: Rollout) -> RolloutRow:
 
 
 def run_row(
-    service: ServiceKey, record: RolloutRecord, plan_time: float, split: SubsetSplit | None = None
+    service: ServiceKey,
+    record: RolloutRecord,
+    plan_time: float,
+    split: SubsetSplit | None = None,
+    *,
+    calendar: Calendar | None = None,
 ) -> RolloutRow:
     """Return the row of a run at plan time `plan_time`. `split` is what the plan made of this record."""
+    calendar = calendar or Calendar()
     weights = split.weights if split else {}
     end = plan_time if record.finished_at is None else record.finished_at
     return RolloutRow(
@@ -157,7 +166,7 @@ def run_row(
         baked_s=round(record.baked_s, 1),
         step_requests=round(record.requests),
         actual_weights={name: weight for name, weight in weights.items() if weight != record.weight_in(name)},
-        elapsed_s=round(max(0.0, end - record.started_at), 1),
+        elapsed_s=round(calendar.age_s(record.started_at, end), 1),
         planned_s=record.planned_duration_s,
         waves=tuple(
             WaveRow(clusters=wave.clusters, weight=_wave_weight(record, index), approval=wave.approval)
@@ -169,7 +178,9 @@ def run_row(
         new=_version_row(record.new_version, record.new, record.limits),
         events=tuple(
             RolloutEventRow(
-                number=event.number, after_s=round(event.at - record.started_at, 1), message=event.message
+                number=event.number,
+                after_s=round(calendar.age_s(record.started_at, event.at), 1),
+                message=event.message,
             )
             for event in record.events
         ),

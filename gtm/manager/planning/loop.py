@@ -366,9 +366,11 @@ class _PlannerMetrics:
         self.failures = Counter(
             "gtm_planner_failures", "Plans that failed to compute or publish", registry=registry
         )
-        self.plan_time = Gauge("gtm_planner_plan_time_seconds", "Plan time", registry=registry)
+        self.plan_time = Gauge(
+            "gtm_planner_plan_time_seconds", "Unix time at which plan time last advanced", registry=registry
+        )
 
     def record(self, cycle: Cycle, duration_s: float) -> None:
         self.cycles.inc()
-        self.plan_time.set(cycle.world.clock)
+        self.plan_time.set(cycle.world.calendar.unix_time(cycle.world.clock))
         self.seconds.observe(duration_s)
