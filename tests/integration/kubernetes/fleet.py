@@ -261,7 +261,7 @@ async def _write_documents(
     values[keys.trust(CONTROL)] = pki.control.bundle_json()
     # This process's gRPC client cannot be used inside `own_network`.
     for key, value in values.items():
-        await etcd.ctl("put", "--dial-timeout=30s", "--command-timeout=30s", key, value)
+        await etcd.ctl("put", "--dial-timeout=30s", "--command-timeout=30s", f"/gtm/v1/{key}", value)
 
 
 async def _start_manager(
