@@ -105,6 +105,7 @@ class GatewaySession:
         self._counters_due = asyncio.Event()
         self._gates_ordered_at_s = time.monotonic()
         self._published: XdsSnapshot | None = None
+        self._published_interval_s = 0.0
         self._client = ClientStatus(connected=False)
         self.serving = ServicesByListener()
         """The services that the gateway is known to serve."""
@@ -182,6 +183,8 @@ class GatewaySession:
     def record_gate_counters(self, counters: GateCounters) -> None:
         if self.gates.record(counters):
             self._adapt_target()
+        elif self._published is not None:
+            self._publish_if_changed(self._published)
         self._on_change()
 
     async def wait_until_counters_are_due(self) -> bool:
@@ -244,9 +247,7 @@ class GatewaySession:
             self._state, target, acknowledged, loop.time(), rejected_virtual_hosts(self.nack_state)
         )
         self._state = step.next_state
-        if step.snapshot_to_publish is not self._published:
-            self._published = step.snapshot_to_publish
-            self._publish(step.snapshot_to_publish)
+        self._publish_if_changed(step.snapshot_to_publish)
         if step.overdue_switches != self._overdue:
             self._overdue = step.overdue_switches
             if step.overdue_switches:
@@ -257,6 +258,13 @@ class GatewaySession:
                 )
         if step.next_step_at_s is not None:
             self._timer = loop.call_at(step.next_step_at_s, self._on_timer)
+
+    def _publish_if_changed(self, snapshot: XdsSnapshot) -> None:
+        """The receiver adds the runtime layer, so it must also learn of a new check interval."""
+        interval_s = self.gates.min_check_interval_s
+        if snapshot is not self._published or interval_s != self._published_interval_s:
+            self._published, self._published_interval_s = snapshot, interval_s
+            self._publish(snapshot)
 
     def _on_timer(self) -> None:
         self._timer = None

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from envoy.config.listener.v3.listener_pb2 import Listener
+from envoy.config.route.v3.route_components_pb2 import FilterConfig
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from envoy.extensions.filters.http.lua.v3.lua_pb2 import Lua
 from envoy.extensions.filters.http.router.v3.router_pb2 import Router
@@ -90,9 +91,12 @@ def position_routes(positions: Mapping[Gate, GatePosition], node_id: str, versio
     config = RouteConfiguration(name=_NAME)
     host = config.virtual_hosts.add(name=_NAME, domains=["*"])
     statuses = {"/": 500} | {gate.check_path: int(position) for gate, position in positions.items()}
+    disabled = pack(FilterConfig(disabled=True))
     for path, status in statuses.items():
         route = host.routes.add()
         route.match.path, route.direct_response.status = path, status
+        if path != "/":
+            route.typed_per_filter_config[_LUA].CopyFrom(disabled)
     settings = {"node": node_id, "version": version, "method": f"/{SERVICE}/{METHOD}"}
     host.routes[0].metadata.filter_metadata[_LUA].update(settings)
     return make_resource(ROUTE, _NAME, config)

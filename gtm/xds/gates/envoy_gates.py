@@ -11,6 +11,7 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.gates.clusters import gate_service, gated_endpoints
 from gtm.xds.gates.control import GateCounters, control_resources, position_routes
 from gtm.xds.gates.gate import GATE_PREFIX, Gate, GatePosition, unavailable_listener
+from gtm.xds.gates.idle_checks import idle_interval_s
 from gtm.xds.gates.service_resources import ServiceResources
 from gtm.xds.leader.clusters import is_local_session_stat
 from gtm.xds.leader.orders import LeaderChecks
@@ -86,6 +87,8 @@ class EnvoyGates:
         self._added: dict[str, dict[str, Resource]] = {}
         self._built_version = ""
         self._is_settled = False
+        self.min_check_interval_s = 0.0
+        """Above 0 only while the Envoy has many gates and has carried out all orders."""
 
     @property
     def version(self) -> str:
@@ -115,6 +118,7 @@ class EnvoyGates:
         """Discard the evidence, because the Envoy may have restarted or used another agent."""
         self._states = {}
         self._is_settled = False
+        self.min_check_interval_s = 0.0
 
     def refresh_counters(self) -> None:
         """Ask for the counters again, because an Envoy that follows a leader changes without an order."""
@@ -137,6 +141,9 @@ class EnvoyGates:
                 if (state := _local_state(key, service, counters))
             }
             self._is_settled = self._has_obeyed(counters)
+            if self._is_settled:
+                checks = (order.checks for order in self._orders.values())
+                self.min_check_interval_s = idle_interval_s(len(self._positions()), checks)
             self._idle_gates = {
                 key
                 for key, service in self._services.items()
@@ -201,6 +208,7 @@ class EnvoyGates:
     def _start_version(self) -> None:
         self._serial += 1
         self._is_settled = False
+        self.min_check_interval_s = 0.0
 
     def _positions(self) -> dict[Gate, GatePosition]:
         return {

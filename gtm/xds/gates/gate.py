@@ -35,7 +35,7 @@ from gtm.xds.resources.tls.transport_socket import endpoint_upstream_socket
 
 GATE_PREFIX = "gtm-gate|"
 UNAVAILABLE_LISTENER = "gtm-unavailable"
-_CHECK_INTERVAL_S = 0.1
+CHECK_INTERVAL_S = 0.1
 _NEVER = 2**32 - 1
 
 
@@ -144,7 +144,7 @@ def _gate_cluster(gate: Gate, control_socket: str) -> Resource:
     endpoint = cluster.load_assignment.endpoints.add().lb_endpoints.add().endpoint
     endpoint.address.envoy_internal_address.server_listener_name = gate.limiter or _exit_name(gate.service)
     endpoint.health_check_config.address.pipe.path = control_socket
-    interval = proto_duration(_CHECK_INTERVAL_S)
+    interval = proto_duration(CHECK_INTERVAL_S)
     check = cluster.health_checks.add(
         interval=interval, no_traffic_interval=interval, timeout=proto_duration(1)
     )

@@ -34,13 +34,13 @@ from gtm.xds.resources.route.route_actions import header_value_option
 ROLES_SNI = names.tcp_host(ServiceKey("gtm", "roles"), 0)
 _NAME = "gtm-roles"
 _PASSING_HOST = "passing"
-_INTERVAL_S = 0.5
+ROLE_INTERVAL_S = 0.5
 _STATUS_BY_RESULT = {True: HTTPStatus.OK, False: HTTPStatus.GONE, None: HTTPStatus.CONFLICT}
 
 
 def endpoint_role_check() -> HealthCheck:
     """Build the check that asks for an endpoint's role. Only 410 fails it, so a busy Envoy cuts nothing."""
-    check = timed_check(interval_s=_INTERVAL_S, timeout_s=1, rise=1, fall=2**32 - 1)
+    check = timed_check(interval_s=ROLE_INTERVAL_S, timeout_s=1, rise=1, fall=2**32 - 1)
     check.http_health_check.path = "/"
     check.http_health_check.retriable_statuses.add(start=100, end=HTTPStatus.GONE)
     check.http_health_check.retriable_statuses.add(start=HTTPStatus.GONE + 1, end=600)
@@ -52,7 +52,7 @@ def peer_role_check(service: ServiceKey) -> HealthCheck:
 
     A peer without the leader is degraded. That cuts nothing, because its gateway replicas may disagree.
     """
-    check = timed_check(interval_s=_INTERVAL_S, timeout_s=2, rise=1, fall=3)
+    check = timed_check(interval_s=ROLE_INTERVAL_S, timeout_s=2, rise=1, fall=3)
     check.http_health_check.host, check.http_health_check.path = service_host(service), "/"
     check.http_health_check.expected_statuses.add(start=200, end=600)
     return check
