@@ -26,14 +26,19 @@ class Database:
         """The open sessions that have written, as the servers see them."""
 
     @asynccontextmanager
-    async def running(self):
+    async def running(self, *, has_leader_check=False):
         async with AsyncExitStack() as stack:
             endpoints = {}
             for site in ("eu", "us"):
                 server = await asyncio.start_server(partial(self._serve, site), "127.0.0.1")
                 stack.callback(server.close)
                 endpoints[site] = server.sockets[0].getsockname()
-            port = await self._fleet.open_database(self._name, endpoints)
+            fields = {}
+            if has_leader_check:  # Both sites pass it.
+                checked = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1")
+                stack.callback(checked.close)
+                fields["health_check"] = {"protocol": "TCP", "port": checked.sockets[0].getsockname()[1]}
+            port = await self._fleet.open_database(self._name, endpoints, **fields)
             for gateway in self._fleet.gateways.values():
                 writing = until_answered(partial(self._use_session, gateway, port), _LIFETIME_S, _PAUSE_S)
                 stack.push_async_callback(cancel_and_wait, asyncio.create_task(writing))

@@ -175,7 +175,7 @@ class Fleet:
         await self.gtm(old, "apply", "-f", "-", "--reason", "edit a zone", stdin=zone_manifest("192.0.2.2"))
         await self.settle()
 
-    async def open_database(self, name: str, endpoints: dict[str, tuple[str, int]]) -> int:
+    async def open_database(self, name: str, endpoints: dict[str, tuple[str, int]], **fields: object) -> int:
         """Use the old CLI to open a single-active service in eu, and return the gateways' port."""
         metadata, port = {"namespace": "data", "name": name}, {"port": 5432, "protocol": "TCP"}
         gateway_port = free_port()
@@ -187,7 +187,7 @@ class Fleet:
         await self.gtm(self.old, "apply", "-f", "-", stdin=json.dumps(manifest | {"spec": spec}))
         for site, (address, endpoint_port) in endpoints.items():
             file = self.root / "config" / f"services-{site}.yaml"
-            export = metadata | port | {"endpoints": [{"address": address, "port": endpoint_port}]}
+            export = metadata | port | fields | {"endpoints": [{"address": address, "port": endpoint_port}]}
             services = [*yaml.safe_load(file.read_text())["services"], export]
             replace_file(file, yaml.safe_dump({"services": services}).encode(), 0o644)
 

@@ -16,7 +16,7 @@ async def test_an_upgrade_keeps_one_writer_and_a_switchover_cuts_older_sessions(
     # With the lab's short drain time, a listener update would end the old sessions before the switchover.
     async with (
         old_fleet(tmp_path, old_release(release), drain_time_s=1200) as fleet,
-        Database(fleet, "moving").running() as moving,
+        Database(fleet, "moving").running(has_leader_check=True) as moving,
         Database(fleet, "staying").running() as staying,
     ):
         old_sessions = set(staying.sessions)

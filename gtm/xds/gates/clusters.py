@@ -12,6 +12,7 @@ from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.gates.demotion import demotion_hop
+from gtm.xds.gates.direct import direct_hop, fits_direct_hop
 from gtm.xds.gates.gate import UNAVAILABLE_LISTENER, Gate, exit_resources, through_internal_listener
 from gtm.xds.internal_hops import GATED_METADATA
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
@@ -34,6 +35,7 @@ class GatedCluster:
     peer_source: str
     is_http: bool
     uses_consistent_hash: bool
+    fits_direct_hop: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +79,7 @@ def gate_service(service: ServiceKey, originals: tuple[Resource, ...]) -> GatedS
                     peer_source=peer_source,
                     is_http=HTTP_OPTIONS in cluster.typed_extension_protocol_options,
                     uses_consistent_hash=cluster.lb_policy in (Cluster.RING_HASH, Cluster.MAGLEV),
+                    fits_direct_hop=fits_direct_hop(cluster),
                 )
             )
             resources.append(_rewrite_cluster(cluster))
@@ -114,7 +117,7 @@ def _with_tcp_forwarding(
 
 
 def _rewrite_cluster(cluster: Cluster) -> Resource:
-    # The demotion hop selects its host by the endpoint's hash key.
+    # The demotion hop and the direct hop select their host by the endpoint's hash key.
     metadata = () if HTTP_OPTIONS in cluster.typed_extension_protocol_options else ("envoy.lb",)
     for holder in (cluster, *cluster.transport_socket_matches):
         holder.transport_socket.CopyFrom(through_internal_listener(holder.transport_socket, *metadata))
@@ -136,6 +139,7 @@ def gated_endpoints(
     *,
     omit_unhealthy: bool,
     has_leader_check: bool = False,
+    direct_addresses: frozenset[str] = frozenset(),
 ) -> Resource:
     """Build a load assignment with only the endpoints behind `gate`."""
     source = cluster.local_source if gate == cluster.local_gate else cluster.peer_source
@@ -146,6 +150,7 @@ def gated_endpoints(
         originals.get(source),
         omit_unhealthy=omit_unhealthy or ends_sessions,
         ends_sessions=ends_sessions,
+        direct_addresses=direct_addresses,
     )
 
 
@@ -157,11 +162,12 @@ def _gated_endpoints(
     *,
     omit_unhealthy: bool,
     ends_sessions: bool,
+    direct_addresses: frozenset[str],
 ) -> Resource:
     result = empty_assignment(cluster.name)
     for group in ClusterLoadAssignment.FromString(source.body if source else b"").endpoints:
         endpoints = [
-            _redirect(endpoint, gate, cluster, ends_sessions=ends_sessions)
+            _redirect(endpoint, gate, cluster, direct_addresses, ends_sessions=ends_sessions)
             for endpoint in group.lb_endpoints
             if gate is not None
             and internal.peer_label_of(endpoint) == gate.destination
@@ -182,9 +188,17 @@ def _gated_endpoints(
     return make_resource(ENDPOINT, cluster.name, result)
 
 
-def _redirect(endpoint: LbEndpoint, gate: Gate, cluster: GatedCluster, *, ends_sessions: bool) -> LbEndpoint:
+def _redirect(
+    endpoint: LbEndpoint,
+    gate: Gate,
+    cluster: GatedCluster,
+    direct_addresses: frozenset[str],
+    *,
+    ends_sessions: bool,
+) -> LbEndpoint:
     if ends_sessions:
-        internal.redirect(endpoint, demotion_hop(gate.service))
+        is_direct = cluster.fits_direct_hop and internal.address_of(endpoint) in direct_addresses
+        internal.redirect(endpoint, direct_hop(gate.service) if is_direct else demotion_hop(gate.service))
     else:
         internal.redirect(endpoint, gate.name, uses_consistent_hash=cluster.uses_consistent_hash)
     if not gate.limiter:

@@ -10,7 +10,7 @@ and then has one gauge on each line.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
@@ -68,6 +68,7 @@ class GateCounters:
     is_open: Mapping[str, bool]
     connections: Mapping[str, int]
     """Omits the clusters without a connection."""
+    healthy_hosts: Mapping[str, int] = field(default_factory=dict)
 
 
 def parse_gate_poll(message: bytes) -> tuple[str, GateCounters | None]:
@@ -75,15 +76,16 @@ def parse_gate_poll(message: bytes) -> tuple[str, GateCounters | None]:
     node_id, *lines = message.decode().splitlines()
     if not lines:
         return node_id, None
-    is_open, connections = {}, {}
+    healthy_hosts, connections = {}, {}
     for line in lines[1:]:
         name, _, value = line.removeprefix("cluster.").rpartition(": ")
         cluster, _, gauge = name.rpartition(".")
         if gauge == "membership_healthy":
-            is_open[cluster] = int(value) > 0
+            healthy_hosts[cluster] = int(value)
         elif count := int(value):
             connections[cluster] = count
-    return node_id, GateCounters(lines[0], is_open, connections)
+    is_open = {cluster: count > 0 for cluster, count in healthy_hosts.items()}
+    return node_id, GateCounters(lines[0], is_open, connections, healthy_hosts)
 
 
 def position_routes(positions: Mapping[Gate, GatePosition], node_id: str, version: str) -> Resource:

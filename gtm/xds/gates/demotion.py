@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from envoy.config.core.v3.base_pb2 import TransportSocket
+from envoy.config.endpoint.v3.endpoint_components_pb2 import LbEndpoint
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.gates.gate import Gate, tcp_listener, through_internal_listener
@@ -31,6 +32,19 @@ def demotion_resources(
     """Yield the hop's listener, cluster and endpoints. Keep the first two the same across releases."""
     name = demotion_hop(service)
     yield tcp_listener(name)
+    cluster = hop_cluster(name)
+    cluster.transport_socket.CopyFrom(through_internal_listener(TransportSocket()))
+    yield make_resource(CLUSTER, name, cluster)
+    assignment = empty_assignment(name)
+    group = assignment.endpoints.add()
+    for endpoint in hop_endpoints(service, endpoints, socket):
+        internal.redirect(endpoint, Gate(service, names.LOCAL_ZONE).name)
+        group.lb_endpoints.append(endpoint)
+    yield make_resource(ENDPOINT, name, assignment)
+
+
+def hop_cluster(name: str) -> Cluster:
+    """Begin a cluster that uses the endpoint that the service's cluster chose, and checks its role."""
     cluster = Cluster(
         name=name,
         type=Cluster.EDS,
@@ -38,18 +52,18 @@ def demotion_resources(
         health_checks=[endpoint_role_check()],
         close_connections_on_host_health_failure=True,
         circuit_breakers=default_circuit_breakers(),
-        transport_socket=through_internal_listener(TransportSocket()),
     )
     cluster.per_connection_buffer_limit_bytes.value = http_limits.CONNECTION_BUFFER_BYTES
     cluster.common_lb_config.update_merge_window.SetInParent()
     # The key is the endpoint's address. Its subset has one host, which panic mode uses even if unhealthy.
     cluster.lb_subset_config.subset_selectors.add(keys=["hash_key"])
-    yield make_resource(CLUSTER, name, cluster)
-    assignment = empty_assignment(name)
-    group = assignment.endpoints.add()
+    return cluster
+
+
+def hop_endpoints(
+    service: ServiceKey, endpoints: Iterable[CheckedEndpoint], socket: str
+) -> Iterator[LbEndpoint]:
+    """Yield a host for each port of each endpoint."""
     for checked in endpoints:
         for port in sorted({checked.endpoint.port, *checked.endpoint.target_by_service_port.values()}):
-            endpoint = role_endpoint(service, checked, port, socket)
-            internal.redirect(endpoint, Gate(service, names.LOCAL_ZONE).name)
-            group.lb_endpoints.append(endpoint)
-    yield make_resource(ENDPOINT, name, assignment)
+            yield role_endpoint(service, checked, port, socket)

@@ -10,6 +10,7 @@ from envoy.config.listener.v3.listener_pb2 import Listener
 from gtm.model.ids import ServiceKey
 from gtm.xds.gates.clusters import gate_service, gated_endpoints
 from gtm.xds.gates.control import GateCounters, control_resources, position_routes
+from gtm.xds.gates.direct import direct_hop
 from gtm.xds.gates.gate import GATE_PREFIX, Gate, GatePosition, unavailable_listener
 from gtm.xds.gates.idle_checks import idle_interval_s
 from gtm.xds.gates.service_resources import ServiceResources
@@ -84,6 +85,8 @@ class EnvoyGates:
         self._services: dict[ServiceKey, ServiceResources] = {}
         self._idle_gates: set[ServiceKey] = set()
         """The services that follow their leader, and whose gates carry no session from an earlier mode."""
+        self._ready_addresses: dict[ServiceKey, frozenset[str]] = {}
+        """The hosts that each service's direct hop was last seen to accept."""
         self._added: dict[str, dict[str, Resource]] = {}
         self._built_version = ""
         self._is_settled = False
@@ -140,6 +143,7 @@ class EnvoyGates:
                 for key, service in self._services.items()
                 if (state := _local_state(key, service, counters))
             }
+            ready_before, self._ready_addresses = self._ready_addresses, self._read_direct_hops(counters)
             self._is_settled = self._has_obeyed(counters)
             if self._is_settled:
                 checks = (order.checks for order in self._orders.values())
@@ -154,6 +158,7 @@ class EnvoyGates:
             if self._idle_gates:
                 self._start_version()
                 return True
+            return self._ready_addresses != ready_before
         return False
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
@@ -170,6 +175,9 @@ class EnvoyGates:
                 for original in service.originals:
                     endpoints.pop(original.name, None)
                 continue
+            direct_addresses = self._allowed_direct_addresses(key) & self._ready_addresses.get(
+                key, frozenset()
+            )
             for cluster in service.gated.clusters:
                 is_local = order.destination == names.LOCAL_ZONE
                 gate = cluster.local_gate if is_local else Gate(key, order.destination)
@@ -181,6 +189,7 @@ class EnvoyGates:
                     snapshot.of(ENDPOINT),
                     omit_unhealthy=order.omit_unhealthy,
                     has_leader_check=order.checks.endpoints is not None,
+                    direct_addresses=direct_addresses,
                 )
         routes = position_routes(self._positions(), self._node_id, self.version)
         resources = {
@@ -218,13 +227,29 @@ class EnvoyGates:
             for gate in service.gated.gates
         }
 
+    def _allowed_direct_addresses(self, key: ServiceKey) -> frozenset[str]:
+        """Only the gate keeps a new Envoy closed, so bypassing it needs the permission to open."""
+        may_open = self._orders[key].position(Gate(key, names.LOCAL_ZONE)) is GatePosition.OPEN
+        return self._services[key].direct_addresses if may_open else frozenset()
+
+    def _read_direct_hops(self, counters: GateCounters) -> dict[ServiceKey, frozenset[str]]:
+        """A direct hop resets connections to a host until it has checked it, so they use the gate first."""
+        return {
+            key: addresses
+            for key in self._services
+            if (addresses := self._allowed_direct_addresses(key))
+            and counters.healthy_hosts.get(direct_hop(key), 0) >= len(addresses)
+        }
+
     def _has_obeyed(self, counters: GateCounters) -> bool:
         return all(
             position is GatePosition.UNCHANGED
             or counters.is_open.get(gate.name) == (position is GatePosition.OPEN)
             for gate, position in self._positions().items()
         ) and all(
-            key in self._states and _is_expected(self._states[key], self._orders[key])
+            key in self._states
+            and _is_expected(self._states[key], self._orders[key])
+            and (key in self._ready_addresses or not self._allowed_direct_addresses(key))
             for key in self._services
         )
 
@@ -303,7 +328,10 @@ def _local_state(key: ServiceKey, service: ServiceResources, counters: GateCount
         entrances = {name for name in counters.is_open if is_local_session_stat(key, name)}
     if not entrances or not entrances <= counters.is_open.keys():
         return None
-    prefix = Gate(key, names.LOCAL_ZONE).name  # It also matches the gates of limiters that were removed.
+    if not service.keeps_local_sessions:
+        # A healthy direct hop delays the confirmation of closing, but never gives the permission to open.
+        entrances |= {direct_hop(key)} & counters.is_open.keys()
+    prefix = Gate(key, names.LOCAL_ZONE).name  # It also matches the direct hop and removed limiters' gates.
     ungated = gate_service(key, service.originals).ungated_stat_names
     return LocalGateState(
         is_open=any(counters.is_open[name] for name in entrances),

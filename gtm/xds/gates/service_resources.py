@@ -8,13 +8,15 @@ from envoy.config.route.v3.route_components_pb2 import VirtualHost
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.gates.clusters import GatedService
-from gtm.xds.gates.demotion import demotion_resources
+from gtm.xds.gates.demotion import demotion_resources, hop_endpoints
+from gtm.xds.gates.direct import direct_resources
 from gtm.xds.gates.gate import gate_resources
 from gtm.xds.leader.clusters import leader_resources
 from gtm.xds.leader.orders import LeaderChecks
 from gtm.xds.leader.roles import role_resources, service_roles
 from gtm.xds.resource import ENDPOINT, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import empty_assignment
+from gtm.xds.resources.listener.internal import address_of
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,11 +47,24 @@ class ServiceResources:
             resources += self.gated.resources
             for gate in self.gated.gates:
                 resources += gate_resources(gate, self.control_socket)
-            if not all(cluster.is_http for cluster in self.gated.clusters):
-                resources += demotion_resources(key, checks.endpoints or (), socket)
+        if self._has_gated_tcp_port:
+            resources += demotion_resources(key, checks.endpoints or (), socket)
+            resources += direct_resources(key, checks.endpoints or (), socket)
         if checks.candidates is not None:
             resources += leader_resources(key, self.originals, checks, socket)
         return resources
+
+    @cached_property
+    def direct_addresses(self) -> frozenset[str]:
+        """The hosts that the direct hop finds healthy once it has checked their roles."""
+        if not self._has_gated_tcp_port or self.checks.candidates is not None:
+            return frozenset()
+        passing = (checked for checked in self.checks.endpoints or () if checked.passes)
+        return frozenset(map(address_of, hop_endpoints(self.key, passing, self._role_socket)))
+
+    @property
+    def _has_gated_tcp_port(self) -> bool:
+        return self.gated is not None and not all(cluster.is_http for cluster in self.gated.clusters)
 
     @property
     def _role_socket(self) -> str:

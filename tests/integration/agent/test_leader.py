@@ -2,6 +2,7 @@
 """Real Envoys follow a database's leader, and end the sessions of a demoted endpoint."""
 
 import asyncio
+import re
 from contextlib import AsyncExitStack, closing, suppress
 
 import aiohttp
@@ -9,6 +10,8 @@ import pytest
 import pytest_asyncio
 import yaml
 
+from gtm.xds.gates.demotion import demotion_hop
+from gtm.xds.gates.direct import direct_hop
 from tests.integration.agent.two_clusters import DB, two_clusters
 from tests.support.envoy import eventually, write_file
 from tests.support.gateway_world import policy_document
@@ -62,6 +65,17 @@ class Database:
     async def set_mode(self, mode):
         await self.fleet.set_mode(mode, ports=self.fleet.ports[:1])
         await self.confirm()
+        if mode != "leader" and self.leaders:
+            await self.uses_hop(direct_hop(DB))
+
+    async def set_connection_pool(self, pool):
+        """Apply a DestinationRule for the rest of the test."""
+        plain = policy_document(f"{RULE}spec: {{host: db}}")
+        self.open_sessions.push_async_callback(self.fleet.apply, plain)
+        await self.fleet.apply(
+            policy_document(f"{RULE}spec: {{host: db, trafficPolicy: {{connectionPool: {pool}}}}}")
+        )
+        await self.confirm()
 
     async def confirm(self):
         """Wait until the gateways have applied all earlier changes of resources."""
@@ -74,6 +88,15 @@ class Database:
             return {await answers(site.address, self.fleet.db_port) for site in self.sites * 3} == {name}
 
         await eventually(is_served, f"both gateways reach only {name!r}")
+
+    async def uses_hop(self, hop):
+        """Wait until eu's gateway sends all new sessions to this internal listener."""
+
+        async def is_used():
+            hosts = await self.fleet.eu.envoy.get("/clusters")
+            return set(re.findall(r"^(?!gtm-).*::envoy://(.*)/127\.0\.2\.", hosts, re.MULTILINE)) == {hop}
+
+        await eventually(is_used, f"sessions pass {hop}")
 
     async def sessions(self, name):
         """Open a session to this server from each cluster."""
@@ -180,11 +203,10 @@ async def test_sessions_survive_edits_and_an_agent_restart_and_still_end_on_demo
     sessions = await db.sessions("eu-1")
     db.export(protocol="TCP", send=f"ROLE {mode}\r\n", expect={"body": "role:master"})
     await eventually(lambda: f"ROLE {mode}\r\n".encode() in db.requests, "the new check runs")
-    pool = f"{{tcp: {{connectTimeout: 7s, maxConnections: {500 + ord(mode[0])}}}}}"
-    await db.fleet.apply(
-        policy_document(f"{RULE}spec: {{host: db, trafficPolicy: {{connectionPool: {pool}}}}}")
-    )
-    await db.confirm()
+    await db.set_connection_pool(f"{{tcp: {{connectTimeout: 7s, maxConnections: {500 + ord(mode[0])}}}}}")
+    if mode == "manual":
+        await db.uses_hop(demotion_hop(DB))  # Only this path applies the timeout.
+    sessions += await db.sessions("eu-1")
     await db.fleet.eu.kill_agent()
     await db.fleet.eu.start_agent()
     await db.confirm()
@@ -218,6 +240,23 @@ async def test_a_removed_endpoint_loses_its_sessions(db, mode):
     sessions = await db.sessions("eu-1")
     db.export(without="eu-1")
     assert await all_end(sessions)
+
+
+@pytest.mark.faults
+async def test_direct_sessions_outlast_their_check_and_end_after_the_grace_period(db):
+    await db.set_mode("manual")
+    sessions = await db.sessions("eu-1")
+    db.fleet.eu.write_services()  # Its probe only connects, so it is no leader check.
+    await db.is_served_by("eu")
+    await db.fleet.close_eu(grace_s=600)
+    await db.is_served_by("")
+    await next_role_checks(db.fleet.eu)
+    await db.fleet.eu.reports(is_open=False, unconfirmed=("gw",))
+    assert await are_open(sessions)
+    await db.confirm()
+    await db.fleet.close_eu()
+    await db.fleet.eu.reports(is_open=False)
+    assert not any([await session.echo("write") for session in sessions])
 
 
 @pytest.mark.faults

@@ -116,6 +116,13 @@ def peer_label_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
     return str(endpoint.metadata.filter_metadata[SOCKET_MATCH].fields[PEER_LABEL].string_value)
 
 
+def address_of(endpoint: endpoint_components_pb2.LbEndpoint) -> str:
+    """Return the HOST:PORT of an endpoint that has not been redirected."""
+    socket = endpoint.endpoint.address.socket_address
+    host = f"[{socket.address}]" if ":" in socket.address else socket.address
+    return f"{host}:{socket.port_value}"
+
+
 def redirect(
     endpoint: endpoint_components_pb2.LbEndpoint,
     internal_listener_name: str,
@@ -127,9 +134,7 @@ def redirect(
     `uses_consistent_hash` says whether the cluster uses consistent hashing. Metadata is most of an endpoint's
     memory in Envoy, so other clusters get no hash key.
     """
-    socket = endpoint.endpoint.address.socket_address
-    host = f"[{socket.address}]" if ":" in socket.address else socket.address
-    address, metadata = f"{host}:{socket.port_value}", endpoint.metadata.filter_metadata
+    address, metadata = address_of(endpoint), endpoint.metadata.filter_metadata
     internal = endpoint.endpoint.address.envoy_internal_address
     internal.server_listener_name, internal.endpoint_id = internal_listener_name, address
     metadata[ADDRESS_METADATA].fields["address"].string_value = address
