@@ -18,9 +18,11 @@ pytestmark = [pytest.mark.integration, pytest.mark.faults]
 async def add_services(fleet, count):
     ports = {f"db-{number}": free_port() for number in range(count)}
     spec = {"routing": {"singleActive": "manual"}}
+    documents = []
     for name, port in ports.items():
         spec["ports"] = [{"name": "tcp", "port": port, "protocol": "TCP"}]
-        await fleet.apply(service_document(f"shop/{name}", request=None, spec=spec))
+        documents.append(service_document(f"shop/{name}", request=None, spec=spec))
+    await fleet.apply(*documents)
     for site in (fleet.eu, fleet.us):
         path = site.directory / "services.yaml"
         services = yaml.safe_load(path.read_text())["services"]
@@ -42,7 +44,7 @@ async def test_idle_gates_survive_an_agent_restart_and_speed_up_for_a_switchover
         await fleet.record("eu")
         await served_by("eu", eu.address, fleet.db_port)
         session = await connect(fleet.stack, eu.address, fleet.db_port)
-        await add_services(fleet, 41)
+        await add_services(fleet, 20)  # Each has two gates, so only the last one exceeds the limit.
         await wait_for_checks(eu, slow=True)
 
         await eu.kill_agent()
