@@ -80,7 +80,9 @@ def fold_listing(world: World, listing: Listing) -> World:
         return world
     builder = WorldBuilder(world)
     for entry in listing.entries:
-        if lost_history or world.revisions.get(entry.key) != entry.mod_revision:
+        is_changed = world.revisions.get(entry.key) != entry.mod_revision
+        # The saved state may come from an older release, which rejected a value that this one can read.
+        if lost_history or is_changed or entry.key in world.rejected:
             builder.put(entry.key, entry.value, entry.mod_revision, entry.create_revision)
     if epoch:
         _mark_inherited_active_records(builder, world, listing, epoch)

@@ -50,6 +50,9 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     calendar: Calendar = Calendar()
     lineage: Lineage = Lineage()
     rivals: tuple[Lineage, ...] = ()
+    optional_records: dict[StoreKey, EncodedRecordText] = {}
+    """The kinds of record that the previous release would report as unreadable after a rollback."""
+    optional_revisions: dict[StoreKey, StoreRevision] = {}
 
 
 def dump_world(world: World) -> bytes:
@@ -67,7 +70,7 @@ class WorldEncoder:
 
     def encode(self, world: World) -> bytes:
         """Return the content of the state file."""
-        world = without_signals(world)
+        world, optional = _split_optional(without_signals(world))
         self._update_parts(world)
         record_parts = [
             *self._document_parts,
@@ -87,6 +90,9 @@ class WorldEncoder:
             other_fields["calendar"] = world.calendar
         if world.lineage.id:
             other_fields |= {"lineage": world.lineage, "rivals": world.rivals}
+        if optional_records := {key: codec.encode(record).decode() for key, record in records_of(optional)}:
+            other_fields["optional_records"] = optional_records
+            other_fields["optional_revisions"] = dict(optional.revisions)
         records = b",".join(record_parts)
         revisions = b",".join(_json_parts(world.revisions.items()))
         others = b",".join(_json_parts(other_fields.items()))
@@ -103,6 +109,19 @@ class WorldEncoder:
             else:
                 self._report_parts.pop(key, None)
         self._encoded_world = world
+
+
+def _split_optional(world: World) -> tuple[World, World]:
+    """Return the state without the records of recovery plans, and a state with only those."""
+    optional = World(
+        recovery_runs=world.recovery_runs, readiness=world.readiness, hook_inventories=world.hook_inventories
+    )
+    revisions = world.revisions.mutate()
+    moved = {key: revisions.pop(key) for key, _ in records_of(optional) if key in revisions}
+    rest = world.evolve(
+        recovery_runs=Map(), readiness=Map(), hook_inventories=Map(), revisions=revisions.finish()
+    )
+    return rest, optional.evolve(revisions=Map(moved))
 
 
 def _record_parts(world: World) -> list[bytes]:
@@ -154,7 +173,7 @@ def load_world(data: bytes) -> World:
         raise RecordError(f"saved state: {error}") from error
     records_by_key: dict[str, StoreRecord] = {}
     rejected = dict(saved.rejected)
-    for key, text in saved.records.items():
+    for key, text in (saved.records | saved.optional_records).items():
         try:
             records_by_key[key] = codec.decode(key, text.encode())
         except RecordError as error:
@@ -166,7 +185,7 @@ def load_world(data: bytes) -> World:
         rivals=saved.rivals,
         clock=saved.clock,
         calendar=saved.calendar,
-        revisions=Map(saved.revisions),
+        revisions=Map(saved.revisions | saved.optional_revisions),
         rejected=Map(rejected),
         held=Map(saved.held),
         created=Map(_by_document(saved.created)),
