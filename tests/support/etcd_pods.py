@@ -42,6 +42,8 @@ esac
 """
 _MEMBER = "gtm-etcd-0"
 _RESTART_BACKOFF_S = 2
+_TOOL_ANNOTATIONS = ("helm.sh/", "meta.helm.sh/", "argocd.argoproj.io/", "kustomize.toolkit.fluxcd.io/")
+"""Load balancer controllers do not read these."""
 _READY = [{"type": "Ready", "status": "True"}]
 
 
@@ -187,8 +189,15 @@ class Node:
 
     async def _sync_service(self):
         service = (await self._objects("services")).get("gtm-etcd")
-        if service and service["metadata"]["annotations"] != self._annotations:
-            self._annotations = service["metadata"]["annotations"]
+        if service is None:
+            return
+        annotations = {
+            name: value
+            for name, value in service["metadata"]["annotations"].items()
+            if not name.startswith(_TOOL_ANNOTATIONS)
+        }
+        if annotations != self._annotations:
+            self._annotations = annotations
             await self.replace_load_balancer()
 
     async def _sync_stateful_set(self):
