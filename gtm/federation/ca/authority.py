@@ -28,7 +28,7 @@ from gtm.federation.ca.certificates import (
     new_root,
     renewed_leaf,
 )
-from gtm.federation.ca.key_store import CaKeyStore
+from gtm.federation.ca.key_store import LIST_DIRECTORY, CaKeyStore
 from gtm.federation.ca.root_rotation import AuthorityMetadata, RootRotation
 from gtm.federation.key_files import swap_files
 from gtm.federation.spiffe_id import SpiffeId
@@ -60,6 +60,8 @@ class Authority:
 
     def __init__(self, key_store: CaKeyStore) -> None:
         self._key_store = key_store
+        self.may_advance_rotation = not (key_store.directory / LIST_DIRECTORY).is_dir()
+        """A step cannot be undone, so a CA with a signer leaves it to that signer, which compares clocks."""
 
     @classmethod
     def create(
@@ -196,11 +198,14 @@ class Authority:
             store.save(msgspec.structs.replace(store.state, sequence=store.state.sequence + 1, turn=rotation))
         return datetime.fromtimestamp(rotation.signs_at, UTC)
 
+    def is_rotation_step_due(self) -> bool:
+        return root_rotation.is_rotation_step_due(self._key_store.state, _now().timestamp())
+
     def _advance_rotation(self) -> None:
         """Run the root rotation steps that are due. State is saved last, so a step can be repeated."""
         store = self._key_store
         store.reload_if_changed()
-        while root_rotation.is_rotation_step_due(store.state, _now().timestamp()):
+        while self.may_advance_rotation and self.is_rotation_step_due():
             with store.locked():
                 state = store.state
                 now_s = _now().timestamp()

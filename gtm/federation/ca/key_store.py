@@ -22,6 +22,8 @@ from gtm.files.changes import file_change_stamp
 from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError
 
+LIST_DIRECTORY = "renew"
+"""Holds the certificates that a signer may renew."""
 _STATE = "authority.json"
 _FORMER_ROOT_FILE = "former-root.pem"
 

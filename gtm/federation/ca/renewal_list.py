@@ -10,6 +10,7 @@ import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from gtm.federation.ca.key_store import LIST_DIRECTORY
 from gtm.federation.ca.operations import CLUSTER_AGENT, KINDS
 from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, ETCD, GATEWAY, MANAGER
 from gtm.federation.svid import check_leaf, load_pem_chain
@@ -19,7 +20,6 @@ from gtm.model.errors import ConfigError, WireError
 
 log = structlog.get_logger()
 
-LIST_DIRECTORY = "renew"
 PROCESS_KINDS = (MANAGER, DNS, AGENT, ETCD, CLUSTER_AGENT, GATEWAY, BUNDLE)
 
 

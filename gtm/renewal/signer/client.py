@@ -9,6 +9,7 @@ import asyncio
 import fcntl
 import os
 import secrets
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -26,7 +27,14 @@ from gtm.files.encoding import decode_lines
 from gtm.files.owned_directory import OwnedDirectory, open_directory
 from gtm.model.errors import ConfigError, WireError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
-from gtm.renewal.signer.offers import Offer, apply_offers, is_premature, missing_roots, verify_response
+from gtm.renewal.signer.offers import (
+    Offer,
+    apply_offers,
+    is_premature,
+    lacks_new_root,
+    missing_roots,
+    verify_response,
+)
 from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
 from gtm.retry import Backoff
@@ -155,12 +163,7 @@ async def _collect_offers(
 
     Asks even when nothing is due, to learn of a new root and to report a broken setup early.
     """
-    request = encode_line(
-        RenewalRequest(
-            identity.spiffe_id.trust_domain, key_fingerprint(identity.chain[0]), secrets.token_hex(16)
-        )
-    )
-    responses = await asyncio.gather(*(_ask(signer, request, wait_s) for signer in signers))
+    request, responses = await _ask_all(identity, signers, wait_s)
     now = datetime.now(UTC)
     offer_by_signer: dict[str, Offer] = {}
     reasons = []
@@ -178,6 +181,12 @@ async def _collect_offers(
         for signer, offer in offer_by_signer.items()
         if missing_roots(offer, identity, offers)
     ]
+    report.errors += [
+        f"{path}: signer {signer}: the root rotation is paused until all signers respond and no clock is "
+        "behind this signer's; check the clocks, or remove a lost signer from the file `signers`"
+        for signer, offer in offer_by_signer.items()
+        if offer.is_rotation_paused and not lacks_new_root(identity, offer)
+    ]
     if any(offer.chain for offer in offers):
         return offer_by_signer
     reasons += [
@@ -192,6 +201,32 @@ async def _collect_offers(
     else:
         report.warnings += [f"{path}: {reason}" for reason in reasons]
     return {}
+
+
+async def _ask_all(
+    identity: IdentitySecret, signers: Sequence[DialAddress], wait_s: float
+) -> tuple[bytes, list[RenewalResponse]]:
+    """Return a request and its responses. Asks twice if a signer needs the others' clocks."""
+
+    async def ask(earliest_clock_s: float) -> tuple[bytes, list[RenewalResponse]]:
+        domain, fingerprint = identity.spiffe_id.trust_domain, key_fingerprint(identity.chain[0])
+        request = encode_line(RenewalRequest(domain, fingerprint, secrets.token_hex(16), earliest_clock_s))
+        return request, await asyncio.gather(*(_ask(signer, request, wait_s) for signer in signers))
+
+    request, responses = await ask(0)
+    earliest_clock_s = min(time.time(), *(response.now_s for response in responses))
+    if earliest_clock_s and any(_awaits_confirmation(identity, request, response) for response in responses):
+        return await ask(earliest_clock_s)
+    return request, responses
+
+
+def _awaits_confirmation(identity: IdentitySecret, request: bytes, response: RenewalResponse) -> bool:
+    try:
+        offer = verify_response(identity, request, response, datetime.now(UTC))
+    except WireError:
+        return False
+    # Without the new root, this machine could not verify the response that follows the step.
+    return offer.is_rotation_paused and not lacks_new_root(identity, offer)
 
 
 async def _ask(signer: DialAddress, request: bytes, wait_s: float) -> RenewalResponse:

@@ -29,6 +29,7 @@ class Offer:
     roots: tuple[x509.Certificate, ...]
     signing_root: x509.Certificate
     signer_now_s: float
+    is_rotation_paused: bool = False
 
 
 def verify_response(
@@ -39,7 +40,7 @@ def verify_response(
     renewal = msgspec.json.decode(response.renewal, type=Renewal)
     roots = load_pem_chain(renewal.bundle_pem)
     if not renewal.chain_pem:
-        return Offer((), tuple(roots), root, renewal.now_s)
+        return Offer((), tuple(roots), root, renewal.now_s, renewal.is_rotation_paused)
     chain = load_pem_chain(renewal.chain_pem)
     if check_leaf(chain[0]) != identity.spiffe_id or chain[0].public_key() != identity.key.public_key():
         raise WireError("it sent the certificate of another identity")
@@ -50,7 +51,7 @@ def verify_response(
             check_validity(certificate, now)
     except WireError as error:
         raise WireError(f"its clock and this machine's disagree: {error}") from error
-    return Offer(tuple(chain), tuple(roots), root, renewal.now_s)
+    return Offer(tuple(chain), tuple(roots), root, renewal.now_s, renewal.is_rotation_paused)
 
 
 def missing_roots(offer: Offer, identity: IdentitySecret, offers: Sequence[Offer]) -> list[x509.Certificate]:
@@ -61,6 +62,11 @@ def missing_roots(offer: Offer, identity: IdentitySecret, offers: Sequence[Offer
         for root in dict.fromkeys(known)
         if root not in offer.roots and root.not_valid_before_utc > offer.signing_root.not_valid_before_utc
     ]
+
+
+def lacks_new_root(identity: IdentitySecret, offer: Offer) -> bool:
+    newest = max(offer.roots, key=lambda root: root.not_valid_before_utc)
+    return newest not in load_pem_chain(identity.trust_bundle_pem)
 
 
 def apply_offers(identity: IdentitySecret, offers: Sequence[Offer], now: datetime) -> IdentitySecret:

@@ -19,6 +19,8 @@ class RenewalRequest(msgspec.Struct, frozen=True):
     trust_domain: str
     key_fingerprint: str
     nonce: str
+    earliest_clock_s: float = 0
+    """The earliest Unix time among the machine and all its signers, or 0 if one of them is unknown."""
 
 
 class Renewal(msgspec.Struct, frozen=True):
@@ -27,6 +29,8 @@ class Renewal(msgspec.Struct, frozen=True):
     bundle_pem: bytes
     now_s: float
     """The Unix time by the signer's clock."""
+    is_rotation_paused: bool = False
+    """Whether a step of a root rotation is due by this clock, which `earliest_clock_s` did not confirm."""
 
 
 class RenewalResponse(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,6 +39,8 @@ class RenewalResponse(msgspec.Struct, frozen=True, omit_defaults=True):
     renewal: bytes = b""
     signature: bytes = b""
     error: str = ""
+    now_s: float = 0
+    """The signer's Unix time, which is sent even with an error. It can only confirm another signer's."""
 
 
 def encode_line(message: RenewalRequest | RenewalResponse) -> bytes:

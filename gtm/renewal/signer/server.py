@@ -11,6 +11,7 @@ import msgspec
 import structlog
 
 from gtm.federation.ca.authority import Authority
+from gtm.federation.ca.certificates import BACKDATE_S
 from gtm.federation.ca.renewal_list import key_fingerprint, listed_certificates
 from gtm.model.errors import GtmError
 from gtm.renewal.signer.protocol import (
@@ -35,7 +36,7 @@ async def start_signer(directory: Path, address: ListenAddress) -> asyncio.Serve
         with closing(writer), suppress(OSError, ValueError, RecursionError, msgspec.DecodeError):
             async with asyncio.timeout(TIMEOUT_S):
                 line = await reader.readline()
-            writer.write(encode_line(_respond(directory, line)))
+            writer.write(encode_line(msgspec.structs.replace(_respond(directory, line), now_s=time.time())))
 
     trust_domains = [ca.trust_domain for ca in _open_cas(directory, [])]
     server = await asyncio.start_server(handle, address.interface, address.port, limit=_MAX_REQUEST_BYTES)
@@ -59,15 +60,18 @@ def _respond(directory: Path, line: bytes) -> RenewalResponse:
     for ca in _open_cas(directory, errors):
         if ca.trust_domain == request.trust_domain:
             try:
-                renewal = msgspec.json.encode(_renew(ca, request.key_fingerprint))
+                renewal = msgspec.json.encode(_renew(ca, request))
                 return RenewalResponse(renewal, ca.sign_response(signed_content(line, renewal)))
             except (GtmError, OSError) as error:
                 errors.append(str(error))
     return RenewalResponse(error="; ".join(errors) or "it has no CA for this trust domain")
 
 
-def _renew(ca: Authority, fingerprint: str) -> Renewal:
+def _renew(ca: Authority, request: RenewalRequest) -> Renewal:
+    ca.may_advance_rotation = time.time() <= request.earliest_clock_s + BACKDATE_S
+    chain_pem = b""
     for _, listed in listed_certificates(ca.directory):
-        if key_fingerprint(listed) == fingerprint:
-            return Renewal(ca.renew(listed), ca.bundle().pem(), time.time())
-    return Renewal(b"", ca.bundle().pem(), time.time())
+        if key_fingerprint(listed) == request.key_fingerprint:
+            chain_pem = ca.renew(listed)
+            break
+    return Renewal(chain_pem, ca.bundle().pem(), time.time(), ca.is_rotation_step_due())

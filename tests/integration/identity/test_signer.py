@@ -135,6 +135,11 @@ def _grants(leaf):
     return leaf.subject, names, leaf.public_key(), leaf.not_valid_after_utc - leaf.not_valid_before_utc
 
 
+def _reschedule(ca, **times):
+    store = CaKeyStore.open(ca)
+    store.save(replace(store.state, turn=replace(store.state.turn, **times)))
+
+
 def _assert_valid(machine):
     for kind in PROCESS_KINDS:
         IdentityFiles(machine / kind).load()
@@ -225,11 +230,6 @@ async def test_a_site_whose_clock_is_ahead_keeps_its_certificates_until_their_la
 
 async def test_a_root_rotation_reaches_a_machine_despite_an_outdated_signer(machine, tmp_path):
     ca, bundle = tmp_path / "eu/control", machine / "etcd/bundle.pem"
-
-    def skip_to(**times):
-        store = CaKeyStore.open(ca)
-        store.save(replace(store.state, turn=replace(store.state.turn, **times)))
-
     await _renew(machine, "eu")
     (old,) = _certificates(bundle)
     Authority.open(ca).change_root()
@@ -237,13 +237,51 @@ async def test_a_root_rotation_reaches_a_machine_despite_an_outdated_signer(mach
     for sites in (("us", "eu"), ("us",)):
         assert "lacks the newest root" in (await _renew(machine, *sites)).errors[0]
         assert set(_certificates(bundle)) == {old, new}
-    skip_to(signs_at=0)
+    _reschedule(ca, signs_at=0)
     assert not (await _renew(machine, "eu")).errors
-    skip_to(retires_at=0)
+    _reschedule(ca, retires_at=0)
     assert not (await _renew(machine, "eu")).errors
     assert "missed root rotation" in (await _renew(machine, "us")).errors[0]
     assert _certificates(bundle) == [new]
     _assert_valid(machine)
+
+
+@pytest.mark.faults
+@pytest.mark.parametrize(("is_signing", "is_us_up"), [(False, True), (False, False), (True, True)])
+async def test_a_clock_that_is_ahead_does_not_advance_a_root_rotation(
+    machine, tmp_path, is_signing, is_us_up
+):
+    ca = tmp_path / "eu/control"
+    await _renew(machine, "eu")
+    Authority.open(ca).change_root()
+    await _renew(machine, "eu")
+    if is_signing:
+        _reschedule(ca, signs_at=0)
+        await _renew(machine, "eu")
+    shutil.copytree(ca, tmp_path / "us/control", dirs_exist_ok=True)
+    before = CaKeyStore.open(ca).state
+    async with _signers(machine, "us") as (us,):
+        if not is_us_up:
+            us.close()
+        assert (
+            await _run("faketime", "-f", "+90d", sys.executable, "-c", _RENEW_BESIDE_A_SIGNER, machine) == 0
+        )
+    assert CaKeyStore.open(ca).state == before
+    assert "root rotation is paused" in (machine / "errors").read_text()
+    _issue_at("+90d", tmp_path)
+    assert CaKeyStore.open(ca).state == before
+    assert not (await _renew(machine, "eu", "us")).errors
+    _assert_valid(machine)
+
+
+async def test_a_signer_without_the_ca_confirms_the_time_of_a_rotation(machine, tmp_path):
+    ca = tmp_path / "eu/control"
+    shutil.rmtree(tmp_path / "us/control")
+    Authority.open(ca).change_root()
+    await _renew(machine, "eu")
+    _reschedule(ca, signs_at=0)
+    assert not (await _renew(machine, "eu", "us")).errors
+    assert CaKeyStore.open(ca).state.turn.retires_at
 
 
 async def test_a_site_learns_of_a_rotation_from_a_signer_that_does_not_list_it(machine, tmp_path):
