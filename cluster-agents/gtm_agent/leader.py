@@ -10,7 +10,9 @@ from functools import partial
 import structlog
 from prometheus_client import CollectorRegistry
 
+from gtm.federation.identity.expiry import public_dates
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.model.expiry import CertificateDates
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import GateState
 from gtm.store.protocol import Store
@@ -34,6 +36,7 @@ from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.settings import AgentSettings
+from gtm_agent.sidecars.workload_ca import ca_dates
 from gtm_agent.sources.static import StaticSource
 
 _log = structlog.get_logger()
@@ -76,6 +79,7 @@ class Leader:
         fleet_state_cache.change_callbacks.append(self._witness.checker.on_state_change)
         if (tls := settings.etcd.tls) and tls.certificate:
             self._witness.certificate_files[tls.certificate] = tls.ca
+        self._witness.other_certificates = partial(_other_certificates, settings)
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = no_manager_since_s
         heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]
@@ -218,3 +222,10 @@ class Leader:
         region = cluster.spec.locality.region if cluster else self._local.merger.region
         self._local.set_region(region)
         self._reporter.set_region(region)
+
+
+def _other_certificates(settings: AgentSettings) -> Iterator[CertificateDates]:
+    chains = dict.fromkeys(gateway.public_certificate for gateway in settings.gateways if gateway.public)
+    yield from public_dates(settings.cluster, chains)
+    if sidecars := settings.sidecars:
+        yield from ca_dates(settings.cluster, sidecars.ca, sidecars.certificate_ttl)

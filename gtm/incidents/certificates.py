@@ -1,14 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of certificates that were not renewed in time: those of processes, etcd members and roots."""
+"""Incidents of certificates that were not renewed in time: those of processes, etcd, listeners and CAs."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import as_sentence
-from gtm.model.expiry import CertificateDates
+from gtm.model.expiry import CertificateDates, CertificateUse
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
+
+_AFFECTED_BY_USE = {
+    CertificateUse.IDENTITY: "failover and east-west traffic",
+    CertificateUse.SIDECAR_CA: "the sidecars' traffic and their injection into new pods",
+    CertificateUse.PUBLIC: "that listener's traffic",
+}
 
 
 def overdue_certificates(
@@ -46,7 +52,7 @@ def certificate_incidents(world: World, facts: LocalProcessHealth) -> Iterator[I
             kind=kind,
             severity=IncidentSeverity.CRITICAL if dates.is_urgent(now_s) else IncidentSeverity.WARNING,
             summary=dates.problem(now_s),
-            effect=f"{when} {rejected} on new connections, which can stop failover and east-west traffic.",
+            effect=f"{when} {rejected} on new connections, which can stop {_AFFECTED_BY_USE[dates.use]}.",
             reaction="Processes keep serving, and load a renewed certificate without a restart.",
             next_step=as_sentence(dates.fix(now_s)),
         )

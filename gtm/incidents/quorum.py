@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from gtm.incidents.certificates import overdue_certificates
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.incidents.wording import abbreviate_names, as_sentence
+from gtm.model.expiry import CertificateUse
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
@@ -114,7 +115,8 @@ def _services_routed_to(world: World, plan: RoutingPlan, clusters: Collection[st
 def _with_certificate_advice(next_step: str, facts: LocalProcessHealth) -> str:
     """A process with an expired certificate reaches nobody, which is no reason for a takeover."""
     now_s = facts.unix_time_s
-    if now_s is None or not (overdue := overdue_certificates({}, facts.certificates, now_s)):
+    identities = [dates for dates in facts.certificates if dates.use is CertificateUse.IDENTITY]
+    if now_s is None or not (overdue := overdue_certificates({}, identities, now_s)):
         return next_step
     invalid = [dates for dates in overdue if not dates.is_valid(now_s)]
     advice = as_sentence((invalid or overdue)[0].message(now_s))

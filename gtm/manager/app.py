@@ -23,6 +23,7 @@ from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
+from gtm.federation.identity.expiry import public_dates
 from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
@@ -141,6 +142,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         self._members = MemberMonitor(etcd.pool)
         self._etcd_certificates = EtcdCertificates(etcd.pool.options, registry)
         self._witness.certificate_files.update(_other_certificate_files(settings))
+        self._witness.other_certificates = lambda: public_dates(settings.name, _public_chains(settings))
         self._outage = self._make_outage_monitor()
         registry.register(FleetMetrics(self))
 
@@ -402,6 +404,12 @@ def _other_certificate_files(settings: ManagerSettings) -> Iterator[tuple[Path, 
         if endpoint.identity:
             files = IdentityFiles(endpoint.identity.dir)
             yield files.svid_path, files.bundle_path
+
+
+def _public_chains(settings: ManagerSettings) -> Iterator[Path | None]:
+    if settings.dns and settings.dns.tls:
+        yield settings.dns.tls.certificate
+    yield from (endpoint.certificate for endpoint in settings.bundle_endpoints)
 
 
 def _endpoint_context(endpoint: BundleEndpointSettings) -> ssl.SSLContext:

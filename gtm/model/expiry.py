@@ -2,6 +2,7 @@
 """Decides when a certificate's renewal is overdue, and words the problem and its fix."""
 
 from datetime import UTC, datetime
+from enum import StrEnum
 from typing import Self
 
 import msgspec
@@ -9,8 +10,8 @@ import msgspec
 from gtm.model.ids import UnixTime
 
 RENEW_ADVICE = (
-    "renew it with `sudo gtm ca renew` on its machine, or `gtm fleet apply` on Kubernetes, or check "
-    "cert-manager or SPIRE (docs/operations/certificates.md#when-renewal-fails)"
+    "renew it with `sudo gtm ca renew` on its machine, or `gtm fleet apply` for a Kubernetes fleet and its "
+    "tie-breaker, or check cert-manager or SPIRE (docs/operations/certificates.md#when-renewal-fails)"
 )
 CLOCK_ADVICE = f"check the clocks; if they are right, {RENEW_ADVICE}"
 _ROOT_ADVICE = (
@@ -25,6 +26,23 @@ _MAX_WARNING_S = 14 * _DAY_S
 _URGENT_DIVISOR = 5
 
 
+class CertificateUse(StrEnum):
+    IDENTITY = "identity"
+    """Mutual TLS between gtm's processes and etcd."""
+    SIDECAR_CA = "sidecar-ca"
+    PUBLIC = "public"
+    """A server certificate that the operator supplies, for clients outside gtm."""
+
+
+_ADVICE_BY_USE = {
+    CertificateUse.SIDECAR_CA: (
+        "rotate the CA in the agent's `sidecars.ca`: `gtm fleet rotate-ca` if the installer created it, "
+        "`gtm ca rotate CA_DIR --root` for a directory from `gtm ca init`, or renew it at your own issuer"
+    ),
+    CertificateUse.PUBLIC: "get a new certificate from its issuer, and replace the file",
+}
+
+
 class CertificateDates(msgspec.Struct, frozen=True, kw_only=True):
     """The validity period of a certificate in use."""
 
@@ -35,6 +53,7 @@ class CertificateDates(msgspec.Struct, frozen=True, kw_only=True):
     warning_s: float
     """How long before the expiry its renewal is overdue."""
     is_root: bool = False
+    use: CertificateUse = CertificateUse.IDENTITY
 
     @classmethod
     def of_leaf(cls, name: str, from_s: float, until_s: float) -> Self:
@@ -69,6 +88,8 @@ class CertificateDates(msgspec.Struct, frozen=True, kw_only=True):
         return f"{subject} expires at {_date(self.until_s)} and has not been renewed"
 
     def fix(self, now_s: float) -> str:
+        if advice := _ADVICE_BY_USE.get(self.use):
+            return f"check the clocks; if they are right, {advice}" if now_s < self.from_s else advice
         if now_s < self.from_s:
             return CLOCK_ADVICE
         return _ROOT_ADVICE if self.is_root else RENEW_ADVICE

@@ -9,7 +9,7 @@ import asyncio
 import operator
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -83,6 +83,8 @@ class WitnessLoop:
         self._other_identities = identities_to_monitor
         self.certificate_files: dict[Path, Path] = {}
         """Further certificates to monitor, each with the file of its roots."""
+        self.other_certificates: Callable[[], Iterable[CertificateDates]] = tuple
+        """Returns the dates of the certificates that are not identities."""
         self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
         self.heartbeat_lease.roles = process_roles
         self._record_identity()
@@ -208,7 +210,7 @@ class WitnessLoop:
         for chain, bundle in self.certificate_files.items():
             if chain != self._identity.svid_path:
                 found += file_dates(f"{self._name} ({chain})", chain, bundle)
-        return found
+        return [*found, *self.other_certificates()]
 
     def _record_identity(self) -> None:
         """Record the SVID's validity period and file errors for the next heartbeat."""

@@ -4,7 +4,8 @@
 Gateways, managers and etcd do not accept this CA for gtm's own identities, so it cannot impersonate them.
 """
 
-from collections.abc import Iterable, Sequence
+import os
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 import structlog
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from msgspec.structs import replace
 
 from gtm.federation.ca.authority import Authority, IssuedSvid
 from gtm.federation.ca.certificates import (
@@ -21,6 +23,7 @@ from gtm.federation.ca.certificates import (
     build_subject,
     new_leaf,
 )
+from gtm.federation.identity.expiry import file_dates
 from gtm.federation.identity.svid_files import Identity
 from gtm.federation.key_files import require_private, resolve_data_directory
 from gtm.federation.spiffe_id import SpiffeId
@@ -33,6 +36,7 @@ from gtm.federation.svid import (
     load_pem_chain,
 )
 from gtm.model.errors import ConfigError, WireError
+from gtm.model.expiry import CertificateDates, CertificateUse
 from gtm_agent.sidecars.tokens import WorkloadServiceAccount
 
 _log = structlog.get_logger()
@@ -83,6 +87,22 @@ def workload_trust_domain(ca_directory: Path, ttl_s: float, identities_to_protec
                     _log.error("sidecar_certificate_failed", faults=error.faults)
                     return domain
         raise
+
+
+def ca_dates(cluster: str, ca_directory: Path, ttl_s: float) -> Iterator[CertificateDates]:
+    """Yield the dates of the CA's root, and of a Secret's intermediate. `gtm ca` renews its intermediate."""
+    chain, bundle = ca_directory / SECRET_NAMES[0], ca_directory / SECRET_NAMES[2]
+    if not os.path.exists(chain):
+        chain = bundle = ca_directory / "root.pem"
+    name = f"the sidecar CA of {cluster}"
+    match file_dates(name, chain, bundle):
+        case (signer, root):
+            if signer.until_s < root.until_s:
+                yield replace(signer, use=CertificateUse.SIDECAR_CA)
+            dates = CertificateDates.of_root(
+                name, root.from_s, root.until_s, leaf_lifetime_s=ttl_s, has_successor=False
+            )
+            yield replace(dates, use=CertificateUse.SIDECAR_CA)
 
 
 def _check_ca_is_separate(workload_svid: IssuedSvid, agent_identity: Identity) -> None:

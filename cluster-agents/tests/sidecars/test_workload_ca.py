@@ -2,6 +2,7 @@
 """The CA that signs sidecars' certificates."""
 
 import shutil
+import time
 from dataclasses import replace
 
 import pytest
@@ -11,7 +12,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm_agent.sidecars.tokens import WorkloadServiceAccount
-from gtm_agent.sidecars.workload_ca import issue_workload_svid, workload_trust_domain
+from gtm_agent.sidecars.workload_ca import ca_dates, issue_workload_svid, workload_trust_domain
 from tests.support.expiry import DAY_S, with_dates
 
 ORDERS = WorkloadServiceAccount("shop", "orders")
@@ -82,3 +83,21 @@ def test_a_ca_outside_its_validity_period_lets_the_agent_start_but_signs_nothing
     with pytest.raises(ConfigError):
         issue_workload_svid(path.parent, ORDERS, 60, own)
     assert workload_trust_domain(path.parent, 60, own) == "workloads.test"
+
+
+@pytest.mark.parametrize(
+    ("signer", "day", "overdue"),
+    [
+        ("intermediate", 340, []),
+        ("intermediate", 360, ["intermediate"]),
+        ("root", 3610, []),
+        ("root", 3640, ["root"]),
+    ],
+)
+def test_a_secrets_ca_is_overdue_shortly_before_it_expires(tmp_path, signer, day, overdue):
+    ca = Authority.create(tmp_path / "ca", "workloads.test")
+    secret = as_secret(ca, tmp_path / "secret")
+    shutil.copy(ca.directory / f"{signer}.pem", secret / "tls.crt")
+    now_s = time.time() + day * DAY_S
+    found = [dates for dates in ca_dates("eu", secret, DAY_S) if dates.needs_attention(now_s)]
+    assert ["root" if dates.is_root else "intermediate" for dates in found] == overdue

@@ -4,17 +4,18 @@
 import asyncio
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from cryptography import x509
+from msgspec.structs import replace
 
 from gtm.federation.svid import certificate_trust_domains, chains_to_anchor, load_certificate, load_pem_chain
 from gtm.model.errors import ConfigError, StoreUnavailable, WireError
-from gtm.model.expiry import CertificateDates
+from gtm.model.expiry import CertificateDates, CertificateUse
 from gtm.waiting import cancel_and_wait
 
 _HANDSHAKE_TIMEOUT_S = 5.0
@@ -52,6 +53,15 @@ def file_dates(name: str, chain: Path, bundle: Path | None = None) -> tuple[Cert
         return chain_dates(name, chain.read_bytes(), bundle.read_bytes() if bundle else b"")
     except (OSError, WireError):
         return ()
+
+
+def public_dates(process: str, chains: Iterable[Path | None]) -> Iterator[CertificateDates]:
+    """Yield the dates of server certificates. A public chain may hold an expired cross-signed root."""
+    for chain in filter(None, chains):
+        with suppress(OSError, WireError):
+            leaf = load_pem_chain(chain.read_bytes())[0]
+            dates = CertificateDates.of_leaf(f"{process} ({chain})", _start_s(leaf), _end_s(leaf))
+            yield replace(dates, use=CertificateUse.PUBLIC)
 
 
 async def etcd_dates(

@@ -10,9 +10,13 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+import yaml
 from msgspec import UNSET
 
 from gtm.control.views.fleet import gateway_views
+from gtm.federation.ca.authority import Authority
+from gtm.incidents.certificates import certificate_incidents
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.report import ServiceReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
@@ -22,7 +26,8 @@ from gtm.xds.snapshot import build_snapshot
 from tests.integration.agent.stage import GATEWAY, METRICS, WEB, SmallManager, Stage, stage
 from tests.support.command import Command
 from tests.support.envoy import eventually
-from tests.support.expiry import redate
+from tests.support.expiry import DAY_S, redate, with_dates
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.integration
 
@@ -173,6 +178,34 @@ async def test_an_agent_starts_with_expired_identities_and_recovers(eu: Stage) -
         await eu.until(lambda: len(overdue()) == 2, "both are reported to this etcd without TLS")
         eu.pki.renew(*identities)
         await eu.until(lambda: is_served(manager.report(), 2) and not overdue(), "served after the renewal")
+
+
+@pytest.mark.faults
+async def test_the_sidecar_ca_and_the_public_certificate_raise_incidents(eu: Stage) -> None:
+    ca, public = Authority.create(eu.folder / "sidecar-ca", "sidecars.test").directory, eu.pki.dns("www")
+    root = (ca / "root.pem").read_bytes()
+    (ca / "root.pem").write_bytes(with_dates(root, ca / "root.key", -3650 * DAY_S, 20 * DAY_S))
+    redate(eu.pki, public, -80 * DAY_S, 10 * DAY_S)
+    settings = yaml.safe_load(eu.config.read_text())
+    settings["sidecars"] = {"listen": f"127.0.0.1:{free_port()}", "ca": str(ca)}
+    settings["gateways"][0].update(public_certificate=str(public.svid_path), public_key=str(public.key_path))
+    eu.config.write_text(yaml.safe_dump(settings))
+    async with eu.manager() as manager, eu.agent():
+
+        def incidents():
+            return list(certificate_incidents(manager.world, LocalProcessHealth(unix_time_s=time.time())))
+
+        def has_reported():
+            heartbeat = manager.world.heartbeats.get("eu")
+            return heartbeat and heartbeat.round > 1
+
+        await eu.until(has_reported, "a heartbeat after a full round")
+        assert [incident.kind for incident in incidents()] == ["certificate-expiring", "root-expiring"]
+        assert "gtm ca renew" not in incidents()[0].next_step
+        assert "sidecar CA" in incidents()[1].summary
+        (ca / "root.pem").write_bytes(root)
+        eu.pki.renew(public)
+        await eu.until(lambda: not incidents(), "both incidents end")
 
 
 async def test_a_gateway_that_does_not_answer_is_not_served(eu: Stage) -> None:

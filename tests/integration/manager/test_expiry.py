@@ -19,6 +19,7 @@ from tests.integration.manager.stage import ADDRESSES, Stage, addresses, documen
 from tests.support.etcd import EtcdCluster, EtcdTls, patient_store
 from tests.support.expiry import DAY_S, redate
 from tests.support.pki import make_pki
+from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.webhooks import Receiver, destination
 
@@ -67,6 +68,21 @@ async def test_overdue_renewals_are_announced_until_they_happen(stage):
             assert f"the certificate of {member} expires" in str(await stage.ask(node, "doctor"))
             stage.pki.renew(manager, etcd)
             await until(lambda: not incidents(app))
+
+
+@pytest.mark.faults
+async def test_the_certificates_of_encrypted_dns_and_of_a_bundle_endpoint_are_announced(stage):
+    def expiring(name):
+        files = stage.pki.dns(name)
+        redate(stage.pki, files, -80 * DAY_S, 10 * DAY_S)
+        return {"certificate": str(files.svid_path), "key": str(files.key_path)}
+
+    plain, encrypted, web = (f"127.0.0.1:{free_port()}" for _ in range(3))
+    dns = {"listen": [plain], "tls": {"listen": [encrypted], **expiring("ns")}}
+    endpoints = [{"listen": web, **expiring("bundles")}]
+    async with running(node_with(stage, stage.pki.manager(), dns=dns, bundle_endpoints=endpoints)) as app:
+        await until(lambda: len(incidents(app)) == 2)
+        assert all("from its issuer" in incident.next_step for incident in incidents(app))
 
 
 async def test_a_dns_node_with_an_invalid_identity_serves_saved_answers_and_reconnects(stage):
