@@ -14,7 +14,10 @@ from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
+OUTSIDE_VALIDITY = "outside its validity period"
 _TIMEOUT_S = 10
+_DATE_ERRORS = (9, 10)
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 
 
 def _request_gateway(probe: dict[str, Any]) -> str:
@@ -48,8 +51,26 @@ def _query_name_server(probe: dict[str, Any]) -> str:
         return connection.recv(65535).hex()
 
 
+def _read_certificate(host: str, port: int, roots_pem: str) -> str:
+    """Return a server's PEM certificate, or OUTSIDE_VALIDITY. OpenSSL checks the issuer and name first."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=roots_pem)
+    try:
+        with (
+            socket.create_connection((host, port), _TIMEOUT_S) as connection,
+            context.wrap_socket(connection, server_hostname=host) as stream,
+        ):
+            return ssl.DER_cert_to_PEM_cert(stream.getpeercert(binary_form=True) or b"")
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_code in _DATE_ERRORS:
+            return OUTSIDE_VALIDITY
+        raise
+
+
 def _run_probe(probe: dict[str, Any]) -> dict[str, str]:
     try:
+        if "certificate_roots" in probe:
+            return {"response": _read_certificate(probe["host"], probe["port"], probe["certificate_roots"])}
         if "member" in probe:
             socket.create_connection((probe["host"], probe["port"]), _TIMEOUT_S).close()
             return {"response": ""}

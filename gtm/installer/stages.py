@@ -19,7 +19,7 @@ from gtm.installer.identities import ensure_identities
 from gtm.installer.installation import FleetApplyStage, Installation
 from gtm.installer.membership import join_etcd, remove_cluster, remove_etcd_member
 from gtm.installer.releases import AGENT, MANAGER, create_for_helm
-from gtm.installer.tie_breaker.machine import invite_machine, update_machine
+from gtm.installer.tie_breaker.machine import invite_machine, repair_machine, update_machine
 from gtm.installer.upgrade import resume_upgrade, upgrade_release
 from gtm.installer.values import release_process_names, release_values
 
@@ -101,6 +101,7 @@ async def _install_sites(installation: Installation) -> None:
     new_sites = [
         site for site in sites if site.name in plan.clusters_not_yet_installed or not plan.is_fleet_live
     ]
+    await repair_machine(installation)  # The quorum may depend on the VM's vote.
     if installation.must_restore_quorum:
         await resume_upgrade(installation)  # The repair needs the member that this upgrade stopped.
         installation.must_restore_quorum = False

@@ -24,7 +24,7 @@ from gtm.renewal.identity_secret import IdentitySecret
 
 IDENTITY_DIRS = {ETCD: "etcd", DNS: "witness"}
 """The VM's identity directories, by kind."""
-REISSUE_ADVICE = "run `gtm fleet apply`, and install the files that it writes"
+REISSUE_ADVICE = "run `gtm fleet apply` on the computer that has the fleet file"
 _PROOF_CONTEXT = b"gtm certificate renewal\0"
 """Keeps a signature from a TLS handshake from serving as a proof."""
 

@@ -93,26 +93,39 @@ def describe_setup(fleet: FleetFile, machine: RecordedMachine, directory: Path) 
         "  2. Let the clusters reach its TCP ports 2379, 2380 and 8080, and this computer its port 2379.",
         "     Let the VM reach the clusters' load balancers.",
         "  3. Copy and install its files, which include private keys:",
-        *_install_commands(machine, directory),
+        *_indented(_copy_and_run(machine, directory, f"sudo sh {directory.name}/install-tie-breaker.sh")),
         "  4. Run `gtm fleet apply` again.",
     ]
 
 
 def describe_repair(machine: RecordedMachine, directory: Path) -> list[str]:
     return [
-        f"warning: the tie-breaker {machine.name} has no valid certificate. Install its new files:",
-        *_install_commands(machine, directory),
+        f"warning: the tie-breaker {machine.name} still needs its new certificates. Set up SSH and sudo for",
+        f"  {machine.address} and run `gtm fleet apply` again, or adapt these commands:",
+        *_indented(repair_commands(machine, directory)),
         "  The next `gtm fleet apply` deletes this computer's copy, which includes private keys.",
     ]
 
 
-def _install_commands(machine: RecordedMachine, directory: Path) -> list[str]:
+def repair_commands(machine: RecordedMachine, directory: Path) -> list[list[str]]:
+    """Replace only the identities. Both processes reload them, and a restart could cost the quorum."""
+    install = " && ".join(
+        f"sudo install -o gtm -g gtm -m 0600 {directory.name}/{name}/* /etc/gtm/{name}/"
+        for name in IDENTITY_DIRS.values()
+    )
+    return _copy_and_run(machine, directory, install)
+
+
+def _copy_and_run(machine: RecordedMachine, directory: Path, command: str) -> list[list[str]]:
     target = f"[{machine.address}]:" if ":" in machine.address else f"{machine.address}:"
-    install = f"sudo sh {directory.name}/install-tie-breaker.sh && rm -r {directory.name}"
     return [
-        f"       {shlex.join(['scp', '-rp', str(directory), target])}",
-        f"       {shlex.join(['ssh', '-t', machine.address, install])}",
+        ["scp", "-rp", str(directory), target],
+        ["ssh", "-t", machine.address, f"{command} && rm -r {directory.name}"],
     ]
+
+
+def _indented(commands: list[list[str]]) -> list[str]:
+    return [f"       {shlex.join(command)}" for command in commands]
 
 
 def _site_values(fleet: FleetFile) -> HelmValues:

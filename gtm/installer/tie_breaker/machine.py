@@ -1,25 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Adds and removes the tie-breaker's VM. The installer never logs in to it.
+"""Adds, repairs and removes the tie-breaker's VM. The installer logs in to it only for a repair.
 
 One run adds a learner and writes the files, and a later run promotes it. So a VM that never starts cannot
 cost the quorum.
 """
 
 import shutil
-import time
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from gtm.federation.identity.expiry import etcd_dates
-from gtm.installer.addresses import host_port
+from gtm.federation.spiffe_id import ETCD
 from gtm.installer.certificates.desired import stored_ca
 from gtm.installer.certificates.inventory import CONTROL, managed_trust_domains
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, in_parallel
-from gtm.installer.etcd.sites import root_config
 from gtm.installer.etcd_members import EtcdMembershipClient, peer_url
 from gtm.installer.installation import Installation
 from gtm.installer.membership import change_members
@@ -33,14 +30,16 @@ from gtm.installer.tie_breaker.files import (
     settings_files,
     write_files,
 )
-from gtm.installer.tie_breaker.record import desired_machine, is_listed
-from gtm.installer.values import ETCD_CLIENT_PORT
+from gtm.installer.tie_breaker.record import desired_machine, is_listed, machine_addresses
+from gtm.installer.tie_breaker.repair import install_identities, needs_repair
 from gtm.model.errors import GuardRefused
 from gtm.renewal.ca_secret import RotationStage
+from gtm.renewal.identity_secret import BUNDLE
+from gtm.renewal.tie_breaker_request import IDENTITY_DIRS
 
 
 async def update_machine(installation: Installation) -> None:
-    """Remove a VM that has left the file, give a started VM its vote, or replace expired certificates."""
+    """Remove a VM that has left the file, or give a started VM its vote."""
     machine = installation.machine
     if machine is None or not installation.options.wait_for_ready:
         return
@@ -70,18 +69,32 @@ async def update_machine(installation: Installation) -> None:
         await installation.save_records()
         shutil.rmtree(_directory(installation, machine), ignore_errors=True)
         installation.progress(f"  {machine.name}: the tie-breaker is a voting member of etcd")
-        if await _has_expired(installation, machine):
-            await _write_member_files(installation, installation.machine)
-            for line in remaining_steps(installation):  # A later stage may fail for lack of this member.
-                installation.progress(line)
 
 
-async def _has_expired(installation: Installation, machine: RecordedMachine) -> bool:
-    async with root_config(installation.bootstrap_cluster()) as config:
-        assert config.tls is not None
-        endpoint = host_port(machine.address, ETCD_CLIENT_PORT)
-        dates = await etcd_dates(endpoint, config.tls.certificate, config.tls.key)
-    return dates is not None and not dates.is_valid(time.time())
+async def repair_machine(installation: Installation) -> None:
+    """Replace the VM's identities if it failed to renew either of them. This needs no etcd."""
+    machine = installation.machine
+    if machine is None or not installation.options.wait_for_ready:
+        return
+    directory = _repair_directory(installation, machine)
+    shutil.rmtree(directory, ignore_errors=True)
+    if not machine_addresses(installation.fleet, machine) or machine.name in installation.down_clusters:
+        return
+    files = await _issue_identities(installation, machine)
+    if not await needs_repair(
+        machine, installation.etcd_clusters(), files[f"{IDENTITY_DIRS[ETCD]}/{BUNDLE}"]
+    ):
+        return
+    installation.progress(f"  {machine.name}: replacing its certificates, with SSH to {machine.address}")
+    write_files(directory, files)
+    try:
+        await install_identities(machine, directory, installation.options.timeout_s)
+    except InstallError as error:
+        # The clusters may need this run too. A later stage can fail, so the advice comes now.
+        for line in (f"  {machine.name}: {error}", *describe_repair(machine, directory)):
+            installation.progress(line)
+    else:
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 async def invite_machine(installation: Installation) -> None:
@@ -93,12 +106,6 @@ async def invite_machine(installation: Installation) -> None:
     for name, state in installation.state_by_cluster.items():
         if state.addresses.etcd == machine.address:
             raise InstallError(f"tie_breaker.address: {machine.address} belongs to the etcd member of {name}")
-    await _write_member_files(installation, machine)
-
-
-async def _write_member_files(installation: Installation, machine: RecordedMachine) -> None:
-    """An existing member keeps its ID, and with it its data and its vote."""
-    fleet = installation.fleet
     files = await _issue_identities(installation, machine)
     installation.machine = machine
     await installation.save_records()
@@ -117,10 +124,10 @@ def remaining_steps(installation: Installation) -> list[str]:
     machine = installation.machine
     if machine is None:
         return []
-    directory = _directory(installation, machine)
     if installation.machine_has_vote:
+        directory = _repair_directory(installation, machine)
         return describe_repair(machine, directory) if directory.exists() else []
-    return describe_setup(installation.fleet, machine, directory)
+    return describe_setup(installation.fleet, machine, _directory(installation, machine))
 
 
 async def reject_root_rotation(clusters: Sequence[ClusterClient]) -> None:
@@ -158,3 +165,7 @@ async def _remove(installation: Installation, machine: RecordedMachine) -> None:
 def _directory(installation: Installation, machine: RecordedMachine) -> Path:
     """The files include private keys, so they stay away from the fleet file's repository."""
     return saved_fleet_path().parent / installation.fleet.domain / f"tie-breaker-{machine.name}"
+
+
+def _repair_directory(installation: Installation, machine: RecordedMachine) -> Path:
+    return _directory(installation, machine).with_name(f"certificates-{machine.name}")

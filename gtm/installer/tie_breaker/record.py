@@ -39,6 +39,7 @@ def describe_machine(fleet: FleetFile, machine: RecordedMachine | None) -> Itera
     if desired := desired_machine(fleet):
         if machine_addresses(fleet, machine):
             yield f"{desired.name}: check the tie-breaker at {desired.address}, and add it if it left etcd"
+            yield f"{desired.name}: if it failed to renew its certificates, replace them over SSH"
         elif machine == desired:
             yield f"{desired.name}: give the tie-breaker at {desired.address} its vote, if it has started"
         else:

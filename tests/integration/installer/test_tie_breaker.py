@@ -2,10 +2,11 @@
 """A tie-breaker's life, with real API servers, Helm releases, etcd members and the VM's own files."""
 
 import asyncio
+import os
 import shutil
 import ssl
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from gtm.installer.tie_breaker.machine import (
     invite_machine,
     reject_root_rotation,
     remaining_steps,
+    repair_machine,
     update_machine,
 )
 from gtm.lab.process import ProcessSpec, ProcessTable
@@ -54,6 +56,14 @@ pytestmark = [
     needs("kube-apiserver", "kubectl", "helm"),
 ]
 _SITES = ["eu", "us"]
+_PORTS = {"etcd": 2380, "witness": 8080}
+_LOGIN = """#!/bin/bash
+vm=$(dirname "$0")/..
+cd "$vm/home" && [ ! -e denied ] || exit 255
+echo "$*" >> logins
+if [[ $0 = */scp ]]; then exec cp -rp "${@: -2:1}" .; fi
+sed "s|sudo ||g; s|-o gtm -g gtm||g; s|/etc/gtm|$vm|g" <<< "${@: -1}" | sh
+"""
 
 
 async def test_a_tie_breaker_in_a_cluster_joins_a_live_fleet_rejoins_and_leaves(test_fleet):
@@ -127,26 +137,57 @@ async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(t
 
 
 @pytest.mark.faults
-async def test_an_expired_vm_gets_new_files_and_keeps_its_data(test_fleet, tmp_path):
+async def test_apply_repairs_an_expired_vm_without_restarting_it(test_fleet, tmp_path):
     async with (
         _machine(tmp_path / "vm") as machine,
         _installed(test_fleet, _SITES, tie_breaker=machine.entry) as fleet,
     ):
+        home = machine.accept_logins()
         installation = await _add(fleet, machine)
+        await _start_witness(fleet, installation, machine)
         secret = ClusterSecretRef("eu", "gtm-ca")
         ca = CaSecret.from_data((await SecretStore(installation.clusters, [secret]).read())[secret])
-        issued_at = datetime.now(UTC) - timedelta(days=40)
-        expired = identity_files(installation.fleet, installation.machine, ca, issued_at, timedelta(days=30))
-        write_files(machine.directory, expired)
 
-        await update_machine(installation)
-        (copy_command,) = (line for line in remaining_steps(installation) if "scp" in line)
-        machine.install(Path(copy_command.split()[2]))
-        assert await machine.presents("etcd", 2380)
-        await update_machine(installation)
+        async def restart(unit, age_days, issuer=ca):
+            issued_at = datetime.now(UTC) - timedelta(days=age_days)
+            files = identity_files(fleet.file, installation.machine, issuer, issued_at, timedelta(days=30))
+            write_files(machine.directory, {name: files[name] for name in files if name.startswith(unit)})
+            await machine.start(unit)
+            await until_answered(lambda: machine.listens(_PORTS[unit]))
+
+        async def is_repaired(unit):
+            with suppress(ssl.SSLCertVerificationError):
+                return await machine.presents(unit, _PORTS[unit])
+
+        async def replaces_keys():
+            before = (machine.directory / "etcd/tls.key").read_bytes()
+            await repair_machine(installation)
+            return (machine.directory / "etcd/tls.key").read_bytes() != before
+
+        await restart("witness", 40)
+        assert not await is_repaired("witness")
+        await fleet.apply(tie_breaker=machine.entry)
+        assert (home / "logins").exists()
+        await until_answered(lambda: is_repaired("witness"))
+        assert [path.name for path in home.iterdir()] == ["logins"]
+        assert not await replaces_keys()
+
+        await restart("witness", 40, CaSecret.create(ca.trust_domain, datetime.now(UTC) - timedelta(days=50)))
+        assert not await replaces_keys(), "the address now belongs to another fleet"
+        await restart("witness", 27)
+        assert await replaces_keys(), "the renewal is overdue"
+        await until_answered(lambda: is_repaired("witness"))
+
+        # A member that starts with an expired certificate never serves its client port.
+        await restart("etcd", 40)
+        (home / "denied").touch()
+        assert not await replaces_keys()
+        assert any("scp" in line for line in remaining_steps(installation))
+        (home / "denied").unlink()
+        assert await replaces_keys()
+        assert await is_repaired("etcd")
         assert not remaining_steps(installation)
 
-        await machine.start("etcd")
         await fleet.nodes["eu"].lose()
         await fleet.put("us", "test/without-eu", b"")
         assert len(list(machine.directory.glob("state/etcd/*/member"))) == 1
@@ -246,7 +287,7 @@ async def _renew(test_fleet, installation, machine):
     ]
     for command in (machine.command("renewal"), sign, machine.command("renewal")):
         assert await (await asyncio.create_subprocess_exec(*command)).wait() == 0
-    for identity, port in (("etcd", 2380), ("witness", 8080)):
+    for identity, port in _PORTS.items():
         assert (machine.directory / identity / "tls.key").read_bytes() != due[f"{identity}/tls.key"]
         await until_answered(lambda identity=identity, port=port: machine.presents(identity, port))
 
@@ -275,6 +316,22 @@ class _Machine:
             for old, new in replacements.items():
                 text = text.replace(old, new)
             (self.directory / path.name).write_text(text)
+
+    def accept_logins(self):
+        """Replace ssh and scp, and return the home directory. The fixture `test_fleet` restores the PATH."""
+        for name in ("bin", "home"):
+            (self.directory / name).mkdir(parents=True)
+        for name in ("bin/ssh", "bin/scp"):
+            (self.directory / name).write_text(_LOGIN)
+            (self.directory / name).chmod(0o700)
+        os.environ["PATH"] = f"{self.directory / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        return self.directory / "home"
+
+    async def listens(self, port):
+        with suppress(OSError):
+            _, writer = await asyncio.open_connection(self.address, port)
+            writer.transport.abort()
+            return True
 
     def command(self, unit):
         command = read_environment_file(self.directory / f"gtm-{unit}.service")["ExecStart"]
