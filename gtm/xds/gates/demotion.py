@@ -65,5 +65,5 @@ def hop_endpoints(
 ) -> Iterator[LbEndpoint]:
     """Yield a host for each port of each endpoint."""
     for checked in endpoints:
-        for port in sorted({checked.endpoint.port, *checked.endpoint.target_by_service_port.values()}):
+        for port in checked.ports:
             yield role_endpoint(service, checked, port, socket)

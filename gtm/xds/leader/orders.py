@@ -25,10 +25,14 @@ class CheckedEndpoint:
     """None keeps the previous result."""
     check: HealthCheck | None = None
 
-    def host(self, service: ServiceKey) -> str:
-        """Return the Host header that asks for this endpoint's role."""
+    @property
+    def ports(self) -> list[int]:
+        return sorted({self.endpoint.port, *self.endpoint.target_by_service_port.values()})
+
+    def host(self, service: ServiceKey, port: int = 0) -> str:
+        """Return the Host header that asks for the role at one of the ports, by default the first."""
         address = ip_address(self.endpoint.address).packed.hex()
-        return f"{address}-{self.endpoint.port}.{service_host(service)}"
+        return f"{address}-{port or self.endpoint.port}.{service_host(service)}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -63,7 +63,8 @@ def role_endpoint(service: ServiceKey, checked: CheckedEndpoint, port: int, sock
     result = LbEndpoint()
     result.endpoint.address.CopyFrom(socket_address(checked.endpoint.address, port))
     result.endpoint.health_check_config.address.pipe.path = socket
-    result.endpoint.health_check_config.hostname = checked.host(service)
+    # Another name would end the host's sessions, so the name must not depend on the other ports.
+    result.endpoint.health_check_config.hostname = checked.host(service, port)
     return result
 
 
@@ -95,6 +96,7 @@ def service_roles(
         name, port = _check_name(host), checked.check.port or endpoint.port
         clusters.append(check_cluster(name, checked.check, endpoint.address, port, socket))
         hosts.append(_checked_host(host))
+    _add_other_ports(service, checks.endpoints, hosts)
     if any(checked.passes for checked in checks.endpoints):
         hosts.append(_fixed_host(own_host, HTTPStatus.OK))
     elif clusters:
@@ -144,6 +146,17 @@ def role_resources(socket: str) -> tuple[Resource, Resource]:
     cluster = socket_cluster(names.local_tcp_name(ROLES_SNI), socket)
     cluster.alt_stat_name = _NAME
     return make_resource(LISTENER, _NAME, listener), make_resource(CLUSTER, cluster.name, cluster)
+
+
+def _add_other_ports(
+    service: ServiceKey, endpoints: Sequence[CheckedEndpoint], hosts: Sequence[VirtualHost]
+) -> None:
+    """Envoy rejects a duplicate domain, so a port that two endpoints share follows only one of them."""
+    taken = {host.name for host in hosts}
+    for checked, host in zip(endpoints, hosts, strict=True):
+        domains = {checked.host(service, port) for port in checked.ports} - taken
+        host.domains.extend(sorted(domains))
+        taken |= domains
 
 
 def _check_name(host: str) -> str:

@@ -1,22 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The direct hop rejects a session to an unhealthy host, because Envoy would never cut it."""
+"""The direct hop rejects sessions to an unhealthy host, and keeps those to a healthy one through edits."""
 
 import json
 from contextlib import AsyncExitStack
 
 import pytest
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
+from envoy.config.listener.v3.listener_pb2 import Listener
+from envoy.service.discovery.v3.discovery_pb2 import DiscoveryResponse
 from google.protobuf.json_format import MessageToDict
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.gates.direct import direct_resources
 from gtm.xds.gateway.local_endpoints import LocalEndpoint
-from gtm.xds.leader.orders import CheckedEndpoint
+from gtm.xds.leader.orders import CheckedEndpoint, LeaderChecks
+from gtm.xds.leader.roles import role_resources, role_routes, service_roles
 from tests.support.envoy import Envoy, eventually
 from tests.support.ports import free_port
-from tests.support.tcp_backend import TcpBackend, answers
+from tests.support.tcp_backend import TcpBackend, answers, dial
 
 pytestmark = pytest.mark.integration
+
+DB = ServiceKey("shop", "db")
 
 
 def address(port):
@@ -35,7 +40,7 @@ def listener(cluster, port, backend):
 
 def unhealthy_cluster(name, backend):
     checked = CheckedEndpoint(endpoint=LocalEndpoint(address="127.0.0.1", port=backend.port))
-    _, resource, assignment = direct_resources(ServiceKey("shop", "db"), [checked], "/dev/null/roles")
+    _, resource, assignment = direct_resources(DB, [checked], "/dev/null/roles")
     cluster = Cluster.FromString(resource.body)
     cluster.name, cluster.type = name, Cluster.STATIC
     cluster.ClearField("eds_cluster_config")
@@ -59,3 +64,70 @@ async def test_an_unhealthy_host_gets_no_session(tmp_path):
         stack.push_async_callback(envoy.kill)
         await eventually(lambda: answers("127.0.0.1", ports["panic"]), "the control admits a session")
         assert await answers("127.0.0.1", ports["direct"]) == ""
+
+
+class Hop:
+    """A direct hop and its role listener, which read their endpoints and routes from files."""
+
+    def __init__(self, directory):
+        self.port = free_port()
+        self._directory, self._socket = directory, f"@gtm-test-roles-{self.port}"
+
+    def export(self, *ports, passes=True):
+        targets = {port: port for port in ports}
+        endpoint = LocalEndpoint(address="127.0.0.1", port=ports[0], target_by_service_port=targets)
+        endpoints = (CheckedEndpoint(endpoint=endpoint, passes=passes),)
+        hosts, _ = service_roles(DB, LeaderChecks(endpoints=endpoints), self._socket)
+        _, self._cluster, assignment = direct_resources(DB, endpoints, self._socket)
+        for name, resource in (("routes.pb", role_routes(hosts)), ("endpoints.pb", assignment)):
+            response, new = DiscoveryResponse(), self._directory / "new"
+            response.resources.add(type_url=resource.type_url, value=resource.body)
+            new.write_bytes(response.SerializeToString())
+            new.rename(self._directory / name)
+
+    async def start(self, backend):
+        cluster = Cluster.FromString(self._cluster.body)
+        cluster.eds_cluster_config.eds_config.path_config_source.path = f"{self._directory}/endpoints.pb"
+        roles = MessageToDict(Listener.FromString(role_resources(self._socket)[0].body))
+        source = {"path_config_source": {"path": f"{self._directory}/routes.pb"}}
+        roles["filterChains"][0]["filters"][0]["typedConfig"]["rds"]["configSource"] = source
+        listeners, admin = [roles, listener(cluster.name, self.port, backend)], free_port()
+        bootstrap = {
+            "node": {"id": "gw", "cluster": "eu"},
+            "admin": address(admin),
+            "static_resources": {"listeners": listeners, "clusters": [MessageToDict(cluster)]},
+        }
+        self.envoy = await Envoy.start(self._directory, json.dumps(bootstrap), f"127.0.0.1:{admin}")
+
+    async def next_checks(self):
+        async def count():
+            return sum((await self.envoy.counters("http.gtm-roles.downstream_rq_total")).values())
+
+        before = await count()
+
+        async def has_advanced():
+            return await count() > before + 8
+
+        await eventually(has_advanced, "Envoy checks the roles again")
+
+
+@pytest.mark.parametrize("edit", ["add", "remove"])
+async def test_another_first_port_keeps_sessions_and_a_demotion_still_ends_them(tmp_path, edit):
+    async with AsyncExitStack() as stack:
+        backend = await TcpBackend("db").start("127.0.0.1")
+        stack.push_async_callback(backend.close)
+        one, two = [backend.port], [free_port(), backend.port]
+        before, after = (one, two) if edit == "add" else (two, one)
+        hop = Hop(tmp_path)
+        hop.export(*before)
+        await hop.start(backend)
+        stack.push_async_callback(hop.envoy.kill)
+        await eventually(lambda: answers("127.0.0.1", hop.port), "the hop admits a session")
+        session = await dial("127.0.0.1", hop.port)
+        stack.push_async_callback(session.close)
+        hop.export(*after)
+        await hop.next_checks()
+        assert await answers("127.0.0.1", hop.port) == "db"
+        assert await session.echo("write")
+        hop.export(*after, passes=False)
+        assert await session.ended(90)

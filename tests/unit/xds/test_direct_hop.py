@@ -14,6 +14,7 @@ from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrder
 from gtm.xds.gates.gate import Gate
 from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints
 from gtm.xds.leader.orders import CheckedEndpoint, LeaderChecks
+from gtm.xds.leader.roles import service_roles
 from gtm.xds.resource import ENDPOINT, XdsSnapshot
 from gtm.xds.resources.names import LOCAL_ZONE, egress_cluster
 from gtm.xds.snapshot import build_snapshot
@@ -92,3 +93,15 @@ def test_closing_waits_until_the_direct_hop_is_unhealthy_and_idle(healthy, conne
     gateway.order(destination="")
     gateway.count(healthy=healthy, is_open=False, connections=connections)
     assert gateway.gates.state(DB).is_closed_and_idle == confirms
+
+
+def test_endpoints_that_share_a_port_have_no_duplicate_role_domain():
+    first, second = (
+        CheckedEndpoint(
+            endpoint=LocalEndpoint(address="127.0.0.8", port=port, target_by_service_port={2: 5433, 3: 9187})
+        )
+        for port in (5432, 5433)
+    )
+    hosts, _ = service_roles(DB, LeaderChecks(endpoints=(first, second)), "@roles")
+    expected = [[first.host(DB), first.host(DB, 9187)], [second.host(DB)]]
+    assert [list(host.domains) for host in hosts] == expected
