@@ -20,7 +20,7 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control._plan_time import _start_of_duration
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes import transactions
-from gtm.control.writes._restored_overrides import describe_restored, resume_override
+from gtm.control.writes._restored_overrides import check_outdated, describe_restored, resume_override
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
 from gtm.health.overrides import is_unexpired
@@ -144,7 +144,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         ):
             continue
         shifted = resume_override(override, backup.plan_time, backup_age_s, world)
-        failed_checks += check_override(after, shifted)
+        failed_checks += check_override(after, shifted) or check_outdated(after, shifted, backup_age_s)
         after = after.evolve(overrides=after.overrides.set(name, shifted))
         missing_records.append(Put(keys.override(name), codec.encode(shifted)))
         missing_overrides.append(shifted)

@@ -99,3 +99,23 @@ async def test_the_survivor_of_a_takeover_serves_despite_an_old_override(tmp_pat
     for name in ("shop/web", "shop/db"):
         routes = plan.services[name].client_routes()
         assert {tuple((t.cluster, t.weight) for t in route.targets) for route in routes} == {(("eu", 100),)}
+
+
+@pytest.mark.parametrize(
+    ("action", "has_reports", "age_s", "is_rejected"),
+    [
+        (Action.FORCE_UP, True, WEEK_S, True),
+        (Action.FORCE_DOWN, False, WEEK_S, True),
+        (Action.FORCE_DOWN, True, WEEK_S, False),
+        (Action.DRAIN, False, WEEK_S, False),
+        (Action.FORCE_UP, True, 60, False),
+        (Action.FORCE_DOWN, False, 60, False),
+    ],
+)
+def test_an_outdated_override_needs_force_if_no_safety_check_covers_it(
+    action, has_reports, age_s, is_rejected
+):
+    backup = backup_of({"old": replace(DRAIN, action=action, service="shop/web")})
+    plan = plan_restore(fleet() if has_reports else fleet().evolve(services=Map()), backup, TAKEN_AT + age_s)
+    assert bool(plan.failed_checks) == is_rejected
+    assert plan.missing_overrides
