@@ -72,18 +72,18 @@ class DrillSummaryCache:
 
     async def overview(self, plan_time: float) -> ApiJsonObject:
         """The kill switch, the drill that runs at `plan_time`, all drills (latest first), and faults."""
-        chain_ends = await self._read_chain_ends()
-        while True:  # repeat if a drill ended or was pruned meanwhile, which would look like a broken chain
+        running_id, chain_ends = await asyncio.gather(self._running_id(plan_time), self._read_chain_ends())
+        # Repeat if a drill began, ended or was pruned meanwhile, which would look like a missing record.
+        while True:
             await self.refresh()
             summaries = self.summaries
-            previous_ends = chain_ends
-            lock_entry, kill_switch_entry = await asyncio.gather(
-                entry_at(self._store, LOCK), entry_at(self._store, STOP)
+            previous = running_id, chain_ends
+            running_id, kill_switch_entry = await asyncio.gather(
+                self._running_id(plan_time), entry_at(self._store, STOP)
             )
-            if (chain_ends := await self._read_chain_ends()) == previous_ends:
+            chain_ends = await self._read_chain_ends()
+            if (running_id, chain_ends) == previous:
                 break
-        lock = decode_entry(lock_entry, DrillLock)
-        running_id = lock.drill if lock is not None and lock.expires_at > plan_time else ""
         rows = []
         for state in (
             summary.list_columns
@@ -105,6 +105,10 @@ class DrillSummaryCache:
             "drills": sorted(rows, key=lambda row: row["id"], reverse=True),
             "faults": check_links(links, *chain_ends),
         }
+
+    async def _running_id(self, plan_time: float) -> str:
+        lock = decode_entry(await entry_at(self._store, LOCK), DrillLock)
+        return lock.drill if lock is not None and lock.expires_at > plan_time else ""
 
     async def _read_chain_ends(self) -> list[bytes | None]:
         entries = await asyncio.gather(
