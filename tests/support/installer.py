@@ -23,6 +23,7 @@ class FleetUnderTest:
     planes: Mapping[str, ControlPlane]
     namespace: str
     directory: Path
+    session: aiohttp.ClientSession
 
     def write(self, names: Iterable[str], *, agent_only: Iterable[str] = (), **fields) -> Path:
         """Write a fleet file with these clusters. `fields` replace its top-level fields."""
@@ -80,10 +81,8 @@ class FleetUnderTest:
             "authorization": f"Bearer {plane.tokens[ADMIN]}",
             "content-type": "application/merge-patch+json" if method == "PATCH" else "application/json",
         }
-        async with (
-            aiohttp.ClientSession(headers=headers) as session,
-            session.request(method, url, data=patch and json.dumps(patch), ssl=False) as response,
-        ):
+        body = patch and json.dumps(patch)
+        async with self.session.request(method, url, data=body, headers=headers, ssl=False) as response:
             assert response.status in (200, 201, 404), await response.text()
             return await response.json()
 

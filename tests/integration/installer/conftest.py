@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
+import aiohttp
 import pytest
 import pytest_asyncio
 
@@ -34,8 +35,15 @@ async def planes():
         yield planes
 
 
+@pytest_asyncio.fixture(scope="package", loop_scope="package")
+async def api_session(planes):
+    """The simulated controllers poll, and a TLS handshake would cost more than each request."""
+    async with aiohttp.ClientSession() as session:
+        yield session
+
+
 @pytest.fixture
-def test_fleet(planes, tmp_path) -> Iterator[FleetUnderTest]:
+def test_fleet(planes, api_session, tmp_path) -> Iterator[FleetUnderTest]:
     """A new namespace name, with kubectl and helm on the PATH, and none of the user's own settings."""
     directories = [str(Path(tool(name)).parent) for name in ("kubectl", "helm")]
     original_environment = dict(os.environ)
@@ -45,6 +53,6 @@ def test_fleet(planes, tmp_path) -> Iterator[FleetUnderTest]:
         KUBECACHEDIR=str(planes["eu"].directory / "cache"),
         XDG_CONFIG_HOME=str(tmp_path / "xdg_config_home"),
     )
-    yield FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path)
+    yield FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path, api_session)
     os.environ.clear()
     os.environ.update(original_environment)
