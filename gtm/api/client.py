@@ -31,6 +31,8 @@ _EVENT_TIMEOUT_S = 15.0
 """Managers send an event at least every five seconds."""
 _MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
+_CURRENT_STATE_HEADER = "X-GTM-Require-Current"
+"""A header, because older managers reject an unknown query parameter."""
 
 StateEvent = dict[str, Any]
 _RawManagerResponse = tuple[int, bytes, str | None]
@@ -63,6 +65,10 @@ class ConditionalBody(dict[str, object]):
     def __init__(self, fields: Mapping[str, object], etag: str) -> None:
         super().__init__(fields)
         self.etag = etag
+
+
+class _CurrentStateQuery(dict[str, str]):
+    """The query of a read that a manager must not serve from its last known state."""
 
 
 class ApiClient:
@@ -116,6 +122,10 @@ class ApiClient:
     async def get(self, path: str, within_s: float = REQUEST_TIMEOUT_S, /, **query: str) -> Any:
         """GET `/api/v1/<path>` from the first manager that responds."""
         return await self._request("GET", path, None, query, within_s)
+
+    async def get_current(self, path: str) -> object:
+        """GET from the first manager that has every finished change. Use it to prepare another change."""
+        return await self._request("GET", path, None, _CurrentStateQuery())
 
     async def post(
         self,
@@ -280,6 +290,8 @@ class ApiClient:
         assert self._session is not None
         data = None if body is None else io.BytesIO(msgspec.json.encode(body))
         headers = {"Content-Type": "application/json"} if data else {}
+        if isinstance(query, _CurrentStateQuery):
+            headers[_CURRENT_STATE_HEADER] = "true"
         if isinstance(body, ConditionalBody):
             headers["If-Match"] = f'"{body.etag}"'
         async with self._session.request(

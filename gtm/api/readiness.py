@@ -2,7 +2,7 @@
 """Middleware that holds a request until this process's state includes the changes that came before it.
 
 Without it, a process would report an empty fleet after its start, and a missing override just after a drain.
-Reads and dry runs fall back to the last known state. A change is rejected instead.
+Reads and dry runs fall back to the last known state. A change, or a read that prepares one, is rejected.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 
+from gtm.api.client import _CURRENT_STATE_HEADER
 from gtm.api.http.responses import Handler, error_response
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
@@ -43,7 +44,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
             return await handler(request)
         if not (manager.ready or await _becomes_ready(manager)):
             return _not_ready_response(manager, f"{manager.name} has not loaded any state yet")
-        if await _is_change(request, route):
+        if _CURRENT_STATE_HEADER in request.headers or await _is_change(request, route):
             if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
                 return _not_ready_response(manager, f"{problem}. Nothing was changed")
             await wait_for_state(manager, lambda _world: not _is_plan_time_stopped(manager), _TICK_WAIT_S)

@@ -10,6 +10,8 @@ from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
+from gtm.api.client import ApiClient
+from gtm.cli.commands.traffic.override_scope import fetch_overrides
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.model.errors import RecordError, StoreUnavailable
 from gtm.model.vote import WitnessHeartbeat
@@ -126,6 +128,17 @@ async def test_without_etcd_a_change_is_not_decided_from_old_state(api):
     response = await api.client.delete("/api/v1/overrides", json=DRAIN, headers={"X-Caller": "root"})
     assert (response.status, "Retry-After" in response.headers) == (503, True)
     assert "Nothing was changed" in await response.text()
+
+
+async def test_the_read_before_a_removal_skips_a_manager_with_old_state(api):
+    await api.ask("POST", "overrides", DRAIN, by="root")
+    async with manager(LaggingStore()) as returned:
+        returned.store.reads = "fail"
+        addresses = [f"127.0.0.1:{each.client.port}" for each in (returned, api)]
+        async with ApiClient(addresses, None) as client:
+            client._session.headers["X-Caller"] = "root"
+            assert await fetch_overrides(client, ["eu"]) == []
+            assert len(await fetch_overrides(client, ["eu"], must_be_current=True)) == 1
 
 
 async def test_a_large_change_is_rolled_back_after_its_keys_were_copied_to_a_new_store():

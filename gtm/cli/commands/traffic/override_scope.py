@@ -53,14 +53,17 @@ class ScopeOptions:
         return [str(await resolve_service(client, name, self.namespace)) for name in self.services]
 
 
-async def fetch_overrides(client: ApiClient, clusters_or_addresses: Iterable[str]) -> list[ListedOverride]:
+async def fetch_overrides(
+    client: ApiClient, clusters_or_addresses: Iterable[str], *, must_be_current: bool = False
+) -> list[ListedOverride]:
     """Return the overrides of these clusters or addresses."""
     with invalid_value("ADDRESS"):
         subjects = {
             canonical_ip_or_host_name(name) if is_address_or_host_name(name) else name
             for name in clusters_or_addresses
         }
-    overrides = msgspec.convert(await client.get("overrides"), list[ListedOverride])
+    read = client.get_current if must_be_current else client.get
+    overrides = msgspec.convert(await read("overrides"), list[ListedOverride])
     return [override for override in overrides if override.cluster in subjects]
 
 

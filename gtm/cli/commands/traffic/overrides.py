@@ -254,7 +254,9 @@ async def _remove_overrides(
     **options: object,
 ) -> None:
     async with access.connect() as client:
-        overrides = await fetch_overrides(client, [cluster_or_address])
+        overrides = await fetch_overrides(
+            client, [cluster_or_address], must_be_current=not options["dry_run"]
+        )
         matching = [override for override in overrides if action in (None, override.action)]
         # With IDs, the request cannot end an override that was set while the operator read the question.
         ids = [override.id for override in matching]
@@ -404,7 +406,7 @@ async def switch(
     ramp = _ramp_fields(step, every)
     body = {"on": on or [], "off": off or [], "reason": reason, "force": force, "dry_run": dry_run, **ramp}
     async with access.connect() as client:
-        overrides = await fetch_overrides(client, on or ())
+        overrides = await fetch_overrides(client, on or (), must_be_current=not dry_run)
         if cluster_wide:  # Older managers reject the field, so it is sent only if needed.
             body["cluster_wide"] = True
         elif not dry_run:
