@@ -105,6 +105,9 @@ class FleetClient(ApiClient):
             lambda client: client.forward(method, target, body, headers), is_read=method == "GET"
         )
 
+    async def get_current(self, path: str) -> object:
+        return await self._with_failover(lambda client: client.get_current(path), is_read=True)
+
     async def _request(
         self,
         method: str,
