@@ -23,8 +23,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.integration, pytest.mark.timeout(1
 
 @pytest.mark.parametrize("release", COMMITS)
 async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path, release):
-    # The chart and the unit drain for 60 s. The lab's 1 s would cut off a caller that stalls.
-    async with old_fleet(tmp_path, old_release(release), drain_time_s=60) as fleet:
+    async with old_fleet(tmp_path, old_release(release)) as fleet:
         load = Load(fleet)
         async with load.running():
             await fleet.write_history()
