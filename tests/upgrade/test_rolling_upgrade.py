@@ -20,6 +20,8 @@ from tests.upgrade.release import COMMITS, CURRENT, Release, old_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.integration, pytest.mark.timeout(1200)]
 
+TCP_LISTEN = "0A"
+
 
 @pytest.mark.parametrize("release", COMMITS)
 async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path, release):
@@ -29,6 +31,7 @@ async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path
             await fleet.write_history()
             await check_stage(fleet, load)
             before = await fleet.records()
+            old_bootstraps = {name: bootstrap_path(fleet, name).read_text() for name in fleet.gateways}
 
             for name in (*fleet.managers, *fleet.dns_nodes, *fleet.agents):
                 load.stage = f"upgrade {name}"
@@ -50,12 +53,27 @@ async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path
             await check_stage(fleet, load)
             await check_data(fleet, before)
 
-            for name in ("agent-eu", "dns-1", "manager-1"):
-                load.stage = f"roll back {name}"
-                await restart(fleet, name, fleet.old)
-                await check_stage(fleet, load)
+            await roll_back(fleet, load, old_bootstraps)
             await check_data(fleet, before)
+
+            load.stage = "new bootstrap with an old agent"
+            eu = fleet.clusters["eu"]
+            gateway = eu["gateways"][0]
+            await restart_gateway(fleet, load, gateway, await new_bootstrap(fleet, eu, gateway))
+            await check_stage(fleet, load)
         assert load.failures == []
+
+
+async def roll_back(fleet: Fleet, load: Load, old_bootstraps: dict[str, str]) -> None:
+    """Return one cluster, one DNS node and one manager to the old release, in reverse order."""
+    for gateway in fleet.clusters["eu"]["gateways"]:
+        load.stage = f"roll back {gateway['name']}"
+        await restart_gateway(fleet, load, gateway, old_bootstraps[gateway["name"]])
+        await check_stage(fleet, load)
+    for name in ("agent-eu", "dns-1", "manager-1"):
+        load.stage = f"roll back {name}"
+        await restart(fleet, name, fleet.old)
+        await check_stage(fleet, load)
 
 
 async def restart(fleet: Fleet, name: str, release: Release) -> None:
@@ -76,9 +94,20 @@ async def restart(fleet: Fleet, name: str, release: Release) -> None:
             if list((await stats(fleet, gateway, "^control_plane.connected_state$")).values()) != [1]
         ]
 
-    previous = await instance()
+    previous, sockets = await instance(), listening_sockets(fleet)
     await fleet.restart(name, release)
     await wait_until_empty(find_problems)
+    await fleet.settle()
+    assert listening_sockets(fleet) == sockets, f"a gateway replaced a socket when {name} restarted"
+
+
+def listening_sockets(fleet: Fleet) -> set[tuple[int, str]]:
+    """Return the gateways' ports and inodes. Replacing a socket resets only the connections in its queue."""
+    ports = {each[side] for each in fleet.gateways.values() for side in ("egress", "ingress", "public")}
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    sockets = {(int(row[1].split(":")[1], 16), row[9]) for row in rows if row[3] == TCP_LISTEN}
+    assert ports <= {port for port, _ in sockets}
+    return {(port, inode) for port, inode in sockets if port in ports}
 
 
 async def check_stage(fleet: Fleet, load: Load) -> None:
@@ -196,16 +225,30 @@ async def upgrade_gateways(fleet: Fleet, load: Load) -> None:
 
 async def upgrade_gateway(fleet: Fleet, load: Load, cluster: dict, gateway: dict) -> None:
     name = gateway["name"]
-    path = fleet.root / "config" / f"{name}.json"
+    listeners = await admin(fleet, name, "config_dump?resource=dynamic_listeners")
+    assert ("internal_listener" in listeners) == fleet.old.is_at_least("0.2.0")
+    await restart_gateway(fleet, load, gateway, await new_bootstrap(fleet, cluster, gateway))
+    assert "internal_listener" in await admin(fleet, name, "config_dump?resource=dynamic_listeners")
+
+
+def bootstrap_path(fleet: Fleet, gateway: str) -> Path:
+    return fleet.root / "config" / f"{gateway}.json"
+
+
+async def new_bootstrap(fleet: Fleet, cluster: dict, gateway: dict) -> str:
+    name = gateway["name"]
     bootstrap = await CURRENT.gtm(
         *("xds", "bootstrap", "--cluster", cluster["name"], "--node", name, "--zone", gateway["zone"]),
         *("--identity", fleet.identities / f"agent-{cluster['name']}" / "gateway"),
         *("--agent", cluster["agent_xds"], "--admin", f"{gateway['address']}:{gateway['admin']}"),
-        *("--secrets", path.with_suffix(".secrets")),
+        *("--secrets", bootstrap_path(fleet, name).with_suffix(".secrets")),
     )
-    path.write_text(bootstrap.out)
-    listeners = await admin(fleet, name, "config_dump?resource=dynamic_listeners")
-    assert ("internal_listener" in listeners) == fleet.old.is_at_least("0.2.0")
+    return bootstrap.out
+
+
+async def restart_gateway(fleet: Fleet, load: Load, gateway: dict, bootstrap: str) -> None:
+    name = gateway["name"]
+    bootstrap_path(fleet, name).write_text(bootstrap)
 
     async def find_open_requests() -> list[str]:
         with contextlib.suppress(ConnectionError):
@@ -230,7 +273,6 @@ async def upgrade_gateway(fleet: Fleet, load: Load, cluster: dict, gateway: dict
         await check_no_nack(fleet, name)
         await fleet.restart_envoy(name)
         await wait_until_empty(find_not_ready)
-    assert "internal_listener" in await admin(fleet, name, "config_dump?resource=dynamic_listeners")
 
 
 async def cause_a_notification(fleet: Fleet) -> None:
