@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
 
+from gtm.installer._gateway_rollout import gateways_after_agents, resume_gateways
 from gtm.installer.cluster import ClusterClient, CommandFailed
 from gtm.installer.etcd.checks import check_members, watching_addresses
 from gtm.installer.incident_baseline import PreUpgradeIncidents
@@ -28,6 +29,8 @@ async def upgrade_release(
 ) -> None:
     """Raises InstallError if the pods stay unready, etcd loses a member, or a new incident persists."""
     if installation.is_current(cluster, release) and not installation.unverified_upgrade(cluster):
+        if release == AGENT:
+            await resume_gateways(cluster)
         await installation.wait_until_ready(cluster, release)
         return
     installation.progress(f"  {cluster.name}: upgrading {release.chart}")
@@ -40,7 +43,10 @@ async def upgrade_release(
             await _label_only_agent(cluster)
         except CommandFailed as error:  # An installer needs no permission to patch pods.
             installation.progress(f"  warning: new gateways must wait for the upgraded agent: {error}")
-    await installation.install(cluster, release)
+        async with gateways_after_agents(installation, cluster):
+            await installation.install(cluster, release)
+    else:
+        await installation.install(cluster, release)
     async with watching_addresses(installation):
         await installation.wait_until_ready(cluster, release)
         if is_checked:
