@@ -1,55 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes a cluster's gateways roll after its agents, although one chart holds both.
+"""Pauses the rollout of a cluster's gateways, so that they follow its agents although one chart holds both.
 
 Otherwise a new gateway would get its listeners from an old agent. The new agent would replace them while
 the gateway serves, which resets arriving connections and ends open sessions.
 """
 
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import shlex
 
-from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError
+from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest, Progress
 from gtm.installer.fleet_file import HelmValues
-from gtm.installer.installation import Installation
 from gtm.installer.releases import AGENT
-from gtm.installer.workloads import wait_for_workloads
 
-_DEPLOYMENT = f"{AGENT.name}-gateway"
-_AGENTS = f"app.kubernetes.io/instance={AGENT.name},app.kubernetes.io/component=agent"
+GATEWAY_DEPLOYMENT = f"{AGENT.name}-gateway"
 _PAUSED_BY = "gtm.internal/paused-by"
-"""Tells the pause of a killed run from an operator's pause."""
+"""Tells the installer's pause, which a killed run leaves behind, from an operator's."""
 
 
-@asynccontextmanager
-async def gateways_after_agents(installation: Installation, cluster: ClusterClient) -> AsyncIterator[None]:
-    """Pause the gateways' rollout until the agents that the block installs are ready, or the run fails."""
-    options = installation.options
-    installed = installation.state_by_cluster[cluster.name].workload_values(AGENT)
-    must_pause = options.wait_for_ready and _must_wait(installed, installation.values(cluster, AGENT))
-    try:
-        if must_pause:
-            await _pause_gateways(cluster)
-        yield
-        if must_pause:
-            await wait_for_workloads(cluster, _AGENTS, options.timeout_s, installation.progress)
-    finally:
-        await resume_gateways(cluster)
-
-
-async def resume_gateways(cluster: ClusterClient) -> None:
-    """End the installer's own pause, if there is one. Raises InstallError."""
-    try:
-        deployment = await cluster.get("deployment", _DEPLOYMENT)
-        if deployment and _PAUSED_BY in deployment["metadata"].get("annotations", {}):
-            await _set_paused(cluster, paused=False)
-    except CommandFailed as error:
-        raise InstallError(
-            f"{error}\nThe rollout of {_DEPLOYMENT} may be paused. Run the command again to resume it."
-        ) from error
-
-
-def _must_wait(installed: HelmValues, desired: HelmValues) -> bool:
+def must_follow_agents(installed: HelmValues, desired: HelmValues) -> bool:
     """Return whether the agents get a new image, and the running gateways can work with them."""
     old, new = AGENT.with_defaults(installed), AGENT.with_defaults(desired)
     return bool(old["image"] != new["image"]) and _shared_settings(old) == _shared_settings(new)
@@ -60,13 +28,28 @@ def _shared_settings(values: HelmValues) -> tuple[object, ...]:
     return values["gateway"]["ports"], values["trustDomain"], identity["provider"], identity["secrets"]
 
 
-async def _pause_gateways(cluster: ClusterClient) -> None:
-    deployment = await cluster.get("deployment", _DEPLOYMENT)
-    if deployment and not deployment["spec"].get("paused"):
-        await _set_paused(cluster, paused=True)
+def is_paused_by_installer(workload: Manifest) -> bool:
+    return _PAUSED_BY in workload["metadata"].get("annotations", {})
 
 
-async def _set_paused(cluster: ClusterClient, *, paused: bool) -> None:
+def resume_command(cluster: ClusterClient, deployment: str = GATEWAY_DEPLOYMENT) -> str:
+    return shlex.join(cluster.kubectl_command("rollout", "resume", f"deployment/{deployment}"))
+
+
+async def set_gateways_paused(cluster: ClusterClient, *, paused: bool) -> None:
     annotations = {_PAUSED_BY: "gtm fleet apply" if paused else None}
-    patch = {"metadata": {"annotations": annotations}, "spec": {"paused": paused}}
-    await cluster.kubectl("patch", "deployment", _DEPLOYMENT, "--type=merge", f"--patch={json.dumps(patch)}")
+    patch = json.dumps({"metadata": {"annotations": annotations}, "spec": {"paused": paused}})
+    await cluster.kubectl("patch", "deployment", GATEWAY_DEPLOYMENT, "--type=merge", f"--patch={patch}")
+
+
+async def end_gateway_pause(cluster: ClusterClient, progress: Progress) -> None:
+    """End the installer's pause, if there is one. A failure is a warning, so that it hides no other error."""
+    try:
+        deployment = await cluster.get("deployment", GATEWAY_DEPLOYMENT)
+        if deployment and is_paused_by_installer(deployment):
+            await set_gateways_paused(cluster, paused=False)
+            progress(f"  {cluster.name}: the gateways now roll without waiting for the agents")
+    except CommandFailed as error:
+        progress(
+            f"  warning: {error}\n  If the gateways' rollout is paused, run `{resume_command(cluster)}`."
+        )

@@ -114,18 +114,19 @@ async def in_parallel(
 
 
 def clean_up_on_sigterm() -> None:
-    """Make SIGTERM exit through `asyncio.run`, which cancels all tasks, unless the command has a handler."""
+    """Make SIGTERM and SIGHUP exit through `asyncio.run`, which cancels all tasks. Other handlers stay."""
     is_main_thread = threading.current_thread() is threading.main_thread()
-    if is_main_thread and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, _exit_on_sigterm)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if is_main_thread and signal.getsignal(number) is signal.SIG_DFL:
+            asyncio.get_running_loop().add_signal_handler(number, _exit_on_signal, number)
 
 
-def _exit_on_sigterm() -> None:
+def _exit_on_signal(number: signal.Signals) -> None:
     # If all tasks are cancelled while asyncio connects a new process's pipes, it waits forever.
     if _starting_tasks:
-        asyncio.get_running_loop().call_later(0.01, _exit_on_sigterm)
+        asyncio.get_running_loop().call_later(0.01, _exit_on_signal, number)
     else:
-        sys.exit(128 + signal.SIGTERM)
+        sys.exit(128 + number)
 
 
 async def start_process(command: Sequence[str], *, stdin: int, stderr: int) -> asyncio.subprocess.Process:

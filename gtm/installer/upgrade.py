@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Upgrades one release of a live fleet, and lets the run continue only if no new incident follows."""
 
-from gtm.installer._gateway_rollout import gateways_after_agents, resume_gateways
+from gtm.installer import _gateway_rollout
 from gtm.installer.cluster import ClusterClient, CommandFailed
 from gtm.installer.etcd.checks import check_members, watching_addresses
 from gtm.installer.incident_baseline import PreUpgradeIncidents
@@ -9,6 +9,7 @@ from gtm.installer.installation import Installation
 from gtm.installer.platforms.merged_ports import restore_ports
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition
 from gtm.installer.state import UnverifiedUpgrade
+from gtm.installer.workloads import is_rolled_out
 
 _LEADER_LABEL = "gtm.internal/speaks"
 
@@ -28,9 +29,17 @@ async def upgrade_release(
     installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
 ) -> None:
     """Raises InstallError if the pods stay unready, etcd loses a member, or a new incident persists."""
+    try:
+        await _upgrade_release(installation, cluster, release)
+    finally:
+        if release == AGENT:  # A pause that outlasts the run would block `helm rollback`.
+            await _gateway_rollout.end_gateway_pause(cluster, installation.progress)
+
+
+async def _upgrade_release(
+    installation: Installation, cluster: ClusterClient, release: ReleaseDefinition
+) -> None:
     if installation.is_current(cluster, release) and not installation.unverified_upgrade(cluster):
-        if release == AGENT:
-            await resume_gateways(cluster)
         await installation.wait_until_ready(cluster, release)
         return
     installation.progress(f"  {cluster.name}: upgrading {release.chart}")
@@ -43,10 +52,8 @@ async def upgrade_release(
             await _label_only_agent(cluster)
         except CommandFailed as error:  # An installer needs no permission to patch pods.
             installation.progress(f"  warning: new gateways must wait for the upgraded agent: {error}")
-        async with gateways_after_agents(installation, cluster):
-            await installation.install(cluster, release)
-    else:
-        await installation.install(cluster, release)
+        await _pause_gateways(installation, cluster)
+    await installation.install(cluster, release)
     async with watching_addresses(installation):
         await installation.wait_until_ready(cluster, release)
         if is_checked:
@@ -56,6 +63,24 @@ async def upgrade_release(
         if release == MANAGER:
             await check_members(installation)
     await installation.save_record(cluster, None)
+
+
+async def _pause_gateways(installation: Installation, cluster: ClusterClient) -> None:
+    """The wait for the release resumes them. The repair of an unhealthy release must not be delayed."""
+    installed = installation.state_by_cluster[cluster.name].workload_values(AGENT)
+    must_follow = _gateway_rollout.must_follow_agents(installed, installation.values(cluster, AGENT))
+    if not must_follow or not installation.options.wait_for_ready:
+        return
+    agents = await cluster.get("statefulset", f"{AGENT.name}-agent")
+    gateways = await cluster.get("deployment", _gateway_rollout.GATEWAY_DEPLOYMENT)
+    if not agents or not gateways or gateways["spec"].get("paused"):
+        return
+    if is_rolled_out(agents) and is_rolled_out(gateways):
+        installation.progress(
+            f"  {cluster.name}: pausing the gateways' rollout until the agents are ready. "
+            f"If this run is killed, repeat it or run `{_gateway_rollout.resume_command(cluster)}`."
+        )
+        await _gateway_rollout.set_gateways_paused(cluster, paused=True)
 
 
 async def _label_only_agent(cluster: ClusterClient) -> None:

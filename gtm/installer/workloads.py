@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from gtm.installer._gateway_rollout import is_paused_by_installer, resume_command, set_gateways_paused
 from gtm.installer.cluster import ClusterClient, Manifest, Progress
 from gtm.installer.platforms.events import warning_events
 from gtm.installer.polling import wait_until_clear
@@ -22,7 +23,10 @@ def is_pod_ready(pod: Manifest) -> bool:
 async def wait_for_workloads(
     cluster: ClusterClient, label_selector: str, timeout_s: float, progress: Progress
 ) -> None:
-    """Wait for the StatefulSets and Deployments that match a label selector. Raises InstallError."""
+    """Wait for the StatefulSets and Deployments that match a label selector. Raises InstallError.
+
+    Gateways that this or an earlier run has paused resume their rollout once the agents are ready.
+    """
 
     async def find_obstacle() -> str:
         objects = await cluster.list_objects("statefulsets,deployments,pods", f"--selector={label_selector}")
@@ -30,13 +34,23 @@ async def wait_for_workloads(
         pending = [
             manifest for manifest in objects if manifest["kind"] != "Pod" and not is_rolled_out(manifest)
         ]
+        are_agents_ready = all(workload["kind"] != "StatefulSet" for workload in pending)
+        if are_agents_ready and any(map(is_paused_by_installer, objects)):
+            await set_gateways_paused(cluster, paused=False)
         if not pending:
             return ""
         if stuck := [name for workload in pending for name in superseded_stateful_set_pods(workload, pods)]:
             await cluster.kubectl("delete", "pods", *stuck, "--ignore-not-found", "--wait=false")
         names = ", ".join(workload["metadata"]["name"] for workload in pending)
         events = await warning_events(cluster, [*pending, *(pod for pod in pods if not is_pod_ready(pod))])
-        return "; ".join([f"cluster {cluster.name}: not ready: {names}", *pod_problems(pods), *events])
+        pauses = [
+            f"a rollout is paused: run `{resume_command(cluster, workload['metadata']['name'])}`"
+            for workload in pending
+            if workload["spec"].get("paused") and not is_paused_by_installer(workload)
+        ]
+        return "; ".join(
+            [f"cluster {cluster.name}: not ready: {names}", *pauses, *pod_problems(pods), *events]
+        )
 
     fix = f"See `kubectl describe pods -n {cluster.namespace}`, fix the cause, and run the command again."
     await wait_until_clear(find_obstacle, timeout_s, progress, fix)

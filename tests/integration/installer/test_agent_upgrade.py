@@ -51,6 +51,7 @@ class AgentRelease:
 
     def __init__(self, test_fleet):
         self._test_fleet = test_fleet
+        self.output = []
         (self.cluster,) = cluster_clients(load_fleet_file(test_fleet.write(["eu"])))
 
     async def installation(self, tag, timeout_s=120, values=None):
@@ -59,7 +60,7 @@ class AgentRelease:
             fleet=load_fleet_file(path),
             options=FleetApplyOptions(timeout_s=timeout_s, force=True),
             api=None,
-            progress=print,
+            progress=self.output.append,
             plan=None,
             state_by_cluster={"eu": await read_state(self.cluster)},
             pending_removals=[],
@@ -74,14 +75,17 @@ class AgentRelease:
     async def upgrade(self, tag, values=None):
         """Return whether the gateways' rollout was paused just before the new agents became ready."""
         paused = []
+        installation = await self.installation(tag, values=values)
 
         async def before_ready(_cluster, manifest):
             if manifest["metadata"]["name"] == "edge-agent":
                 paused.append(await self.is_paused())
 
         async with asyncio.TaskGroup() as tasks:
+            upgrade = tasks.create_task(upgrade_release(installation, self.cluster, AGENT))
+            await until(lambda: installation.is_current(self.cluster, AGENT), 120)
             reporter = tasks.create_task(self._test_fleet.report_readiness(["eu"], before_ready))
-            await upgrade_release(await self.installation(tag, values=values), self.cluster, AGENT)
+            await upgrade
             reporter.cancel()
         return paused[-1]
 
@@ -102,31 +106,42 @@ async def release(test_fleet):
     release = AgentRelease(test_fleet)
     await release.cluster.kubectl("create", "namespace", release.cluster.namespace)
     await (await release.installation("1")).install(release.cluster, AGENT)
+    await release.upgrade("1")
     return release
 
 
 async def test_gateways_wait_for_new_agents_unless_the_agents_need_new_gateways(release):
     assert await release.upgrade("2")
     assert not await release.is_paused()
+    assert not [line for line in release.output if "without waiting" in line]
     assert not await release.upgrade("3", {"gateway": {"ports": {"ingress": 16443}}})
 
 
-async def test_a_failed_interrupted_or_killed_upgrade_leaves_no_rollout_paused(release, test_fleet):
+async def test_a_failed_upgrade_resumes_the_gateways_and_its_repair_does_not_pause_them(release):
     with pytest.raises(InstallError, match="not ready: edge-agent"):
         await upgrade_release(await release.installation("2", timeout_s=0), release.cluster, AGENT)
+    assert "without waiting" in release.output[-1]
     assert not await release.is_paused()
+    assert not await release.upgrade("1")
 
-    gateway = await release.interrupt_upgrade("3")
+
+async def test_an_interrupted_or_killed_upgrade_leaves_no_rollout_paused(release, test_fleet):
+    gateway = await release.interrupt_upgrade("2")
     assert gateway["spec"].get("paused")
     assert not await release.is_paused()
 
     left_by_kill = {"metadata": {"annotations": gateway["metadata"]["annotations"]}, "spec": {"paused": True}}
     await test_fleet.request("eu", "PATCH", "deployments/edge-gateway", left_by_kill)
-    await release.upgrade("3")
+    with pytest.raises(InstallError, match="not ready: edge-agent"):
+        await (await release.installation("2", timeout_s=0)).wait_until_ready(release.cluster, AGENT)
+    assert await release.upgrade("2")
     assert not await release.is_paused()
 
 
-async def test_an_upgrade_keeps_an_operators_pause(release):
+async def test_an_upgrade_keeps_and_reports_an_operators_pause(release):
     await release.cluster.kubectl("rollout", "pause", "deployment/edge-gateway")
+    with pytest.raises(InstallError, match=r"a rollout is paused: .* rollout resume deployment/edge-gateway"):
+        await upgrade_release(await release.installation("2", timeout_s=0), release.cluster, AGENT)
     await release.upgrade("2")
+    await release.upgrade("3")
     assert await release.is_paused()
