@@ -262,8 +262,9 @@ base_image() { sed -n 's/^ARG PYTHON=//p' "$1/deploy/docker/agent.Dockerfile"; }
 stage_build_old() {
     mkdir -p "$cache/$old_commit"
     git -C "$root" archive "$old_commit" | tar -x -C "$cache/$old_commit"
-    if docker image inspect kindest/node:gtm >/dev/null 2>&1; then # The engine of images.sh has only the current base image.
-        docker tag "$(base_image "$root")" "$(base_image "$cache/$old_commit")"
+    # In the engine of images.sh, old releases get Debian's Python 3.11. Their DNS server does not start on conda's Python.
+    if docker image inspect gtm.test/debian:12 >/dev/null 2>&1; then
+        docker tag gtm.test/debian:12 "$(base_image "$cache/$old_commit")"
     fi
     build_images "$cache/$old_commit" "$old_tag"
 }
