@@ -281,7 +281,7 @@ def _resources_without_endpoints(
         "", listeners.build_public_listener, cluster, catalog.client_localities, public_security, telemetry
     )
     all_listeners = [
-        tcp_proxy.with_filter_chains(egress_listener, [port.egress_listener_fragment for port in tcp_ports]),
+        tcp_proxy.with_filter_chains(egress_listener, _egress_fragments(catalog, cluster, tcp_ports)),
         tcp_proxy.with_filter_chains(public_listener, [port.public_listener_fragment for port in tcp_ports]),
         *(port.dedicated_listener for port in tcp_ports if port.dedicated_listener is not None),
     ]
@@ -329,6 +329,13 @@ def _resources_without_endpoints(
             for routes in route_configs
         },
     }
+
+
+def _egress_fragments(
+    catalog: Catalog, cluster: ClusterName, tcp_ports: list[tcp_proxy.TcpListenerParts]
+) -> list[bytes]:
+    gateway = names.gateway_id(catalog.trust_bundles.trust_domains.get(cluster, ""), cluster)
+    return [port.egress_listener_fragment + port.identity_fragments.get(gateway, b"") for port in tcp_ports]
 
 
 def _ingress_listener(

@@ -19,7 +19,7 @@ from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
-from gtm.model.ids import UnixTime
+from gtm.model.ids import ServiceKey, UnixTime
 from gtm.model.interception import ExportedKubernetesService
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.protocol.client_status import ClientStatus
@@ -83,7 +83,9 @@ class SidecarXdsServer:
         *,
         get_exported_services: Callable[[], Iterable[ExportedKubernetesService]] = tuple,
         get_network: Callable[[], ClusterNetwork | None] = ClusterNetwork,
+        get_imported_ips: Callable[[ServiceKey], tuple[str, ...]] = lambda _: (),
     ) -> None:
+        self._imported_ips = get_imported_ips
         self._network = get_network
         self._cluster_services = get_exported_services
         self._intercepted = InterceptedServices()
@@ -197,7 +199,7 @@ class SidecarXdsServer:
             egress_addresses=tuple(sorted(self._egress_addresses())),
         )
         if any(view.options.intercept for view in self._groups_by_view.values()):
-            current = intercepted_services(assignment, self._exported_services(network))
+            current = intercepted_services(assignment, self._exported_services(network), self._imported_ips)
             current = replace(current, egress_addresses=local.egress_addresses)
             if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
                 self._intercepted = current
@@ -212,7 +214,8 @@ class SidecarXdsServer:
                 continue
             interception = []
             if intercepted is not None:
-                interception = build_interception(intercepted, group.workload.namespace, group.options)
+                namespace, account = group.workload
+                interception = build_interception(intercepted, namespace, group.options, account)
             snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
             if TCP_SESSIONS in group.capabilities:
                 snapshot = keep_tcp_sessions(snapshot, group.capabilities)

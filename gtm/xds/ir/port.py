@@ -69,6 +69,12 @@ class BackendSettings:
         subsets = self.traffic_policy.subsets
         return tuple(subset.name for subset in subsets) if subsets else ()
 
+    @property
+    def tls_modes(self) -> set[str]:
+        """The TLS modes that DestinationRules set for the port and its subsets."""
+        policies = map(self.endpoint_policy, ("", *self.subset_names))
+        return {policy.tls.mode for policy in policies if policy.tls is not None}
+
     def endpoint_policy(self, subset: str = "") -> EndpointPolicyPart:
         """Return the traffic policy of a subset, or of all endpoints for ''."""
         for candidate in self.traffic_policy.subsets:

@@ -5,13 +5,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import reduce
 
+from gtm.model.connection_access import ConnectionAccess, connection_access
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ClusterName, DnsName, EnvoyClusterName, ServiceKey
 from gtm.model.rate_limit import ServiceRateLimits
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import ServiceTelemetry
 from gtm.model.traffic import Destination, HttpRoutingRule, Session
-from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
+from gtm.model.workload_identity import WorkloadTrust
 from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 
 ServiceKeyAndPortId = tuple[ServiceKey, int]
@@ -62,7 +63,9 @@ class DestinationServiceSettings:
     timeouts: tuple[tuple[ServiceKeyAndPortId, ServiceTimeouts], ...] = ()
     """The timeouts of other services' ports, where they differ from this service's."""
     closed_ports: frozenset[ServiceKeyAndPortId] = frozenset()
-    """The TCP and TLS ports, including this service's own, that deny all local callers."""
+    """The TCP and TLS ports, including this service's own, that deny local callers without a certificate."""
+    identity_ports: tuple[tuple[ServiceKeyAndPortId, ConnectionAccess], ...] = ()
+    """The `closed_ports` that sidecars can reach, with their callers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,10 +135,18 @@ class Service:
         return f"{self.key}:{port.number}" if port.is_additional else str(self.key)
 
     def is_port_closed(self, port: ServicePortConfig) -> bool:
-        """Return whether a port requires a workload identity, which its TCP or TLS callers cannot have."""
-        trust = self.callers.workload_trust
-        is_enforced = trust is not None and trust.enforce
-        return is_enforced and port.protocol != "http" and needs_workload_identity(port.security.connections)
+        """Return whether a TCP or TLS port is closed to local callers without a workload's certificate."""
+        return self._connection_access(port) is not None
+
+    def identity_access(self, port: ServicePortConfig) -> ConnectionAccess | None:
+        """Return the callers of a port that needs an identity, unless gtm cannot evaluate its policies."""
+        access = self._connection_access(port)
+        return None if access is None or access.unsupported_policies else access
+
+    def _connection_access(self, port: ServicePortConfig) -> ConnectionAccess | None:
+        if port.protocol == "http":
+            return None
+        return connection_access(port.security.connections, self.callers.workload_trust)
 
     def route_timeouts(self, port: ServicePortConfig, destinations: Iterable[Destination]) -> ServiceTimeouts:
         """Return the timeouts of a route from `port` to `destinations`. If they differ, the longest win."""

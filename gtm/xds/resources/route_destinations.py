@@ -4,6 +4,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from gtm.model.connection_access import ConnectionAccess
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
@@ -30,13 +31,15 @@ def add_destination_settings(service: Service, all_services: Mapping[ServiceKey,
         return service
     routed = [all_services[key] for key in sorted(routed_keys)]
     other_services = [destination for destination in routed if destination.key != service.key]
+    closed_ports = dict(_closed_ports(service, all_services))
     destinations = DestinationServiceSettings(
         security=tuple(_request_security(other_services)),
         security_by_cluster=tuple(_security_by_cluster(routed)),
         mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),
         consistent_hashes=tuple(_consistent_hashes(other_services)),
         timeouts=tuple(_differing_timeouts(service, other_services)),
-        closed_ports=frozenset(_closed_ports(service, all_services)),
+        closed_ports=frozenset(closed_ports),
+        identity_ports=tuple((port, access) for port, access in closed_ports.items() if access),
     )
     return service if destinations == service.destinations else replace(service, destinations=destinations)
 
@@ -82,15 +85,15 @@ def _differing_timeouts(
 
 def _closed_ports(
     service: Service, all_services: Mapping[ServiceKey, Service]
-) -> Iterator[ServiceKeyAndPortId]:
-    """Yield the ports of the service, and of its TCP and TLS destinations, that deny all local callers."""
+) -> Iterator[tuple[ServiceKeyAndPortId, ConnectionAccess | None]]:
+    """Yield the ports of the service, and of its TCP and TLS destinations, that need an identity."""
     if service.callers.workload_trust is None or service.is_http_only:
         return
     rules = [rule for port in service.ports for rule in port.tcp_routes]
     routed_keys = {
         destination.service for rule in rules for destination in rule.destinations if destination.service
     }
-    for key in {service.key, *routed_keys}:
+    for key in sorted({service.key, *routed_keys}):
         for port in all_services[key].ports:
             if all_services[key].is_port_closed(port):
-                yield key, port.id
+                yield (key, port.id), all_services[key].identity_access(port)

@@ -5,6 +5,7 @@ HTTP policies are in the route configuration, so a change applies to the next re
 agent sets the listeners' IP address.
 """
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from envoy.config.cluster.v3 import cluster_pb2
@@ -14,6 +15,7 @@ from envoy.extensions.filters.listener.tls_inspector.v3 import tls_inspector_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.service.discovery.v3 import discovery_pb2
 
+from gtm.model.connection_access import connection_access, denies_everyone
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.sidecar import InboundPort
@@ -22,6 +24,7 @@ from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass
 from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.listener._caller_chains import AUTHORIZED_ALPN
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
 from gtm.xds.resources.names import CALLER_METADATA, SERVICE_HEADER, WORKLOAD_HEADER, WORKLOAD_KEY
 from gtm.xds.resources.proto import pack, proto_duration
@@ -74,7 +77,10 @@ def _port_resources(port: InboundPort, trust: SidecarTrustedIdentities) -> Itera
         )
         yield build_routes(name, name, port, trust)
     yield make_resource(CLUSTER, name, cluster)
-    yield make_resource(LISTENER, name, build_listener(name, name, port, trust))
+    listener = build_listener(name, name, port, trust)
+    if has_named_callers(port, trust):
+        admit_authorized_connections(listener, port, trust)
+    yield make_resource(LISTENER, name, listener)
 
 
 def build_listener(
@@ -108,15 +114,50 @@ def build_listener(
     return listener
 
 
-def _restrict_chain_to_tls(
-    listener: listener_pb2.Listener, port: InboundPort, mtls_chain: listener_components_pb2.FilterChain
+def has_named_callers(port: InboundPort, trust: SidecarTrustedIdentities) -> bool:
+    """Return whether the gateways admit a TCP or TLS port's callers by name."""
+    access = connection_access(port.security, trust.fleet_trust) if port.protocol in {"tcp", "tls"} else None
+    return access is not None and bool(access.named_callers)
+
+
+def admit_authorized_connections(
+    listener: listener_pb2.Listener, port: InboundPort, trust: SidecarTrustedIdentities
 ) -> None:
-    """Limit the mutual TLS chain to the connections that start a handshake with the sidecar."""
+    """Add a chain for the callers that a gateway has admitted. It has no policy, so no edit drains it."""
+    direct = listener.filter_chains[0]
+    if not port.accepts_plaintext:
+        _inspect_tls(listener, port)
+        if port.protocol == "tcp":
+            direct.filter_chain_match.transport_protocol = "tls"  # as without STRICT, so it drains nothing
+    elif denies_everyone(port.security.for_clients()):
+        del listener.filter_chains[1]  # RBAC would deny the caller only after connecting to the server.
+    # The agent runs leader checks.
+    peers = [trust.gateway_spiffe_id, trust.gateway_spiffe_id.replace("/gtm/gateway/", "/gtm/agent/")]
+    chain = listener.filter_chains.add(
+        name="authorized",
+        filter_chain_match=direct.filter_chain_match,
+        filters=_tcp_filters(
+            tcp_proxy_pb2.TcpProxy.FromString(direct.filters[-1].typed_config.value), ServiceSecurity()
+        ),
+        transport_socket=tls.inbound_socket((), [re.escape(peer) for peer in peers]),
+        transport_socket_connect_timeout=direct.transport_socket_connect_timeout,
+    )
+    chain.filter_chain_match.application_protocols[:] = [AUTHORIZED_ALPN]
+
+
+def _inspect_tls(listener: listener_pb2.Listener, port: InboundPort) -> None:
     inspector = pack(tls_inspector_pb2.TlsInspector())
     listener.listener_filters.add(name="envoy.filters.listener.tls_inspector", typed_config=inspector)
     # A client that sends nothing is waiting for the server to speak first, in plaintext.
     listener.continue_on_listener_filters_timeout = True
     listener.listener_filters_timeout.CopyFrom(proto_duration(15 if port.protocol.startswith("http") else 1))
+
+
+def _restrict_chain_to_tls(
+    listener: listener_pb2.Listener, port: InboundPort, mtls_chain: listener_components_pb2.FilterChain
+) -> None:
+    """Limit the mutual TLS chain to the connections that start a handshake with the sidecar."""
+    _inspect_tls(listener, port)
     if port.protocol == "tls":
         # Only the ALPN tells a gateway's handshake from one that is meant for the application.
         mtls_chain.filter_chain_match.application_protocols.append("istio")

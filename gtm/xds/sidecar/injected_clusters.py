@@ -21,11 +21,12 @@ from gtm.xds.resource import CLUSTER, LISTENER, Resource, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.clusters import set_default_keepalive
 from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.listener._caller_chains import caller_alpn
 from gtm.xds.resources.listener.workload_identity import ADDRESS_KEY, record_original_call
 from gtm.xds.resources.names import CALLER_METADATA
 from gtm.xds.resources.proto import as_field, pack_into, proto_duration, set_endpoints
 from gtm.xds.resources.route.original_host import HOST_KEY, HOST_PATTERN, ORIGINAL_HEADER
-from gtm.xds.sidecar import http
+from gtm.xds.sidecar import http, tls
 from gtm.xds.sidecar.injected_service import GATEWAYS_THEN_DIRECT, ORIGINAL_DESTINATION
 
 _COMPOSITE_TYPE = "type.googleapis.com/envoy.extensions.clusters.composite.v3.ClusterConfig"
@@ -40,8 +41,11 @@ def fixed_resources() -> tuple[Resource, ...]:
     return (make_resource(CLUSTER, passthrough.name, passthrough), _fallback_cluster(), *_direct_hop())
 
 
-def tcp_gateways_cluster(name: str, sockets: Iterable[tuple[str, int]]) -> Resource:
+def tcp_gateways_cluster(name: str, sockets: Iterable[tuple[str, int]], caller: str = "") -> Resource:
+    """With a `caller`, connections present that workload's certificate."""
     cluster = _base_cluster(name)
+    if caller:
+        cluster.transport_socket.CopyFrom(tls.gateway_socket(caller_alpn(caller)))
     cluster.connect_timeout.CopyFrom(proto_duration(2))
     set_default_keepalive(cluster)
     set_endpoints(cluster, sockets)

@@ -96,19 +96,13 @@ def _mark_single_active(resource: Resource, port: ServicePortConfig) -> Resource
     return make_resource(LISTENER, resource.name, listener)
 
 
-def _tls_modes(port: ServicePortConfig) -> set[str]:
-    """Return the TLS modes that DestinationRules set for the port and its subsets."""
-    policies = map(port.backend.endpoint_policy, ("", *port.backend.subset_names))
-    return {policy.tls.mode for policy in policies if policy.tls is not None}
-
-
 def _has_gateway_policies(service: Service, port: ServicePortConfig, injected_port: InjectedPort) -> bool:
     """Return whether a plaintext call to the local Service would skip or violate a policy."""
     return bool(
         injected_port.as_http.has_policies
         or service.rate_limits.limits
         or service.http_rules
-        or _tls_modes(port) - {"DISABLE"}
+        or port.backend.tls_modes - {"DISABLE"}
     )
 
 
@@ -128,19 +122,32 @@ def _inbound_resources(
     service: ServiceKey, port: ServicePortConfig, injected_port: InjectedPort, trust: SidecarTrustedIdentities
 ) -> Iterator[Resource]:
     name = f"inbound|{service}|{port.number}"
-    tls_modes = _tls_modes(port)
+    tls_modes = port.backend.tls_modes
     application_terminates_tls = bool(tls_modes & {"SIMPLE", "MUTUAL"})
     is_http = port.protocol == "http" and not application_terminates_tls
     inbound_port = injected_port.as_http if is_http else injected_port.as_tcp
-    return _listener_resources(name, inbound_port, trust, gateways_use_mutual_tls="ISTIO_MUTUAL" in tls_modes)
+    return _listener_resources(
+        name,
+        inbound_port,
+        trust,
+        gateways_use_mutual_tls="ISTIO_MUTUAL" in tls_modes,
+        has_named_callers=port.protocol != "http" and inbound.has_named_callers(inbound_port, trust),
+    )
 
 
 def _listener_resources(
-    name: str, inbound_port: InboundPort, trust: SidecarTrustedIdentities, *, gateways_use_mutual_tls: bool
+    name: str,
+    inbound_port: InboundPort,
+    trust: SidecarTrustedIdentities,
+    *,
+    gateways_use_mutual_tls: bool,
+    has_named_callers: bool = False,
 ) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
     if inbound_port.protocol == "http1":
         yield inbound.build_routes(name, ORIGINAL_DESTINATION, inbound_port, trust)
+    elif has_named_callers:
+        inbound.admit_authorized_connections(listener, inbound_port, trust)
     elif inbound_port.accepts_plaintext and not gateways_use_mutual_tls:
         _keep_only_plaintext(listener)
     listener.bind_to_port.value = False

@@ -5,8 +5,8 @@ Only a connection's original address and port decide where it goes. A connection
 service is forwarded to that address as a byte stream, without protocol detection.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from ipaddress import ip_address
 
@@ -16,14 +16,17 @@ from envoy.config.route.v3 import route_pb2
 from envoy.extensions.filters.listener.original_dst.v3 import original_dst_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
+from gtm.model.ids import ServiceKey
 from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ExportedKubernetesService
 from gtm.xds.resource import LISTENER, ROUTE, SECRET, SIDECAR, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.names import WORKLOAD_TRUST
+from gtm.xds.resources.listener._caller_chains import state_filter
+from gtm.xds.resources.names import WORKLOAD_TRUST, ListenerName, tcp_host
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.original_host import ORIGINAL_HEADER
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.sidecar import http, injected_clusters
+from gtm.xds.sidecar._identity_ports import IdentityPort, read_identity_ports
 from gtm.xds.sidecar.injected_service import (
     ORIGINAL_DESTINATION,
     injected_resource_name,
@@ -33,6 +36,7 @@ from gtm.xds.sidecar.service_ports import ServicePortResources, service_ports
 
 _LOOPBACK = {"ipv4": "127.0.0.1", "ipv6": "::1"}
 _WILDCARD = {"ipv4": DEFAULT_INBOUND, "ipv6": "::"}
+_WITH_IDENTITY = f"{http.GATEWAYS}|identity"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,10 +48,14 @@ class InterceptedServices:
     egress_addresses: tuple[tuple[str, int], ...] = ()
     are_gateways_blocked: bool = False
     """Whether a NetworkPolicy keeps the calling pod from reaching the gateways."""
+    identity_ports: tuple[IdentityPort, ...] = ()
+    """The TCP and TLS ports that need the caller's identity, also of services that run only elsewhere."""
 
 
 def intercepted_services(
-    assignment: XdsSnapshot, exported_services: Iterable[ExportedKubernetesService]
+    assignment: XdsSnapshot,
+    exported_services: Iterable[ExportedKubernetesService],
+    imported_ips: Callable[[ServiceKey], tuple[str, ...]] = lambda _: (),
 ) -> InterceptedServices:
     """Pair the Services with their resources. A Service that the assignment lacks is not intercepted."""
     pairs = []
@@ -55,29 +63,44 @@ def intercepted_services(
         packed = assignment.of(SIDECAR).get(injected_resource_name(service.key))
         if packed is not None:
             pairs.append((service, packed))
-    return InterceptedServices(tuple(pairs), assignment.of(SECRET).get(WORKLOAD_TRUST))
+    identity_ports = tuple(
+        replace(port, imported_ips=imported_ips(port.service))
+        for port in read_identity_ports(assignment.of(LISTENER).get(ListenerName.EGRESS))
+    )
+    return InterceptedServices(
+        tuple(pairs), assignment.of(SECRET).get(WORKLOAD_TRUST), identity_ports=identity_ports
+    )
 
 
 def build_interception(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
+    intercepted: InterceptedServices,
+    pod_namespace: str,
+    options: SidecarNodeMetadata,
+    service_account: str = "",
 ) -> list[Resource]:
-    """Build an injected sidecar's additional resources. `pod_namespace` must be authenticated."""
+    """Build an injected sidecar's additional resources. The namespace and account must be authenticated."""
+    caller = f"/ns/{pod_namespace}/sa/{service_account}"
+    permitted = frozenset(port.server_name for port in intercepted.identity_ports if port.admits(caller))
     resources = [
         *injected_clusters.fixed_resources(),
-        *_outbound_resources(intercepted, options.ip_families),
+        *_outbound_resources(intercepted, options.ip_families, permitted),
         *_inbound_resources(intercepted, pod_namespace, options),
     ]
+    if intercepted.identity_ports:
+        resources.append(
+            injected_clusters.tcp_gateways_cluster(_WITH_IDENTITY, intercepted.egress_addresses, caller)
+        )
     if intercepted.trust_secret is not None:
         resources.append(intercepted.trust_secret)
     # Several ports can use the same JWKS cluster.
     return list({(resource.type_url, resource.name): resource for resource in resources}.values())
 
 
-@lru_cache(maxsize=4)
+@lru_cache(maxsize=16)
 def _outbound_resources(
-    intercepted: InterceptedServices, ip_families: tuple[str, ...]
+    intercepted: InterceptedServices, ip_families: tuple[str, ...], permitted_server_names: frozenset[str]
 ) -> tuple[Resource, ...]:
-    """Build the outbound listener and its routes, which all of the cluster's sidecars share."""
+    """Build the outbound listener and its routes, which sidecars with the same permitted TCP ports share."""
     listener = _capture_listener("outbound-capture")
     _set_addresses(listener, _LOOPBACK, ip_families, OUTBOUND_CAPTURE_PORT)
     listener.listener_filters.add(
@@ -88,7 +111,8 @@ def _outbound_resources(
     placeholder.destination_port.value = OUTBOUND_CAPTURE_PORT
     placeholder.prefix_ranges.add(address_prefix=_LOOPBACK["ipv4"]).prefix_len.value = 32
     resources = []
-    for service, port, others in _intercepted_ports(intercepted):
+    identity_names = {port.server_name for port in intercepted.identity_ports}
+    for service, port, others in _intercepted_ports(intercepted, permitted_server_names):
         chain = _chain_for(port.intercepted_ips(service), port.number)
         if port.outbound_routes is not None:
             keeps_host = not (service.rewrites_host or _shares_protected_port(service, port, others))
@@ -96,6 +120,8 @@ def _outbound_resources(
             manager = http.connection_manager(port.outbound_routes.name)
             manager.stat_prefix = "intercepted"  # Separate statistics would cost memory for each service.
             chain.filters.append(http.manager_filter(manager))
+        elif (server_name := tcp_host(service.key, port.global_number)) in identity_names:
+            chain.filters.extend(_identity_filters(server_name))
         elif port.gateway_port is not None:
             name = f"{http.GATEWAYS}|{port.gateway_port}"
             sockets = [(host, port.gateway_port or egress) for host, egress in intercepted.egress_addresses]
@@ -103,14 +129,33 @@ def _outbound_resources(
             chain.filters.append(_tcp_filter(name))
         # A chain without filters closes its connections.
         listener.filter_chains.append(chain)
+    listener.filter_chains.extend(_import_chains(intercepted))
     return (make_resource(LISTENER, listener.name, listener), *resources)
+
+
+def _import_chains(intercepted: InterceptedServices) -> Iterator[listener_components_pb2.FilterChain]:
+    """Intercept the Services `gtm-NAME` at the ports that need an identity."""
+    # Envoy rejects two chains for one address, and a user can export such a Service too.
+    exported = {
+        ip for service, _ in intercepted.services_with_resources for ip in service.intercepted_cluster_ips
+    }
+    for port in intercepted.identity_ports:
+        if port.imported_ips and exported.isdisjoint(port.imported_ips):
+            chain = _chain_for(port.imported_ips, port.number)
+            chain.filters.extend(_identity_filters(port.server_name))
+            yield chain
+
+
+def _identity_filters(server_name: str) -> list[listener_components_pb2.Filter]:
+    set_sni = state_filter("gtm.server_name", "envoy.network.upstream_server_name", server_name)
+    return [set_sni, _tcp_filter(_WITH_IDENTITY)]
 
 
 _ServicePorts = list[tuple[ExportedKubernetesService, ServicePortResources]]
 
 
 def _intercepted_ports(
-    intercepted: InterceptedServices,
+    intercepted: InterceptedServices, permitted_server_names: Collection[str]
 ) -> Iterator[tuple[ExportedKubernetesService, ServicePortResources, _ServicePorts]]:
     """Yield each port whose calls go to the gateways, and its namespace's ports that have policies."""
     by_namespace: dict[str, _ServicePorts] = {}
@@ -122,7 +167,8 @@ def _intercepted_ports(
         for service, port in ports:
             is_blocked = intercepted.are_gateways_blocked or port.number in service.blocked_ports
             stays_direct = (is_blocked or service.kube_proxy_settings) and not port.requires_gateways
-            if port.uses_gateways and port.intercepted_ips(service) and not stays_direct:
+            is_permitted = tcp_host(service.key, port.global_number) in permitted_server_names
+            if (port.uses_gateways or is_permitted) and port.intercepted_ips(service) and not stays_direct:
                 yield service, port, protected
 
 

@@ -33,6 +33,11 @@ class ServicePortResources:
     outbound_routes: Resource | None
 
     @property
+    def global_number(self) -> int:
+        """The port's number in the GlobalService."""
+        return self.inbound_listener.address.socket_address.port_value
+
+    @property
     def has_policies(self) -> bool:
         return POLICY_METADATA in self.inbound_listener.metadata.filter_metadata
 

@@ -9,6 +9,7 @@ from envoy.extensions.transport_sockets.tls.v3 import common_pb2, secret_pb2, tl
 from gtm.model.ids import ClusterName
 from gtm.xds.resources.names import WORKLOAD_TRUST, gateway_host
 from gtm.xds.resources.proto import ads_config_source, boolean, pack, uint32
+from gtm.xds.resources.tls.transport_socket import require_workload_ids
 
 WORKLOAD_CERTIFICATE = "workload:certificate"
 OWN_GATEWAY_TRUST = "trust:own-gateways"
@@ -19,15 +20,19 @@ _TLS = "envoy.transport_sockets.tls"
 
 def outbound_socket(gateway_cluster_name: ClusterName) -> base_pb2.TransportSocket:
     """Build the socket that presents the workload's certificate, and accepts only the cluster's gateways."""
+    return gateway_socket("h2", gateway_host(gateway_cluster_name))
+
+
+def gateway_socket(alpn_protocol: str, sni: str = "") -> base_pb2.TransportSocket:
     context = tls_pb2.UpstreamTlsContext(
-        common_tls_context=_context(OWN_GATEWAY_TRUST, ("h2",)),
-        sni=gateway_host(gateway_cluster_name),
-        max_session_keys=uint32(0),
+        common_tls_context=_context(OWN_GATEWAY_TRUST, (alpn_protocol,)), sni=sni, max_session_keys=uint32(0)
     )
     return base_pb2.TransportSocket(name=_TLS, typed_config=pack(context))
 
 
-def inbound_socket(alpn_protocols: Sequence[str]) -> base_pb2.TransportSocket:
+def inbound_socket(
+    alpn_protocols: Sequence[str], spiffe_id_regexes: Sequence[str] = ()
+) -> base_pb2.TransportSocket:
     """Build the socket that requires a certificate from the cluster's trust domain or one of its meshes."""
     context = tls_pb2.DownstreamTlsContext(
         common_tls_context=_context(WORKLOAD_TRUST, alpn_protocols),
@@ -35,6 +40,8 @@ def inbound_socket(alpn_protocols: Sequence[str]) -> base_pb2.TransportSocket:
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,
     )
+    if spiffe_id_regexes:
+        require_workload_ids(context.common_tls_context, spiffe_id_regexes)
     return base_pb2.TransportSocket(name=_TLS, typed_config=pack(context))
 
 

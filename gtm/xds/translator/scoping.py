@@ -286,14 +286,14 @@ def _scoped_tcp_listeners(
     keep_public_routes: bool,
 ) -> TcpListenerParts:
     caller_parts = caller_listener_if_visible or TcpListenerParts()
-    if keep_public_routes:
-        return replace(unscoped_listener, egress_listener_fragment=caller_parts.egress_listener_fragment)
-    return replace(
+    scoped = replace(
         unscoped_listener,
         egress_listener_fragment=caller_parts.egress_listener_fragment,
-        public_listener_fragment=b"",
-        dedicated_listener=caller_parts.dedicated_listener,
+        identity_fragments=caller_parts.identity_fragments,
     )
+    if keep_public_routes:
+        return scoped
+    return replace(scoped, public_listener_fragment=b"", dedicated_listener=caller_parts.dedicated_listener)
 
 
 def _with_egress_clusters(parts: ServiceParts, egress_source: ServiceParts) -> ServiceParts:

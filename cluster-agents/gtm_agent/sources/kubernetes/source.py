@@ -20,6 +20,7 @@ from gtm.model.multicluster_service import ExportConflict
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
+from gtm_agent.kubernetes.service_import import IMPORTED_LABEL, derived_service_name
 from gtm_agent.services import DiscoveredServices
 from gtm_agent.sources.kubernetes.route_index import EXPORT
 from gtm_agent.sources.kubernetes.services import KubernetesInventory
@@ -150,6 +151,13 @@ class KubernetesSource:
     def cluster_services(self) -> list[ExportedKubernetesService]:
         """Return the exported Services as injected sidecars need them."""
         return self._inventory.cluster_services()
+
+    def imported_ips(self, key: ServiceKey) -> tuple[str, ...]:
+        """Return the cluster IPs of the Service that an agent created for this import."""
+        service = self.service(ServiceKey(key.namespace, derived_service_name(key.name)))
+        if service is None or IMPORTED_LABEL not in (service.metadata.labels or {}):
+            return ()
+        return () if service.spec.cluster_ip == "None" else service.spec.cluster_ips
 
     def set_conflicts(self, conflicts: Mapping[ServiceKey, Sequence[ExportConflict]]) -> None:
         """Set the export conflicts to show in each ServiceExport's status."""

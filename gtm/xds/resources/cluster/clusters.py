@@ -127,10 +127,12 @@ def _local_socket_match(
 def _add_sidecar_socket(
     cluster: cluster_pb2.Cluster, service: Service, port: ServicePortConfig, subset: str
 ) -> None:
-    """Use mutual TLS to the HTTP ports of injected pods, unless a DestinationRule sets the TLS mode."""
+    """Use mutual TLS to injected pods where calls carry an identity, unless a DestinationRule sets a mode."""
     if service.callers.workload_trust is None or service.is_external:
         return
-    if port.protocol != "http" or _upstream_tls_settings(port, subset) is not None:
+    # Passthrough traffic is not authenticated here, so it must not arrive with the gateway's certificate.
+    has_identity = port.protocol == "http" or (service.identity_access(port) and not port.tls_passthrough)
+    if not has_identity or _upstream_tls_settings(port, subset) is not None:
         return
     ids = workloads.endpoint_id_patterns(ClientTlsPart(), service.key.namespace)
     socket = transport_socket.workload_upstream_socket(ids, "", _alpn_protocols(port, subset))

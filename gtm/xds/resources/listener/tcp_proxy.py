@@ -7,31 +7,32 @@ one wildcard filter chain that does not depend on services. Agents divide the ch
 (gtm.xds.resources.listener.tcp_sessions).
 """
 
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from envoy.config.core.v3 import backoff_pb2, base_pb2
 from envoy.config.listener.v3 import listener_pb2
 from envoy.config.listener.v3.listener_components_pb2 import Filter, FilterChain, FilterChainMatch
 from envoy.extensions.filters.network.rbac.v3 import rbac_pb2
-from envoy.extensions.filters.network.set_filter_state.v3 import set_filter_state_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.type.v3 import hash_policy_pb2
 from google.protobuf.message import Message
 
+from gtm.model.connection_access import OTHER_WORKLOADS, assume_identity
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import WorkloadMode
-from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
+from gtm.model.traffic import Destination
 from gtm.xds.ir.port import ServicePortConfig
-from gtm.xds.ir.service import Service
+from gtm.xds.ir.service import Service, ServiceKeyAndPortId
 from gtm.xds.resource import LISTENER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, wildcard_hosts
 from gtm.xds.resources.cluster.clusters import local_cluster_name
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
+from gtm.xds.resources.listener._caller_chains import relay_caller, require_certificate, state_filter
+from gtm.xds.resources.listener._tcp_routes import route_matches
 from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.single_active import forwarded_tcp_name
 from gtm.xds.resources.telemetry import access_logs_metrics
@@ -55,6 +56,8 @@ class TcpListenerParts:
     egress_listener_fragment: bytes = b""
     public_listener_fragment: bytes = b""
     ingress_listener_fragment: bytes = b""
+    identity_fragments: Mapping[str, bytes] = field(default_factory=dict, hash=False)
+    """The egress listener's chains for callers with a certificate, by the gateway's SPIFFE ID."""
 
 
 def build_tcp_listeners(
@@ -85,6 +88,7 @@ def build_tcp_listeners(
         egress_listener_fragment=_serialise_chains(*egress_chains),
         public_listener_fragment=_serialise_chains(*public_chains),
         ingress_listener_fragment=_serialise_chains(*ingress_chains),
+        identity_fragments=dict(_identity_fragments(service, port, gateway_spiffe_ids)),
     )
 
 
@@ -125,53 +129,75 @@ def _port_listener(service: Service, port: ServicePortConfig) -> Resource:
 def _routing_chains(
     service: Service, port: ServicePortConfig, sni_names: Sequence[str], *, is_public_listener: bool
 ) -> list[FilterChain]:
-    """Build the filter chains for these server names ("" means no SNI), ending with the default route.
-
-    Envoy matches the destination CIDR first and never backtracks, so each CIDR needs chains for every rule
-    that can apply to it. Envoy rejects two chains with the same match, so only the first rule is kept.
-    """
-    default_rule = ConnectionRule(
-        destinations=(Destination(service=service.key, port=DestinationPort(port.id)),)
-    )
-    listener_rules = [
-        rule
-        for rule in port.tcp_routes
-        if (rule.on_public_listener if is_public_listener else rule.on_egress_listener)
-        or _shares_port(service, port)
-    ]
+    """Build the chains of callers without a certificate, for these server names ("" means no SNI)."""
+    denied_ports = service.destinations.closed_ports
+    if is_public_listener and sni_names != ("",):
+        # No local caller uses these chains, and STRICT does not apply to public clients.
+        denied_ports = frozenset(
+            key
+            for key, access in service.destinations.identity_ports
+            if OTHER_WORKLOADS not in dict(access.callers)
+        )
     chains: list[FilterChain] = []
-    has_local_callers = not is_public_listener or sni_names == ("",)
-    for cidr in dict.fromkeys([*(cidr for rule in listener_rules for cidr in rule.destination_cidrs), ""]):
-        seen: set[tuple[str, str]] = set()
-        for rule in (*listener_rules, default_rule):
-            if rule.destination_cidrs and not (
-                cidr and any(_is_within(cidr, rule_cidr) for rule_cidr in rule.destination_cidrs)
-            ):
-                continue
-            matched = [name for name in sni_names if _matches_server_name(name, rule.server_names)]
-            new_names = [name for name in matched if seen.isdisjoint({(name, rule.source_cidr), (name, "")})]
-            seen |= {(name, rule.source_cidr) for name in new_names}
-            if new_names:
-                match = _filter_chain_match([name for name in new_names if name], cidr, rule.source_cidr)
-                destinations = (
-                    _blackhole_denied_ports(service, rule.destinations)
-                    if has_local_callers
-                    else rule.destinations
-                )
-                filters = [
-                    *(
-                        _rbac_filters(port)
-                        if is_public_listener
-                        else _egress_rbac_filters(service, port, rule.destinations)
-                    ),
-                    *_wildcard_filters(service, port, destinations),
-                    _proxy_to_destinations(
-                        service, port, destinations, is_public_listener=is_public_listener
-                    ),
-                ]
-                name = f"{_chain_label(service, port)} {len(chains)}"
-                chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
+    for match, rule in route_matches(service, port, sni_names, is_public_listener=is_public_listener):
+        destinations = _blackhole_denied_ports(rule.destinations, denied_ports)
+        filters = [
+            *(
+                _rbac_filters(port)
+                if is_public_listener
+                else _egress_rbac_filters(service, port, rule.destinations)
+            ),
+            *_wildcard_filters(service, port, destinations),
+            _proxy_to_destinations(service, port, destinations, is_public_listener=is_public_listener),
+        ]
+        name = f"{_chain_label(service, port)} {len(chains)}"
+        chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
     return chains
+
+
+def _identity_fragments(
+    service: Service, port: ServicePortConfig, gateway_spiffe_ids: Collection[str]
+) -> Iterator[tuple[str, bytes]]:
+    """Yield each gateway's chains for callers with a certificate. They differ if a rule names a cluster."""
+    if service.identity_access(port) is None:
+        return
+    used = {(target.service, target.port.number) for rule in port.tcp_routes for target in rule.destinations}
+    used.add((service.key, port.id))
+    accesses = [(key, access) for key, access in service.destinations.identity_ports if key in used]
+    fragments: dict[tuple[frozenset[str], ...], bytes] = {}
+    for gateway in gateway_spiffe_ids:
+        admitted = {key: access.admitted_at(gateway) for key, access in accesses}
+        if (variant := tuple(admitted.values())) not in fragments:
+            fragments[variant] = _serialise_chains(*_identity_chains(service, port, admitted))
+        yield gateway, fragments[variant]
+
+
+def _identity_chains(
+    service: Service, port: ServicePortConfig, admitted: Mapping[ServiceKeyAndPortId, frozenset[str]]
+) -> Iterator[FilterChain]:
+    """A denied caller also completes its handshake, so that logs and metrics can name it."""
+    sni_names = service.hosts.domains[:1] if port.protocol == "tls" else ("",)
+    for caller in sorted({OTHER_WORKLOADS}.union(*admitted.values())):
+        open_ports = {key for key, callers in admitted.items() if callers & {caller, OTHER_WORKLOADS}}
+        for index, (match, rule) in enumerate(
+            route_matches(service, port, sni_names, is_public_listener=False)
+        ):
+            # Envoy matches the destination address before the SNI, so it would capture other services' calls.
+            if match.prefix_ranges:
+                continue
+            destinations = [Destination(service=None)]
+            if (service.key, port.id) in open_ports:
+                destinations = _blackhole_denied_ports(
+                    rule.destinations, service.destinations.closed_ports - open_ports
+                )
+            chain = FilterChain(
+                name=f"{_chain_label(service, port)} from {caller or 'other workloads'} {index}",
+                filter_chain_match=match,
+                filters=[_proxy_to_destinations(service, port, destinations, is_public_listener=False)],
+            )
+            require_certificate(chain, names.tcp_host(service.key, port.number), caller)
+            relay_caller(chain, port, caller)
+            yield chain
 
 
 def _chain_label(service: Service, port: ServicePortConfig) -> str:
@@ -184,36 +210,6 @@ def _wildcard_filters(
 ) -> list[Filter]:
     resolver = wildcard_hosts.build_sni_resolver(service, port, destinations)
     return [] if resolver is None else [_gtm_network_filter("sni_dynamic_forward_proxy", resolver)]
-
-
-def _shares_port(service: Service, port: ServicePortConfig) -> bool:
-    """Return whether local callers and public clients share a port and so cannot be distinguished."""
-    return port.protocol == "tcp" and bool(service.hosts.public)
-
-
-def _is_within(inner_cidr: str, outer_cidr: str) -> bool:
-    inner, outer = ip_network(inner_cidr), ip_network(outer_cidr)
-    if isinstance(inner, IPv4Network) and isinstance(outer, IPv4Network):
-        return inner.subnet_of(outer)
-    return isinstance(inner, IPv6Network) and isinstance(outer, IPv6Network) and inner.subnet_of(outer)
-
-
-def _matches_server_name(name: str, rule_sni_patterns: Sequence[str]) -> bool:
-    return not rule_sni_patterns or any(
-        name == pattern or (pattern.startswith("*") and name.endswith(pattern.removeprefix("*")))
-        for pattern in rule_sni_patterns
-    )
-
-
-def _filter_chain_match(
-    server_names: Sequence[str], destination_cidr: str, source_cidr: str
-) -> FilterChainMatch:
-    match = FilterChainMatch(server_names=server_names, transport_protocol="tls" if server_names else "")
-    for cidr, ranges in ((destination_cidr, match.prefix_ranges), (source_cidr, match.source_prefix_ranges)):
-        if cidr:
-            address, _, length = cidr.partition("/")
-            ranges.add(address_prefix=address).prefix_len.value = int(length)
-    return match
 
 
 def _passthrough_chain(service: Service, port: ServicePortConfig, subset: str) -> FilterChain:
@@ -238,11 +234,24 @@ def _authorized_ingress_chains(
 ) -> Iterable[FilterChain]:
     """Build dedicated versions of the wildcard ingress chain for a service with authorization policies."""
     host = names.tcp_host(service.key, port.number, subset)
-    rbac_filters = _rbac_filters(port, caller_has_certificate=True)
+    access = service.identity_access(port)
+    callers = dict(access.callers) if access else {OTHER_WORKLOADS: port.security.connections}
     for sni in (host, forwarded_tcp_name(host)) if service.single_active else (host,):
-        proxy = _tcp_proxy_config(str(service.key), names.local_tcp_name(sni))
-        filters = [*rbac_filters, _gtm_network_filter("tcp_proxy", proxy)]
-        yield _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
+        for caller in sorted({OTHER_WORKLOADS, *callers}):
+            security = callers.get(caller, ServiceSecurity(allow=()))
+            if caller != OTHER_WORKLOADS and sni != host:
+                # The peer is not the caller's gateway, and has already checked the caller's cluster.
+                security = assume_identity(security, is_favourable=True)
+            cluster = names.local_tcp_name(sni) if caller in callers else BLACKHOLE_CLUSTER
+            filters = [
+                _gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security)),
+                _gtm_network_filter("tcp_proxy", _tcp_proxy_config(str(service.key), cluster)),
+            ]
+            chain = _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
+            if caller != OTHER_WORKLOADS:
+                chain.name = f"{service.key} {sni} from {caller}"
+                relay_caller(chain, port, caller)
+            yield chain
 
 
 @lru_cache(maxsize=2)
@@ -251,11 +260,9 @@ def wildcard_ingress_chain(gateway_spiffe_ids: tuple[str, ...]) -> bytes:
 
     Only exported services have such a cluster. Any other name closes the connection.
     """
-    config = set_filter_state_pb2.Config()
-    state = config.on_new_connection.add(object_key="envoy.tcp_proxy.cluster")
-    state.format_string.text_format_source.inline_string = names.local_tcp_name("%REQUESTED_SERVER_NAME%")
+    cluster = names.local_tcp_name("%REQUESTED_SERVER_NAME%")
     filters = [
-        _gtm_network_filter("set_filter_state", config),
+        state_filter(f"{GTM_FILTER_PREFIX}set_filter_state", "envoy.tcp_proxy.cluster", cluster),
         _gtm_network_filter("tcp_proxy", _tcp_proxy_config("arriving", BLACKHOLE_CLUSTER)),
     ]
     return (
@@ -280,24 +287,24 @@ def _peer_gateway_chain(
     )
 
 
-def _rbac_filters(port: ServicePortConfig, *, caller_has_certificate: bool = False) -> list[Filter]:
-    """Build the RBAC filter for callers outside the cluster."""
+def _rbac_filters(port: ServicePortConfig) -> list[Filter]:
+    """Build the RBAC filter for clients outside the cluster, which have no certificate."""
     if not port.security.connections.has_access_policies:
         return []
-    security = (
-        port.security.connections if caller_has_certificate else port.security.connections.for_clients()
-    )
+    security = port.security.connections.for_clients()
     return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
-def _blackhole_denied_ports(service: Service, destinations: Sequence[Destination]) -> list[Destination]:
-    """Drop the connections to ports that require a workload identity, which a connection cannot carry.
+def _blackhole_denied_ports(
+    destinations: Sequence[Destination], denied_ports: Collection[ServiceKeyAndPortId]
+) -> list[Destination]:
+    """Drop the connections to these ports.
 
     An RBAC filter would still deliver the greeting of a server that speaks first.
     """
     return [
         replace(destination, service=None)
-        if (destination.service, destination.port.number) in service.destinations.closed_ports
+        if (destination.service, destination.port.number) in denied_ports
         else destination
         for destination in destinations
     ]

@@ -32,10 +32,20 @@ from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import TcpProxy
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
-from gtm.model.security import ALWAYS, NEVER, AccessCondition, AccessPolicy, RequestAttribute, ServiceSecurity
+from gtm.model.security import (
+    ALWAYS,
+    NEVER,
+    AccessCondition,
+    AccessPolicy,
+    AttributeMatch,
+    RequestAttribute,
+    ServiceSecurity,
+    resolve_unknown_checks,
+)
 from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
+from gtm.xds.resources.listener._caller_chains import has_named_caller
 from gtm.xds.resources.listener._source_blocks import Network, for_identities, read_admission, source_blocks
 from gtm.xds.resources.listener.peer_discovery import move_to_ecds, tcp_peer_identities
 from gtm.xds.resources.listener.tcp_handshakes import terminates_tls, wait_for_handshake, with_handshake_wait
@@ -248,6 +258,9 @@ def _blocks(
     """Policies ignore local callers' addresses, and blocks would override routes that match the source."""
     if listener.name == names.ListenerName.EGRESS or listener.traffic_direction == OUTBOUND:
         return [(None, admission)]
+    if has_named_caller(chain):
+        # Blocks would multiply the callers' chains. The first gateway ends the sessions of a removed cluster.
+        return [(None, resolve_unknown_checks(admission, _is_identity, favor_overall_match=True))]
     if routed_by_source.intersection(chain.filter_chain_match.server_names or [""]):
         return [(None, admission)]
     attributes = {RequestAttribute.CLIENT_ADDRESS}
@@ -255,6 +268,10 @@ def _blocks(
     if all(entry.name.endswith(".tls_inspector") for entry in listener.listener_filters):
         attributes.add(RequestAttribute.PEER_ADDRESS)
     return source_blocks(admission, frozenset(attributes))
+
+
+def _is_identity(check: AttributeMatch) -> bool:
+    return check.attribute is RequestAttribute.IDENTITY
 
 
 def _split_chain(

@@ -112,17 +112,22 @@ def _mutual_tls_chain(
         proto_duration(_CONNECTION_S)
     )
     connection_manager.http1_safe_max_connection_duration = True
-    access = build_network_rbac(ServiceSecurity(allow=(AccessPolicy("workload", _ONE_WORKLOAD_ID),)))
-    access.stat_prefix = "workloads."
     chain = listener_components_pb2.FilterChain(
         name="workloads",
         transport_socket=transport_socket.workload_downstream_socket(),
         transport_socket_connect_timeout=proto_duration(5.0),
     )
     chain.filter_chain_match.transport_protocol = "tls"
-    chain.filters.add(name="gtm.rbac", typed_config=pack(access))
+    chain.filters.append(single_workload_filter())
     chain.filters.add(name=hcm_filter_name, typed_config=pack(connection_manager))
     return chain
+
+
+def single_workload_filter() -> listener_components_pb2.Filter:
+    """Build the filter that rejects a certificate with several SPIFFE IDs, or with one of gtm's own."""
+    access = build_network_rbac(ServiceSecurity(allow=(AccessPolicy("workload", _ONE_WORKLOAD_ID),)))
+    access.stat_prefix = "workloads."
+    return listener_components_pb2.Filter(name="gtm.rbac", typed_config=pack(access))
 
 
 def record_original_call(connection_manager: hcm_pb2.HttpConnectionManager) -> None:

@@ -89,13 +89,18 @@ def workload_upstream_socket(
             certificate_secret_name=GATEWAY_CERTIFICATE, trust_secret_name=None, alpn_protocols=offered
         )
     )
+    require_workload_ids(common, spiffe_id_regexes)
+    context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))
+    return _socket(context)
+
+
+def require_workload_ids(common: tls_pb2.CommonTlsContext, spiffe_id_regexes: Sequence[str]) -> None:
+    """Accept only a peer with one of these IDs, and a certificate from the cluster's CA or its meshes."""
     combined = common.combined_validation_context
     combined.validation_context_sds_secret_config.CopyFrom(_sds_secret_config(WORKLOAD_TRUST))
     for pattern in spiffe_id_regexes:
         san = combined.default_validation_context.match_typed_subject_alt_names.add()
         san.san_type, san.matcher.safe_regex.regex = common_pb2.SubjectAltNameMatcher.URI, pattern
-    context = tls_pb2.UpstreamTlsContext(common_tls_context=common, sni=sni, max_session_keys=uint32(0))
-    return _socket(context)
 
 
 def _set_server_validation(context: common_pb2.CertificateValidationContext, tls: ClientTlsPart) -> None:
@@ -166,6 +171,15 @@ def workload_downstream_socket() -> base_pb2.TransportSocket:
         alpn_protocols=("h2", "http/1.1"),
     )
     return _downstream(_allow_tls_1_2(common), require_client_certificate=True)
+
+
+def tcp_workload_downstream_socket(spiffe_id_regex: str) -> base_pb2.TransportSocket:
+    """Build the egress listener's mutual TLS socket for the TCP connections of these workloads."""
+    common = _common_tls_context(
+        certificate_secret_name=GATEWAY_CERTIFICATE, trust_secret_name=None, alpn_protocols=()
+    )
+    require_workload_ids(common, [spiffe_id_regex])
+    return _downstream(common, require_client_certificate=True)
 
 
 def _allow_tls_1_2(common: tls_pb2.CommonTlsContext) -> tls_pb2.CommonTlsContext:
