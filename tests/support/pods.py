@@ -68,17 +68,19 @@ class Pod:
         os.close(self._namespace)
 
 
-async def start_injected_sidecar(directory, options, *, token, trust_domain, bundle, agent, admin):
-    """Start a sidecar of the cluster eu in the current network namespace, as the sidecar's user."""
+async def start_injected_sidecar(
+    directory, options, *, token, trust_domain, bundle, agent, admin, cluster="eu"
+):
+    """Start a sidecar in the current network namespace, as the sidecar's user."""
     token_path = write_file(directory / "token", token)
     secrets = render_sidecar_secrets(
-        cluster="eu", trust_domain=trust_domain, bundle_path=bundle, token_path=token_path
+        cluster=cluster, trust_domain=trust_domain, bundle_path=bundle, token_path=token_path
     )
     for name, text in secrets.items():
         write_file(directory / name, text)
     bootstrap = render_sidecar_bootstrap(
         node_id=directory.name,
-        cluster="eu",
+        cluster=cluster,
         agent_address=agent,
         admin_address=admin,
         sds_files_directory=directory,
