@@ -61,7 +61,7 @@ class AgentLocalComponents:
         self.report_updates = updates = ReportUpdates()
         self.kubernetes = open_kubernetes(settings)
         self.source = source = open_source(settings, self.kubernetes, registry)
-        self.observer = self._open_observer(registry)
+        self.observer = self._open_observer(identities, registry)
         self.gateway_server = GatewayServer(
             settings,
             identities.cluster,
@@ -118,11 +118,17 @@ class AgentLocalComponents:
             self.gates.set_assignment(self.merger.assignment)
             self._update_grpc_and_imports(self.merger.assignment)
 
-    def _open_observer(self, registry: CollectorRegistry) -> HealthObserver:
+    def _open_observer(self, identities: AgentIdentityFiles, registry: CollectorRegistry) -> HealthObserver:
         settings = self._settings
         prometheus = AgentPrometheusClient(settings.prometheus)
         observer = HealthObserver(
-            self.source, self._on_health_changed, registry, prometheus, settings.checks, settings.state_dir
+            self.source,
+            self._on_health_changed,
+            registry,
+            prometheus,
+            settings.checks,
+            settings.state_dir,
+            identity=identities.cluster if identities.cluster in identities.in_use else None,
         )
         if not settings.managers:
             observer.set_single_active(())

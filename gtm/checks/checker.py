@@ -33,6 +33,7 @@ _FAILURES = {
     errno.ETIMEDOUT: "connect timed out",
 }
 _WRONG_RESPONSE = "response lacks the expected data"
+_TLS_ALERT = b"\x15"
 
 
 class SharedCheckResources:
@@ -66,6 +67,8 @@ class AddressChecker:
         shared_state.handshakes_per_s += self._handshakes_per_s
         self._tcp_response = bytearray()
         self._idle_connection: Connection | None = None
+        self._sidecar_tls = None if self._tls else target.sidecar_tls
+        self._uses_sidecar_tls = self._may_need_other_transport = False
 
     def close(self) -> None:
         """Close the kept connection, and stop counting this address towards the rate of handshakes."""
@@ -80,6 +83,8 @@ class AddressChecker:
             return await self._run()
 
     async def _run(self) -> str | None:
+        if self._sidecar_tls:
+            return await self._run_behind_sidecar()
         # Servers and firewalls drop idle connections, so only a new connection can fail a check.
         if self._idle_connection and self._tls and self._is_busy and self._tls.is_fresh():
             with suppress(LocalCheckError):
@@ -87,6 +92,40 @@ class AddressChecker:
                     return None
         self._close_idle_connection()
         return await self._attempt(self._connect_and_check)
+
+    async def _run_behind_sidecar(self) -> str | None:
+        """A policy can turn the sidecar's mutual TLS on or off at any time, and that must fail no check."""
+        reason = await self._attempt(self._check_behind_sidecar)
+        if reason is not None and self._may_need_other_transport:
+            self._uses_sidecar_tls = not self._uses_sidecar_tls
+            other_reason = await self._attempt(self._check_behind_sidecar)
+            if other_reason is None or not self._may_need_other_transport:
+                return other_reason
+            self._uses_sidecar_tls = not self._uses_sidecar_tls
+        return reason
+
+    async def _check_behind_sidecar(self, request_headers: list[tuple[str, str]]) -> None:
+        self._may_need_other_transport = False
+        with closing(Connection(self._address, self._port)) as connection:
+            await connection.connect()
+            if self._sidecar_tls and self._uses_sidecar_tls:
+                self._may_need_other_transport = True
+                await connection.start_tls(self._sidecar_tls(), self._address, None)
+                self._may_need_other_transport = False
+                await self._exchange(connection, request_headers)
+                return
+            # A sidecar closes the connection once it gets plaintext. Only a silent check times out instead.
+            may_be_rejected = self._check.protocol == "TCP" and not self._check.send_bytes
+            try:
+                await self._exchange(connection, request_headers)
+            except (CheckFailedError, ConnectionError):
+                may_be_rejected = True
+                raise
+            finally:
+                self._may_need_other_transport = may_be_rejected and connection.first_byte in {
+                    b"",
+                    _TLS_ALERT,
+                }
 
     @property
     def _is_busy(self) -> bool:

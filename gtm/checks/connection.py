@@ -28,6 +28,7 @@ class Connection:
         self._received_bytes = 0
         self._waiter: asyncio.Future[None] | None = None
         self._reader_descriptor: int | None = None
+        self.first_byte = b""
 
     @property
     def has_received(self) -> bool:
@@ -86,6 +87,7 @@ class Connection:
                 await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
             else:
                 self._received_bytes += len(data)
+                self.first_byte = self.first_byte or data[:1]
                 return data
 
     def pause(self) -> None:

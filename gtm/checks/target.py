@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The input and the results of health checks: a target, and the health of each of its addresses."""
 
+import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -23,6 +25,8 @@ class CheckTarget:
     host: str
     port: int
     default_host_header: str = ""
+    sidecar_tls: Callable[[], ssl.SSLContext] | None = None
+    """For a target behind a sidecar, the context to use if the sidecar rejects plaintext."""
 
 
 class AddressHealth(NamedTuple):

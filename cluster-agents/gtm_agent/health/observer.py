@@ -17,6 +17,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.checks.resolver import Resolver
 from gtm.checks.settings import CheckSettings
+from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.ids import ServiceKey
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.single_active import Decisions, update_decisions
@@ -70,6 +71,7 @@ class HealthObserver:
         check_settings: CheckSettings | None = None,
         state_dir: Path | None = None,
         resolver: Resolver | None = None,
+        identity: IdentityFiles | None = None,
     ) -> None:
         self._resolver = EndpointResolver(
             self._on_services,
@@ -83,7 +85,7 @@ class HealthObserver:
         self._load_assignments: Mapping[str, Resource] = {}
         self._source = source
         self._on_change = on_change
-        self._scheduler = ProbeScheduler(self._mark_dirty, registry, prometheus, check_settings)
+        self._scheduler = ProbeScheduler(self._mark_dirty, registry, prometheus, check_settings, identity)
         self._services: DiscoveredServices = {}
         self._observed: dict[ServiceKey, ObservedService] = {}
         self._dirty_services: set[ServiceKey] = set()

@@ -18,10 +18,12 @@ from gtm.checks.local_errors import unexpected_errors_are_local
 from gtm.checks.scheduler import CheckOutcomeLabel, CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
+from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
 from gtm.model.document.health_check import CheckProtocol, HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
+from gtm_agent.probes._sidecar_tls import SidecarTlsContexts
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import NoData, ProbeInconclusive, evaluate_query_response
 from gtm_agent.services import (
@@ -80,7 +82,9 @@ class ProbeScheduler:
         registry: CollectorRegistry,
         prometheus: AgentPrometheusClient,
         check_settings: CheckSettings | None = None,
+        identity: IdentityFiles | None = None,
     ) -> None:
+        self._sidecar_tls = SidecarTlsContexts(identity).current if identity else None
         self._on_change = on_change
         self._prometheus = prometheus
         self._group = asyncio.TaskGroup()
@@ -139,9 +143,7 @@ class ProbeScheduler:
                 for endpoint in service.endpoints:
                     if probes_all or can_probe(service.probe, endpoint):
                         key = ServiceEndpointKey(service.key, endpoint.address, endpoint.port)
-                        targets[key] = target = check_target(service.probe, key)
-                        if name := endpoint.dns_name.rstrip("."):
-                            targets[key] = replace(target, default_host_header=f"{name}:{target.port}")
+                        targets[key] = self._target(service.probe, key, endpoint)
         self._checks.update(targets)
         self._endpoints = {key: self._endpoints.get(key, _UNDECIDED) for key in targets}
         for key in self._queries.keys() - query_specs.keys():
@@ -153,6 +155,12 @@ class ProbeScheduler:
             elif query.spec != spec:
                 query.task.cancel()
                 query.spec, query.task = spec, self._start_prometheus_probe(key, spec)
+
+    def _target(self, spec: ProbeSpec, key: ServiceEndpointKey, endpoint: DiscoveredEndpoint) -> CheckTarget:
+        target = check_target(spec, key)
+        if name := endpoint.dns_name.rstrip("."):
+            target = replace(target, default_host_header=f"{name}:{target.port}")
+        return target if can_probe(spec, endpoint) else replace(target, sidecar_tls=self._sidecar_tls)
 
     def status(self, key: ServiceEndpointKey) -> EndpointProbeStatus | None:
         """Return the result for an endpoint or its whole service, or None if it is not probed."""
@@ -263,7 +271,7 @@ def _log_transition(key: ServiceEndpointKey, was_up: bool | None, status: Endpoi
 def can_probe(spec: ProbeSpec, endpoint: DiscoveredEndpoint) -> bool:
     """Return whether the check bypasses any injected sidecar. If not, the pod's readiness decides.
 
-    A sidecar accepts every TCP connection, and its policies may reject the agent, which sends no identity.
+    A sidecar accepts every TCP connection, and its policies may reject the agent, which is no workload.
     """
     uses_port = spec.kind not in {ProbeKind.ICMP, ProbeKind.PROMETHEUS}
     return not uses_port or not is_port_intercepted(endpoint.labels, spec.port or endpoint.port)

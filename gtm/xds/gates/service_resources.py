@@ -72,4 +72,4 @@ class ServiceResources:
 
     @cached_property
     def _roles(self) -> tuple[list[VirtualHost], list[Resource]]:
-        return service_roles(self.key, self.checks, self._role_socket)
+        return service_roles(self.key, self.checks, self._role_socket, self.originals)

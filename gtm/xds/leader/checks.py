@@ -16,8 +16,9 @@ from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS, explicit_http_options
 from gtm.xds.resources.cluster.endpoints import socket_address
+from gtm.xds.resources.names import AUTHORIZED_ALPN
 from gtm.xds.resources.proto import boolean, pack, pack_into, proto_duration, uint32
-from gtm.xds.resources.tls.transport_socket import SYSTEM_CA_BUNDLE
+from gtm.xds.resources.tls.transport_socket import SYSTEM_CA_BUNDLE, workload_upstream_socket
 
 
 def timed_check(*, interval_s: float, timeout_s: float, rise: int, fall: int) -> health_check_pb2.HealthCheck:
@@ -42,7 +43,9 @@ def socket_cluster(name: str, socket: str) -> Cluster:
 
 
 @lru_cache(maxsize=1 << 12)
-def check_cluster(name: str, check: HealthCheck, address: str, port: int, socket: str) -> Resource:
+def check_cluster(
+    name: str, check: HealthCheck, address: str, port: int, socket: str, *, through_sidecar: bool = False
+) -> Resource:
     """Build a cluster that reaches `socket` only while the endpoint passes `check`."""
     cluster = socket_cluster(name, socket)
     cluster.connect_timeout.CopyFrom(proto_duration(check.timeout))
@@ -51,12 +54,22 @@ def check_cluster(name: str, check: HealthCheck, address: str, port: int, socket
     authority = check.host or (f"[{address}]:{port}" if ":" in address else f"{address}:{port}")
     config = _health_check(check, authority)
     if check.uses_tls:
-        match = cluster.transport_socket_matches.add(name="check", transport_socket=_tls(check, authority))
-        match.match["check"] = config.transport_socket_match_criteria["check"] = True
+        add_check_socket(cluster, config, "check", _tls(check, authority))
+    elif through_sidecar:
+        add_check_socket(cluster, config, "check", workload_upstream_socket(["spiffe://.+"], "", ()))
+        config.tls_options.alpn_protocols.extend((AUTHORIZED_ALPN, "istio"))
     if check.protocol == "GRPC":
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], explicit_http_options(http2=True))
     cluster.health_checks.append(config)
     return make_resource(CLUSTER, name, cluster)
+
+
+def add_check_socket(
+    cluster: Cluster, check: health_check_pb2.HealthCheck, name: str, socket: TransportSocket
+) -> None:
+    """Give a check another transport socket than the cluster's traffic has."""
+    match = cluster.transport_socket_matches.add(name=name, transport_socket=socket)
+    match.match["check"] = check.transport_socket_match_criteria["check"] = True
 
 
 def _health_check(check: HealthCheck, authority: str) -> health_check_pb2.HealthCheck:

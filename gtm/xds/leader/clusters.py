@@ -16,6 +16,8 @@ from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import LeaderCandidate
 from gtm.xds.gateway.localize import select_endpoint
+from gtm.xds.leader._sidecars import mutual_tls_ports
+from gtm.xds.leader.checks import add_check_socket
 from gtm.xds.leader.orders import LeaderChecks
 from gtm.xds.leader.roles import (
     ROLES_SNI,
@@ -27,9 +29,14 @@ from gtm.xds.leader.roles import (
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL, endpoint_selector_of
-from gtm.xds.resources.cluster.endpoints import empty_assignment, is_valid_endpoint, socket_address
+from gtm.xds.resources.cluster.endpoints import (
+    SOCKET_MATCH,
+    empty_assignment,
+    is_valid_endpoint,
+    socket_address,
+)
 from gtm.xds.resources.single_active import forwarded_tcp_name
-from gtm.xds.resources.tls.transport_socket import peer_upstream_socket
+from gtm.xds.resources.tls.transport_socket import endpoint_upstream_socket, peer_upstream_socket
 
 _REPLACED_FIELDS: Final = (
     "metadata",
@@ -51,7 +58,10 @@ def session_clusters(egress: Resource) -> Mapping[str, Resource]:
     """Split a service's egress cluster into one cluster for each peer, and one for `LOCAL_ZONE`."""
     original, clusters = Cluster.FromString(egress.body), {}
     service = names.service_of(egress.name)
+    to_sidecars = [match for match in original.transport_socket_matches if match.name == names.SIDECAR_LABEL]
     for match in original.transport_socket_matches:
+        if match in to_sidecars:
+            continue
         destination = match.match.fields[PEER_LABEL].string_value
         cluster = Cluster.FromString(egress.body)
         for field in _REPLACED_FIELDS:
@@ -61,7 +71,12 @@ def session_clusters(egress: Resource) -> Mapping[str, Resource]:
         cluster.common_lb_config.healthy_panic_threshold.SetInParent()
         cluster.common_lb_config.update_merge_window.SetInParent()
         if destination == names.LOCAL_ZONE:
-            cluster.health_checks.append(endpoint_role_check())
+            cluster.transport_socket_matches.extend(to_sidecars)
+            check = endpoint_role_check()
+            # The role listener speaks plaintext, whatever the endpoints speak.
+            if to_sidecars or match.name == "tls":
+                add_check_socket(cluster, check, "roles", endpoint_upstream_socket(None, ()))
+            cluster.health_checks.append(check)
         else:
             _ask_peer(cluster, service, destination)
         digest = hashlib.sha256(cluster.SerializeToString(deterministic=True)).hexdigest()[:8]
@@ -109,21 +124,21 @@ def leader_resources(
 
 def _ask_peer(cluster: Cluster, service: ServiceKey, peer: str) -> None:
     check = peer_role_check(service)
-    match = cluster.transport_socket_matches.add(
-        name=f"{PEER_LABEL}-roles", transport_socket=peer_upstream_socket(peer, (), ROLES_SNI)
-    )
-    match.match["check"] = check.transport_socket_match_criteria["check"] = True
+    add_check_socket(cluster, check, f"{PEER_LABEL}-roles", peer_upstream_socket(peer, (), ROLES_SNI))
     cluster.health_checks.append(check)
 
 
 def _local_endpoints(name: str, egress: Resource, checks: LeaderChecks, socket: str) -> Resource:
     """The endpoints have no locality, because Envoy cannot cut sessions from before a change of locality."""
     assignment, selector = empty_assignment(name), endpoint_selector_of(egress.body)
-    assignment.endpoints.add().lb_endpoints.extend(
-        role_endpoint(names.service_of(egress.name), checked, selected.port, socket)
-        for checked in checks.endpoints or ()
-        if (selected := select_endpoint(checked.endpoint, selector))
-    )
+    group = assignment.endpoints.add()
+    for checked in checks.endpoints or ():
+        if selected := select_endpoint(checked.endpoint, selector):
+            endpoint = role_endpoint(names.service_of(egress.name), checked, selected.port, socket)
+            if mutual_tls_ports(checked.endpoint, [egress]):
+                labels = endpoint.metadata.filter_metadata[SOCKET_MATCH]
+                labels.update({PEER_LABEL: names.LOCAL_ZONE, names.SIDECAR_LABEL: True})
+            group.lb_endpoints.append(endpoint)
     return make_resource(ENDPOINT, name, assignment)
 
 

@@ -21,6 +21,7 @@ from envoy.extensions.filters.http.router.v3.router_pb2 import Router
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.model.ids import ServiceKey
+from gtm.xds.leader._sidecars import mutual_tls_ports
 from gtm.xds.leader.checks import check_cluster, socket_cluster, timed_check
 from gtm.xds.leader.orders import CheckedEndpoint, LeaderChecks, service_host
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, Resource, make_resource
@@ -81,7 +82,7 @@ def aggregate_cluster(name: str, members: Sequence[str]) -> Resource:
 
 
 def service_roles(
-    service: ServiceKey, checks: LeaderChecks, socket: str
+    service: ServiceKey, checks: LeaderChecks, socket: str, service_clusters: Sequence[Resource] = ()
 ) -> tuple[list[VirtualHost], list[Resource]]:
     """Build the virtual hosts of a service whose local sessions may continue, and their clusters."""
     own_host = service_host(service)
@@ -94,7 +95,12 @@ def service_roles(
             hosts.append(_fixed_host(host, _STATUS_BY_RESULT[checked.passes]))
             continue
         name, port = _check_name(host), checked.check.port or endpoint.port
-        clusters.append(check_cluster(name, checked.check, endpoint.address, port, socket))
+        through_sidecar = port in mutual_tls_ports(endpoint, service_clusters)
+        clusters.append(
+            check_cluster(
+                name, checked.check, endpoint.address, port, socket, through_sidecar=through_sidecar
+            )
+        )
         hosts.append(_checked_host(host))
     _add_other_ports(service, checks.endpoints, hosts)
     if any(checked.passes for checked in checks.endpoints):

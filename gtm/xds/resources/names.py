@@ -153,6 +153,8 @@ INJECTED_PREFIX = "injected:"
 """The name prefix of the SIDECAR resources that configure injected sidecars."""
 SIDECAR_LABEL = "sidecar"
 """The endpoint metadata key that selects mutual TLS to an injected sidecar."""
+AUTHORIZED_ALPN = "gtm-authorized"
+"""Tells a server's sidecar that a gateway has admitted the caller by name, or that this is a leader check."""
 WORKLOAD_TRUST = "trust:workloads:local"
 """The validation context that accepts the workloads of the gateway's own cluster."""
 

@@ -24,9 +24,14 @@ from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.listener._caller_chains import AUTHORIZED_ALPN
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
-from gtm.xds.resources.names import CALLER_METADATA, SERVICE_HEADER, WORKLOAD_HEADER, WORKLOAD_KEY
+from gtm.xds.resources.names import (
+    AUTHORIZED_ALPN,
+    CALLER_METADATA,
+    SERVICE_HEADER,
+    WORKLOAD_HEADER,
+    WORKLOAD_KEY,
+)
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.original_host import HOST_HEADER
 from gtm.xds.resources.route.route_actions import header_value_option

@@ -50,6 +50,7 @@ class Site:
         self._xds = f"127.0.0.1:{free_port()}"
         self.tcp, self.tls = TcpBackend(name), TcpBackend(name)
         self.http, self.grpc = StreamBackend(name), GrpcBackend(name)
+        self.agent_settings = {}
 
     async def start(self) -> None:
         await self.tls.start(
@@ -98,6 +99,7 @@ class Site:
             "sources": [{"static": {"path": "services.yaml"}}],
             "gateways": [gateway],
             "hooks": {"process_dir": str(self.directory / "hooks")},
+            **self.agent_settings,
         }
         config = write_file(self.directory / "agent.yaml", yaml.safe_dump(settings))
         with (self.directory / "agent.log").open("ab") as log:
@@ -129,7 +131,7 @@ class Site:
             admin_address=admin,
             send_load_reports=REPORTS_LOAD,
         )
-        envoy = await Envoy.start(self.directory / node_id, bootstrap, admin)
+        envoy = await Envoy.start(self.directory / node_id, bootstrap, admin, *self._fleet.envoy_arguments)
         self._fleet.stack.push_async_callback(envoy.kill)
         return envoy
 
@@ -166,6 +168,7 @@ class TwoClusters:
         ]
         self.eu, self.us = Site("eu", self), Site("us", self)
         self.change_id, self._changes = "", itertools.count()
+        self.envoy_arguments = ()
 
     async def apply(self, *documents: Document) -> None:
         await self.manager.store.commit((), [Put(keys.document(doc.key), encode(doc)) for doc in documents])
@@ -184,7 +187,8 @@ class TwoClusters:
 
 
 @asynccontextmanager
-async def two_clusters(directory: Path) -> AsyncIterator[TwoClusters]:
+async def two_clusters(directory: Path, prepare=lambda fleet: None) -> AsyncIterator[TwoClusters]:
+    """`prepare` can change the settings before the agents and gateways start."""
     async with AsyncExitStack() as stack:
         fleet = TwoClusters(directory, await stack.enter_async_context(EtcdCluster()), stack)
         await fleet.manager.start(fleet.manager_port)
@@ -197,6 +201,7 @@ async def two_clusters(directory: Path) -> AsyncIterator[TwoClusters]:
             *(policy_document(_ISTIO + rule) for rule in _SUBSET_RULES),
             service_document("shop/other", protocol="TCP", port=fleet.other_port),
         )
+        prepare(fleet)
         await fleet.eu.start()
         await fleet.us.start()
         yield fleet

@@ -10,11 +10,10 @@ from envoy.extensions.filters.network.set_filter_state.v3 import set_filter_stat
 from gtm.model.connection_access import OTHER_WORKLOADS
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.resources.listener.workload_identity import single_workload_filter
+from gtm.xds.resources.names import AUTHORIZED_ALPN
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.tls import transport_socket
 
-AUTHORIZED_ALPN = "gtm-authorized"
-"""Tells a server's sidecar that the gateway has admitted the caller by name."""
 _CALLER_FILTER = "gtm.caller"
 
 
