@@ -29,6 +29,13 @@ def network_policy(app, direction, rules, namespace="shop"):
 
 ONLY_FROM_ORDERS = network_policy("web", "Ingress", "[from: [podSelector: {matchLabels: {app: orders}}]]")
 ONLY_TO_WEB = network_policy("orders", "Egress", "[to: [podSelector: {matchLabels: {app: web}}]]")
+AGENT_LABELS = {"app.kubernetes.io/name": "gtm-cluster-agent", "app.kubernetes.io/component": "agent"}
+_SECURITY = {"apiVersion": "security.istio.io/v1", "metadata": {"namespace": "shop", "name": "default"}}
+STRICT = _SECURITY | {"kind": "PeerAuthentication", "spec": {"mtls": {"mode": "STRICT"}}}
+ALLOW_ORDERS = _SECURITY | {
+    "kind": "AuthorizationPolicy",
+    "spec": {"rules": [{"from": [{"source": {"principals": ["cluster.local/ns/shop/sa/orders"]}}]}]},
+}
 
 
 def network_with(*policies, service_account=""):
@@ -52,7 +59,12 @@ def network_with(*policies, service_account=""):
     )
 
 
-def sidecar_assignment(pki, service, *policies):
+def database_assignment(pki, *policies, **routing):
+    options = {"protocol": "TCP", "port": 5432, "request": None, "spec": {"routing": routing}}
+    return sidecar_assignment(pki, "shop/db", *policies, enforce=True, **options)
+
+
+def sidecar_assignment(pki, service, *policies, enforce=False, **service_options):
     """Build the assignment of eu, which exports the service and has sidecars."""
     bundles, domain = pki.bundles(), cluster_trust_domain("eu")
     identity = {
@@ -60,13 +72,14 @@ def sidecar_assignment(pki, service, *policies):
         "kind": "WorkloadIdentity",
         "metadata": {"name": "default"},
         "spec": {
-            "meshes": [{"trustDomain": "workloads.test", "trustBundle": bundles[domain].pem().decode()}]
+            "enforce": enforce,
+            "meshes": [{"trustDomain": "workloads.test", "trustBundle": bundles[domain].pem().decode()}],
         },
     }
     fleet = Fleet(
         domains={"eu": domain},
         bundles=bundles,
-        services=(service_document(service),),
+        services=(service_document(service, **service_options),),
         exports={service: ("eu",)},
         policies=tuple(policy_document(json.dumps(policy)) for policy in (identity, *policies)),
     )

@@ -3,7 +3,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 import structlog
@@ -13,10 +13,12 @@ from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import INTERCEPT, ExportedKubernetesService
 from gtm.model.vote import NetworkPolicyConflict
-from gtm.xds.resource import XdsSnapshot
+from gtm.xds.resource import SIDECAR, XdsSnapshot
+from gtm.xds.sidecar.injected_service import injected_resource_name
 from gtm.xds.sidecar.interception import InterceptedServices, intercepted_services
 from gtm.xds.sidecar.service_ports import ServicePortResources, service_ports
 from gtm_agent.kubernetes.events import KubeEventSubject, warning_event
+from gtm_agent.sidecars.network_policy._direct_access import direct_access, unknown_access
 from gtm_agent.sidecars.network_policy.findings import caller_conflicts, service_conflict
 from gtm_agent.sidecars.network_policy.network import ClusterNetwork
 from gtm_agent.sidecars.network_policy.watch import NetworkWatch
@@ -62,10 +64,18 @@ class InterceptionReporter:
     async def update(self, assignment: XdsSnapshot) -> None:
         network, is_rejected = self._network.current(), self._network.is_rejected
         intercepted = intercepted_services(assignment, self._source.cluster_services())
-        if network is None or self._inputs == (intercepted, network, is_rejected):
+        service_types = {
+            port.service: service.spec.type
+            for port in intercepted.identity_ports
+            if injected_resource_name(port.service) in assignment.of(SIDECAR)
+            and (service := self._source.service(port.service))
+        }
+        if service_types:
+            self._network.want_pods()
+        if network is None or self._inputs == (intercepted, network, is_rejected, service_types):
             return
-        events, conflicts = await asyncio.to_thread(find_limits, intercepted, network)
-        self._inputs = (intercepted, network, is_rejected)
+        events, conflicts = await asyncio.to_thread(find_limits, intercepted, network, service_types)
+        self._inputs = (intercepted, network, is_rejected, service_types)
         self._event_due_s = {event: self._event_due_s.get(event, 0.0) for event in events}
         if omitted := conflicts[_MAX_REPORTED:]:
             problem = f"NetworkPolicies have further conflicts with the gateways ({len(omitted)})"
@@ -91,20 +101,30 @@ class InterceptionReporter:
 
 
 def find_limits(
-    intercepted: InterceptedServices, network: ClusterNetwork
+    intercepted: InterceptedServices, network: ClusterNetwork, service_types: Mapping[ServiceKey, str] = {}
 ) -> tuple[list[_Event], list[NetworkPolicyConflict]]:
     """Return the Services' events, and the NetworkPolicy conflicts."""
     events, conflicts, all_ports = [], [], []
+    needs_identity = {(port.service, port.number) for port in intercepted.identity_ports}
     for service, packed in intercepted.services_with_resources:
-        ports = [port for port in service_ports(service, packed) if port.uses_gateways]
+        ports = list(service_ports(service, packed))
+        identity_ports = [port for port in ports if (service.key, port.global_number) in needs_identity]
+        ports = [port for port in ports if port.uses_gateways]
         events += [(service.key, message) for message in _service_messages(service, ports)]
-        ports = [port for port in ports if port.intercepted_ips(service)]
+        # Sidecars also reach a port with an identity as `gtm-NAME`, whatever its own Service says.
+        ports = [port for port in ports if port.intercepted_ips(service) and port not in identity_ports]
+        ports += identity_ports
         all_ports += [(service, port) for port in ports]
-        if network.gateways and (conflict := service_conflict(network, service, ports)):
+        found = [service_conflict(network, service, ports, identity_ports)] if network.gateways else []
+        if identity_ports:
+            found += direct_access(network, service, identity_ports, service_types.get(service.key, ""))
+        for conflict in filter(None, found):
             conflicts.append(conflict)
             events.append((service.key, f"{conflict.problem}; run `gtm doctor` for the fix"))
     if network.gateways:
-        conflicts.extend(caller_conflicts(network, all_ports))
+        conflicts.extend(caller_conflicts(network, all_ports, intercepted.identity_ports))
+    external = sorted(key for key, kind in service_types.items() if kind == "ExternalName")
+    conflicts += [unknown_access(key, "it is an ExternalName Service") for key in external]
     return events, conflicts
 
 

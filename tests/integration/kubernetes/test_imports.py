@@ -28,10 +28,12 @@ from gtm.model.report import (
     ServiceReport,
 )
 from gtm.model.world import World
+from gtm.waiting import cancel_and_wait
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.kubernetes.import_controller import Importer
 from gtm_agent.kubernetes.service_import import contains_desired
+from gtm_agent.sources.kubernetes.source import KubernetesSource
 from tests.integration.kubernetes.world import AGENT, NEEDS_PLANE, Cluster
 from tests.support.gateway_world import cluster_document, gateway, service_document
 from tests.support.waiting import until, until_answered
@@ -357,3 +359,22 @@ async def test_a_cluster_without_gateways_goes_to_others_public_sides(
         await eu.until("serviceimports", "db", {"status": unreached})
         eu.importer.set_assignment(assignment(3, {}))
         await eu.until_gone(("serviceimports", "db"))
+
+
+async def test_sidecars_get_the_cluster_ips_of_imports_only(cluster: Cluster) -> None:
+    key, source = ServiceKey("shop", "db"), KubernetesSource(cluster.api, CollectorRegistry())
+    await cluster.service("gtm-unrelated")
+    watching = asyncio.create_task(source.run(lambda _: None))
+    try:
+        async with consumer(cluster) as eu:
+            eu.importer.set_assignment(assignment(1, {"us": Export(since=OLD, ports=(HTTP,))}))
+            service = await eu.until("services", "gtm-db", {})
+            await until(lambda: source.imported_ips(key) == (service["spec"]["clusterIP"],))
+            assert source.service(ServiceKey("shop", "gtm-unrelated"))
+            assert source.imported_ips(ServiceKey("shop", "unrelated")) == ()
+            eu.importer.set_assignment(assignment(2, {}))
+            await until(lambda: source.imported_ips(key) == ())
+            await eu.until_gone(("serviceimports", "db"))
+    finally:
+        await cancel_and_wait(watching)
+        await cluster.delete("/api/v1/namespaces/shop/services/gtm-unrelated")

@@ -29,7 +29,13 @@ from tests.support.command import Command
 from tests.support.helm import find, render
 from tests.support.injection import init_container_names, make_pod
 from tests.support.kubernetes import needs, tool
-from tests.support.network_policies import network_policy, sidecar_assignment
+from tests.support.network_policies import (
+    AGENT_LABELS,
+    STRICT,
+    database_assignment,
+    network_policy,
+    sidecar_assignment,
+)
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
@@ -161,9 +167,12 @@ async def test_a_pod_is_created_during_an_outage_and_reported(cluster, webhook):
 
 
 @asynccontextmanager
-async def interception_reporter(plane, directory):
-    """Yield a function that waits until the agent reports a conflict with some text, and returns it."""
-    assignment = sidecar_assignment(make_pki(directory / "fleet", ["eu"]), "shop/cart")
+async def interception_reporter(plane, directory, assignment=None):
+    """Yield a function that waits until the agent reports a conflict with some text, and returns it.
+
+    With None, the function waits until no conflict is left.
+    """
+    assignment = assignment or sidecar_assignment(make_pki(directory / "fleet", ["eu"]), "shop/cart")
     async with KubernetesApi(plane.kubeconfig(AGENT)) as api:
         source = KubernetesSource(api, CollectorRegistry())
         network = NetworkWatch(api, lambda: frozenset({("10.244.9.1", 15001)}))
@@ -172,11 +181,13 @@ async def interception_reporter(plane, directory):
         async def wait_for_conflict(text):
             async def is_reported():
                 await reporter.update(assignment)
+                if text is None:
+                    return not reporter.conflicts
                 return any(text in conflict.problem for conflict in reporter.conflicts)
 
             await until_answered(is_reported)
             await reporter.write_events()
-            return reporter.conflicts[0]
+            return next(iter(reporter.conflicts), None)
 
         tasks = [asyncio.create_task(source.run(lambda _: None)), asyncio.create_task(network.run())]
         try:
@@ -211,4 +222,29 @@ async def test_events_explain_direct_calls_and_the_suggested_policy_applies(clus
     finally:
         await cluster.delete(service_path)
         await cluster.end("gateway-9")
+        await plane.kubectl("delete", "networkpolicies,events", "-n", "shop", "--all")
+
+
+async def test_a_database_is_reported_until_the_suggested_policy_protects_it(cluster, webhook, tmp_path):
+    plane, service_path = cluster.plane, "/api/v1/namespaces/shop/services/db"
+    assignment = database_assignment(make_pki(tmp_path / "fleet", ["eu"]), STRICT)
+    await cluster.service("db", "tcp", 5432, **{"gtm.internal/export": "true"})
+    await cluster.pod("gateway-9", "10.244.9.1", app="gateway-9")
+    await cluster.pod("agent-9", "10.244.9.2", app="agent-9", **AGENT_LABELS)
+    await cluster.pod("db-9", "10.244.9.3", app="db", **{"gtm.internal/injected": "true"})
+    await plane.kubectl("annotate", "-n", "shop", "pod/db-9", "gtm.internal/exclude-inbound-ports=8080")
+    try:
+        async with interception_reporter(plane, tmp_path, assignment) as wait_for_conflict:
+            conflict = await wait_for_conflict("shop/db:5432 can be reached around the gateways")
+            assert "component: agent" in conflict.manifests
+            await plane.kubectl("apply", "--validate=strict", "-f", "-", stdin=conflict.manifests)
+            await wait_for_conflict(None)
+            await cluster.patch(service_path, {"spec": {"type": "NodePort"}})
+            await wait_for_conflict("NodePort")
+            await cluster.patch(service_path, {"spec": {"type": "ExternalName", "externalName": "db.test"}})
+            await wait_for_conflict("ExternalName")
+    finally:
+        await cluster.delete(service_path)
+        for pod in ("gateway-9", "agent-9", "db-9"):
+            await cluster.end(pod)
         await plane.kubectl("delete", "networkpolicies,events", "-n", "shop", "--all")

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes each conflict between a NetworkPolicy and the gateways, with the policies that end it. Pure."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain
 
+from gtm.model.connection_access import OTHER_WORKLOADS
 from gtm.model.interception import INJECTED_LABEL, ExportedKubernetesService
 from gtm.model.vote import NetworkPolicyConflict
+from gtm.xds.sidecar._identity_ports import IdentityPort
 from gtm.xds.sidecar.service_ports import ServicePortResources
 from gtm_agent.sidecars.network_policy import manifests
 from gtm_agent.sidecars.network_policy.network import ClusterNetwork, Denial, Workload
@@ -16,7 +18,10 @@ _MAX_NAMED = 5
 
 
 def service_conflict(
-    network: ClusterNetwork, service: ExportedKubernetesService, ports: Sequence[ServicePortResources]
+    network: ClusterNetwork,
+    service: ExportedKubernetesService,
+    ports: Sequence[ServicePortResources],
+    identity_ports: Collection[ServicePortResources] = (),
 ) -> NetworkPolicyConflict | None:
     """Check the ports of a Service that sidecars call through the gateways."""
     denials = {port.number: list(network.server_denials(service, port.target_port)) for port in ports}
@@ -24,10 +29,16 @@ def service_conflict(
     # A port is restricted if it rejects an arbitrary pod. The gateways would let that pod in.
     stranger = network.assumed_pod(_OTHER_NAMESPACE)
     restrictions = {port.number: _denials(network, stranger, service, port) for port in ports}
+    for port in identity_ports:
+        servers = network.servers(service)
+        if not any(network.policies_admitting_others(service, pod, port.target_port) for pod in servers):
+            restrictions[port.number] = []  # The policies leave the choice of callers to the gateways.
+        if port.gateway_port and not any(network.caller_denials(stranger)):
+            restrictions[port.number] += network.caller_denials(stranger, port.gateway_port)
     unprotected = [port for port in ports if restrictions[port.number] and not port.has_allow_rules]
     problems = []
     if blocked:
-        if any(port.requires_gateways for port in blocked):
+        if any(port.requires_gateways or port in identity_ports for port in blocked):
             effect = "calls that this cluster serves fail, because a gtm policy forbids direct calls"
         else:
             effect = "local calls stay direct without failover, and calls through a gateway fail here"
@@ -50,7 +61,9 @@ def service_conflict(
 
 
 def caller_conflicts(
-    network: ClusterNetwork, ports: Sequence[tuple[ExportedKubernetesService, ServicePortResources]]
+    network: ClusterNetwork,
+    ports: Sequence[tuple[ExportedKubernetesService, ServicePortResources]],
+    identity_ports: Sequence[IdentityPort] = (),
 ) -> Iterator[NetworkPolicyConflict]:
     """Check each namespace's injected pods, as callers of these ports."""
     for namespace, workloads in sorted(network.workloads.items()):
@@ -60,9 +73,16 @@ def caller_conflicts(
         for caller in (pod for pod in workloads if pod.labels >= _INJECTED):
             if not network.isolating_policies(caller, "Egress") and not any(network.caller_denials(caller)):
                 continue
+            path = f"/ns/{namespace}/sa/{caller.service_account}"
+            admitted = {(port.service, port.number): port.admits(path) for port in identity_ports}
+            if any(port.admits(path) and _is_expected(network, caller, port) for port in identity_ports):
+                blocked += network.caller_denials(caller)
             for service, port in ports:
+                if (is_admitted := admitted.get((service.key, port.global_number))) is False:
+                    continue
                 direct = _denials(network, caller, service, port)
-                at_gateways = list(network.caller_denials(caller, port.gateway_port or 0))
+                gateway_port = None if is_admitted else port.gateway_port
+                at_gateways = list(network.caller_denials(caller, gateway_port or 0))
                 if not direct:
                     blocked += at_gateways
                 egress = [denial for denial in direct if denial.direction == "Egress"]
@@ -86,6 +106,11 @@ def caller_conflicts(
             )
 
 
+def _is_expected(network: ClusterNetwork, caller: Workload, port: IdentityPort) -> bool:
+    """Return whether a policy names an admitted caller, or lets it reach the default gateway port."""
+    return OTHER_WORKLOADS not in port.admitted_alpns or not any(network.caller_denials(caller, port.number))
+
+
 def _authorization(
     network: ClusterNetwork, service: ExportedKubernetesService, ports: Sequence[ServicePortResources]
 ) -> tuple[list[str], str]:
@@ -93,8 +118,8 @@ def _authorization(
     notes = []
     if tcp_ports := [port for port in ports if port.outbound_routes is None]:
         notes.append(
-            f"TCP calls carry no identity, so restrict {_port_names(service, tcp_ports)} with a "
-            "NetworkPolicy on its gateway port, or with an AuthorizationPolicy on addresses"
+            f"restrict {_port_names(service, tcp_ports)} with an AuthorizationPolicy for exact principals, "
+            "which needs the callers' sidecars and `enforce: true` in the WorkloadIdentity"
         )
     principals_by_port = {}
     shared: set[str] = set()

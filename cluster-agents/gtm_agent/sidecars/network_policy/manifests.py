@@ -3,13 +3,15 @@
 
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
 
 import msgspec
 import yaml
 
 from gtm.model.ids import ServiceKey
-from gtm_agent.sidecars.network_policy.network import NAMESPACE_NAME, Denial, Workload
-from gtm_agent.sidecars.network_policy.objects import Labels
+from gtm.model.interception import ExportedKubernetesService
+from gtm_agent.sidecars.network_policy.network import NAMESPACE_NAME, ClusterNetwork, Denial, Workload
+from gtm_agent.sidecars.network_policy.objects import AGENT_LABELS, Labels
 
 _CHANGING_LABELS = frozenset(
     {
@@ -45,6 +47,31 @@ def network_policies(denials: Iterable[Denial], pod_labels: Labels, *, from_gate
         key = ServiceKey(pod.namespace, f"gtm-gateways-{digest}")
         documents.add(_document("kubectl", "networking.k8s.io/v1", "NetworkPolicy", key, spec))
     return "".join(sorted(documents))
+
+
+def gateways_only(
+    network: ClusterNetwork, service: ExportedKubernetesService, ports: Sequence[int], *, is_open: bool
+) -> str:
+    """Return a policy that admits the gateways, the agents and the members to these sorted ports."""
+    members = network.members(service)
+    shared = frozenset.intersection(*(frozenset(_stable_labels(pod).items()) for pod in members))
+    # Prefer the selector's labels, because others can change with the database's version.
+    labels = shared & service.selector
+    if not labels or any(labels <= pod.labels for pod in network.workloads[service.key.namespace] - members):
+        labels = shared or service.selector
+    peers = [_peer(gateway.workload, _stable_labels(gateway.workload)) for gateway in network.gateways]
+    peers += [_peer(agent, dict(AGENT_LABELS)) for agent in network.agents()]
+    peers.append({"podSelector": {"matchLabels": dict(labels)}})
+    peers = [peer for index, peer in enumerate(peers) if peer not in peers[:index]]
+    rules: list[object] = [{"from": peers, "ports": [{"port": port} for port in ports]}]
+    if is_open:  # The first policy of a pod would close its other ports too.
+        gaps = [(low + 1, high - 1) for low, high in pairwise([0, *ports, 1 << 16])]
+        ranges = [{"port": first, "endPort": last} for first, last in gaps if first <= last]
+        rules.append({"ports": [*ranges, {"protocol": "UDP"}, {"protocol": "SCTP"}]})
+    spec = {"podSelector": {"matchLabels": dict(service.selector)}, "ingress": rules}
+    # A later suggestion must not replace the policy that keeps the other ports open.
+    key = ServiceKey(service.key.namespace, f"gtm-{'protect' if is_open else 'admit'}-{service.key.name}")
+    return _document("kubectl", "networking.k8s.io/v1", "NetworkPolicy", key, spec)
 
 
 def authorization_policy(service: ServiceKey, principals_by_port: Mapping[int, Sequence[str]]) -> str:

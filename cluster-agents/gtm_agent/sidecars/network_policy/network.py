@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from gtm.model.interception import ExportedKubernetesService
-from gtm_agent.sidecars.network_policy.objects import Labels, NetworkPolicy, PolicyPeer
+from gtm_agent.sidecars.network_policy.objects import AGENT_LABELS, Labels, NetworkPolicy, PolicyPeer
 
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
 Direction = Literal["Ingress", "Egress"]
@@ -22,6 +22,8 @@ class Workload:
     named_ports: tuple[tuple[str, int], ...] = ()
     addresses: tuple[str, ...] = field(default=(), compare=False)
     """The addresses of one of the pods."""
+    excluded_ports: str = ""
+    owners: frozenset[str] = frozenset()
 
 
 class GatewayPod(NamedTuple):
@@ -48,6 +50,7 @@ class ClusterNetwork:
     namespace_labels: Mapping[str, Labels] = field(default_factory=dict)
     workloads: Mapping[str, frozenset[Workload]] = field(default_factory=dict)
     gateways: tuple[GatewayPod, ...] = ()
+    host_pods: frozenset[Workload] = frozenset()
     _blocked_ports: dict[ExportedKubernetesService, frozenset[int]] = field(
         default_factory=dict, compare=False, init=False
     )
@@ -74,6 +77,42 @@ class ClusterNetwork:
         namespace = service.key.namespace
         selected = [pod for pod in self.workloads.get(namespace, ()) if service.selector <= pod.labels]
         return selected or [self.assumed_pod(namespace, service.selector)]
+
+    def members(self, service: ExportedKubernetesService) -> set[Workload]:
+        """Return a Service's pods and their controllers' other pods, since it may select only a primary."""
+        servers = set(self.servers(service))
+        owners = {owner for pod in servers for owner in pod.owners}
+        return servers | {pod for pod in self.workloads.get(service.key.namespace, ()) if pod.owners & owners}
+
+    def agents(self) -> set[Workload]:
+        pods = (pod for gateway, _, _ in self.gateways for pod in self.workloads.get(gateway.namespace, ()))
+        return {pod for pod in pods if pod.labels >= AGENT_LABELS}
+
+    def policies_admitting_others(
+        self, service: ExportedKubernetesService, server: Workload, port: int | str
+    ) -> set[str]:
+        """Name the policies that open a port to more than the gateways, the agents and the members."""
+        trusted = self.members(service) | self.agents() | {gateway.workload for gateway in self.gateways}
+        return {
+            str(policy.metadata.key)
+            for policy in self.isolating_policies(server, "Ingress")
+            for rule in policy.spec.ingress
+            if not rule.ports or any(item.matches(port, dict(server.named_ports)) for item in rule.ports)
+            if not rule.sources or not all(self._selects_only(policy, peer, trusted) for peer in rule.sources)
+        }
+
+    def _selects_only(self, policy: NetworkPolicy, peer: PolicyPeer, trusted: set[Workload]) -> bool:
+        if peer.ip_block is not None:
+            return peer.ip_block.cidr in {f"{ip}/{128 if ':' in ip else 32}" for _, ip, _ in self.gateways}
+        pods = [pod for workloads in self.workloads.values() for pod in workloads]
+        # A rule can also be meant for pods that do not run now, such as those of a nightly job.
+        expressions = peer.pod_selector.match_expressions if peer.pod_selector else ()
+        listed = {(item.key, value) for item in expressions if item.operator == "In" for value in item.values}
+        for pod in trusted:
+            pods += [Workload(pod.namespace), Workload("(other)", pod.labels)]
+        selected = {pod for pod in pods if self._selects(policy, peer, pod)}
+        unmatched = listed.difference(*(pod.labels for pod in selected))
+        return bool(selected) and selected <= trusted and not unmatched
 
     def server_denials(self, service: ExportedKubernetesService, target_port: int | str) -> Iterator[Denial]:
         for server in self.servers(service):

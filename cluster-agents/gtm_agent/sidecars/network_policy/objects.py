@@ -9,6 +9,7 @@ import msgspec
 from gtm.kubernetes.objects import KubernetesObject
 
 Labels = frozenset[tuple[str, str]]
+AGENT_LABELS = {("app.kubernetes.io/name", "gtm-cluster-agent"), ("app.kubernetes.io/component", "agent")}
 
 
 class _Fields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):

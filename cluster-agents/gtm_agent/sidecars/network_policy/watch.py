@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows the cluster's NetworkPolicies, and its pods and namespaces once a policy exists."""
+"""Follows the cluster's NetworkPolicies, and its pods and namespaces once they are needed."""
 
 import asyncio
 import time
@@ -10,6 +10,7 @@ from gtm.kubernetes.client import KubernetesApi
 from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm_agent.sidecars.network_policy.network import ClusterNetwork, GatewayPod, Workload
 from gtm_agent.sidecars.network_policy.objects import KubePod, Labels, NetworkPolicy
@@ -28,12 +29,14 @@ class NetworkWatch:
         self._policies: dict[ServiceKey, NetworkPolicy] = {}
         self._namespace_labels: dict[str, Labels] = {}
         self._pods: dict[ServiceKey, Workload] = {}
+        self._host_pods: dict[ServiceKey, Workload] = {}
         self._informers = (
             Informer(api, _POLICIES, self._update_policies),
             Informer(api, _NAMESPACES, self._update_namespaces),
             Informer(api, _PODS, self._update_pods),
         )
-        self._has_policies = asyncio.Event()
+        self._has_policies = False
+        self._pods_wanted = asyncio.Event()
         self._network = ClusterNetwork()
         self._sockets: GatewayEgressAddresses = frozenset()
         self._has_changed = False
@@ -42,9 +45,12 @@ class NetworkWatch:
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._informers[0].run())
-            await self._has_policies.wait()
+            await self._pods_wanted.wait()
             for informer in self._informers[1:]:
                 group.create_task(informer.run())
+
+    def want_pods(self) -> None:
+        self._pods_wanted.set()
 
     @property
     def is_rejected(self) -> bool:
@@ -57,7 +63,7 @@ class NetworkWatch:
         """Return the network, or None until the API server has responded."""
         if self.is_rejected:
             return ClusterNetwork()
-        needed = self._informers if self._has_policies.is_set() else self._informers[:1]
+        needed = self._informers if self._has_policies else self._informers[:1]
         if not all(informer.listed.is_set() for informer in needed):
             return None
         sockets = self._egress_addresses()
@@ -80,6 +86,7 @@ class NetworkWatch:
             namespace_labels=dict(self._namespace_labels),
             workloads={namespace: frozenset(pods) for namespace, pods in workloads.items()},
             gateways=self._gateways(),
+            host_pods=frozenset(self._host_pods.values()),
         )
 
     def _gateways(self) -> tuple[GatewayPod, ...]:
@@ -100,7 +107,8 @@ class NetworkWatch:
             self._policies.pop(change.key, None)
             if change.object is not None:
                 self._policies[change.key] = change.object
-                self._has_policies.set()
+                self._has_policies = True
+                self.want_pods()
 
     def _update_namespaces(self, changes: Iterable[ObjectChange[KubernetesObject]]) -> None:
         self._has_changed = True
@@ -113,17 +121,20 @@ class NetworkWatch:
         self._has_changed = True
         for change in changes:
             self._pods.pop(change.key, None)
+            self._host_pods.pop(change.key, None)
             pod = change.object
-            if pod is None or pod.spec.host_network or not pod.status.addresses:
+            if pod is None or not pod.status.addresses:
                 continue
             ports = [port for container in pod.spec.containers for port in container.ports if port.name]
             if pod.status.phase not in {"Succeeded", "Failed"}:
-                self._pods[change.key] = Workload(
+                (self._host_pods if pod.spec.host_network else self._pods)[change.key] = Workload(
                     change.key.namespace,
                     _labels(pod),
                     pod.spec.service_account_name,
                     tuple((port.name, port.container_port) for port in ports),
                     tuple(address.ip for address in pod.status.addresses),
+                    (pod.metadata.annotations or {}).get(EXCLUDE_INBOUND_PORTS, ""),
+                    frozenset(owner.uid for owner in pod.metadata.owner_references),
                 )
 
 
