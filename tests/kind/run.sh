@@ -27,6 +27,6 @@ if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
     exit 1
 fi
 "$here/stages.sh" up names demo demo demo commands rejoin rotate-ca up \
-    inject demo sidecar-{failover,policy,job,restart,outage,rotate-ca} bookstore uninstall purge \
+    inject demo sidecar-{failover,policy,job,restart,outage,rotate-ca} tcp-identity bookstore uninstall purge \
     existing-etcd install-old adopt down two-sites tie-breaker gitops down recovery cnpg-{moves,demoted} down \
     release conformance down

@@ -22,6 +22,8 @@ fi
 . "$root/multicluster-kind/kind.sh"
 # shellcheck source=../../tests/kind/sidecar_stages.sh
 . "$root/tests/kind/sidecar_stages.sh"
+# shellcheck source=../../tests/kind/tcp_identity_stages.sh
+. "$root/tests/kind/tcp_identity_stages.sh"
 # shellcheck source=../../tests/kind/existing_etcd.sh
 . "$root/tests/kind/existing_etcd.sh"
 # shellcheck source=../../tests/kind/conformance_stages.sh
