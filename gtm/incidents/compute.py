@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from gtm.incidents._lockouts import lockout_incidents
 from gtm.incidents.activity import override_activity, rollout_activity
 from gtm.incidents.causes import merge_by_cause
 from gtm.incidents.certificates import certificate_incidents
@@ -54,6 +55,7 @@ _PER_SERVICE_KINDS = frozenset(
         "active-unconfirmed",
         "active-down",
         "active-closed",
+        "port-closed",
         "switchover-unfinished",
         "several-leaders",
         "no-leader",
@@ -95,6 +97,7 @@ def compute_incidents(
         *stored(target_incidents(world, plan)),
         *stored(rollout_incidents(world)),
         *stored(recovery_incidents(world, Observer(process_facts.process_name, process_facts.unix_time_s))),
+        *stored(lockout_incidents(world, observe_by_default=process_facts.observes_by_default)),
         *unknown_cluster_incidents(world, plan),
         *location_incidents(world, plan),
         *resource_incidents(process_facts.resource_findings, blocked),

@@ -56,6 +56,8 @@ class LocalProcessHealth:
     superseded_by: Takeover | None = None
     """The takeover that replaced the process's store, until the process reaches the new store."""
     is_on_kubernetes: bool = False
+    observes_by_default: bool = False
+    """Whether the process only observes services that set no `mode`."""
     outage_checks: OutageChecks | None = None
     gate_states: Mapping[str, Mapping[str, GateState]] = field(default_factory=dict)
     """The recent reports of agents that cannot reach etcd, by cluster and then by service."""

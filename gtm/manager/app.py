@@ -152,6 +152,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             certificates=(*self._witness.certificates(), *self._etcd_certificates.by_endpoint.values()),
             gate_states=self._gate_states.current(),
             superseded_by=self.superseded_by(),
+            observes_by_default=self._settings.mode == "observe",
             etcd_endpoint_count=len(self._settings.etcd.endpoints),
             is_on_kubernetes="KUBERNETES_SERVICE_HOST" in os.environ and "GTM_LAB" not in os.environ,
         )

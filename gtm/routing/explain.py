@@ -25,6 +25,7 @@ from gtm.model.plan import (
 from gtm.model.reason import Reason
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
+from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
 from gtm.routing.eligibility import ClusterRotationPhase, RoutingCandidate, build_candidate, rotation_status
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
@@ -113,6 +114,10 @@ def explain_service(
     if service_plan is None or inputs is None:
         return ()
     lines = [
+        ExplanationLine(step="fact", subject=key, text=f"{lockout.describe()}; {lockout.cause.fix}")
+        for lockout in served_lockouts(world, [key])
+    ]
+    lines += [
         ExplanationLine(step="fact", subject=name, text=text) for name, text in describe_active(inputs, world)
     ]
     for name in inputs.cluster_names:

@@ -11,7 +11,9 @@ from gtm.control.views._dates import switchover_with_dates
 from gtm.control.views.fleet import ApiJsonObject
 from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.syntax.quantity import humanize_duration
+from gtm.policy.analysis._lockouts import Lockout, served_lockouts
 from gtm.recovery_plans.held_groups import advise_held, run_of
 from gtm.routing.explain import ExplanationLine
 from gtm.switchover.advice import status_row
@@ -64,8 +66,18 @@ def single_active_rows(manager: Manager) -> list[SingleActiveRow]:
             row = replace(row, next_step=advise_held(manager.world, group, run))
         state = "" if manager.connected else state_without_etcd(group, facts)
         switchover = row.switchover and switchover_with_dates(row.switchover, group.calendar)
-        rows.append(replace(row, state=state or row.state, switchover=switchover))
+        lockouts = served_lockouts(
+            manager.world, group.services, observe_by_default=facts.observes_by_default
+        )
+        rows.append(replace(row, state=_with_lockouts(state or row.state, lockouts), switchover=switchover))
     return rows
+
+
+def _with_lockouts(state: str, lockouts: list[Lockout]) -> str:
+    if not lockouts:
+        return state
+    closed = abbreviate_names([f"{lockout.port} closed by {lockout.policy.key}" for lockout in lockouts])
+    return closed + (state.removeprefix("open") if state.startswith("open") else f"; {state}")
 
 
 def explain_outage(manager: Manager, service: str, clusters: Iterable[str]) -> Iterator[ExplanationLine]:

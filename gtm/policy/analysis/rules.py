@@ -12,6 +12,7 @@ from itertools import starmap
 
 from gtm.model.document import Document, GlobalService
 from gtm.model.ids import DocumentKey
+from gtm.policy.analysis._tcp_identity import check_identity_routes, check_protected_ports
 from gtm.policy.analysis.authorization import check_policy_bypasses
 from gtm.policy.analysis.authorization_paths import check_path_bypasses
 from gtm.policy.analysis.authorization_wildcards import check_wildcard_denies
@@ -262,6 +263,7 @@ def traffic_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
         *check_virtual_services(resources.virtual_services, host_index, owners),
         *check_connection_routes(resources.virtual_services, host_index, services_by_key),
         *check_tcp_and_tls_routes(resources.connection_routes, host_index, services_by_key, routed_ports),
+        *check_identity_routes(resources, host_index, services_by_key),
         *check_jwt_claim_matches(
             merged_routes, host_index, services_by_key, resources.request_authentications
         ),
@@ -297,7 +299,11 @@ def _with_external_services(resources: DocumentSet) -> list[GlobalService]:
 
 
 def security_unfit(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports security policies that match no service, can't work at a gateway, or deny all traffic."""
+    """Reports security policies that match no service, can't work at a gateway, or deny all traffic.
+
+    It also says why a policy closes a TCP or TLS port, and which ports need callers with an injected sidecar.
+    """
+    yield from check_protected_ports(resources)
     clusters = resources.clusters.values()
     aliases = dict(resources.trust.trust_domains_by_alias if resources.trust else ())
     for finding in (

@@ -80,7 +80,7 @@ def unenforced_policy_alerts(world: World) -> list[str]:
 
 
 def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
-    """Report unused settings, policies that are not enforced yet, and TCP and TLS ports that they close."""
+    """Report unused settings, and policies that are not enforced yet."""
     if not resources.workload_identities:
         return
     settings, *extras = resources.workload_identities
@@ -88,18 +88,12 @@ def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, 
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, resources.clusters)
     unenforced = set()
-    for document, service, port in _identity_policies(
+    for document, _, _ in _identity_policies(
         resources.proxied, resources.policies, resources.peer_authentications
     ):
         if not settings.spec.enforce and document.key not in unenforced:
             unenforced.add(document.key)
             yield document, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT
-        if not port.is_http:
-            message = (
-                f"{port.protocol} callers have no workload identity, so enforcement denies all local callers "
-                f"of {service.service} on port {port.port}"
-            )
-            yield document, "spec", message, "exempt this port from the policy"
 
 
 def _check_meshes(

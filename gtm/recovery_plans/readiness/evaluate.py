@@ -12,6 +12,7 @@ from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord, Stand
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
+from gtm.policy.analysis._lockouts import lockout_warnings
 from gtm.recovery_plans.readiness.capacity import FleetCapacity, move_obstacles
 from gtm.recovery_plans.readiness.evidence import (
     ANY_OBSERVER,
@@ -129,7 +130,7 @@ class _Evaluation:
             rehearsal_outage_s=rehearsal.outage_s if rehearsal else None,
             planned_move_problems=tuple(self._planned_move_problems()),
             unverified_primaries=tuple(self._unverified_primaries()),
-            warnings=tuple(unhooked_warnings(self._world, plan)),
+            warnings=(*unhooked_warnings(self._world, plan), *lockout_warnings(self._world, services)),
             has_wrong_role=any(roles.has_wrong_role for roles in self._roles.values()),
             checks=tuple(check_statuses(self._world, plan, self._observer)),
         )

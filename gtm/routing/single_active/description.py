@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from gtm.model.plan import Liveness
 from gtm.model.world import World
+from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.single_active.candidates import leader_candidates
 from gtm.routing.single_active.commands import move_command, switchover_command
@@ -24,6 +25,9 @@ def describe_active(service: ServiceInputs, world: World | None = None) -> Itera
             yield key, "gateways use no endpoint that fails the check, even where a route below fails open"
     if service.spec.targets or service.spec.headless:
         yield key, "DNS cannot fence: open connections and cached answers can still reach a passive cluster"
+    opened = "its gateways are open"
+    if world and served_lockouts(world, [key]):
+        opened = "its gateways are active, but a policy closes a port"
     for name, report in service.report_by_cluster.items():
         for endpoint in report.failing:
             yield name, f"{endpoint.address} port {endpoint.port} is unhealthy: {endpoint.reason}"
@@ -31,7 +35,7 @@ def describe_active(service: ServiceInputs, world: World | None = None) -> Itera
             yield name, "its agent has not reported whether its gateways are open"
             continue
         closed = "its gateways use no local endpoint" if mode == "leader" else "its gateways are closed"
-        facts = ["its gateways are open" if gate.is_open else closed, gate.reason]
+        facts = [opened if gate.is_open else closed, gate.reason]
         if gate.unconfirmed:
             facts.append(f"not yet confirmed by {', '.join(gate.unconfirmed)}")
         if service.cluster_views[name].verdict.liveness is not Liveness.FRESH:

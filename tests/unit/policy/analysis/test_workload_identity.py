@@ -80,7 +80,7 @@ def test_findings_follow_the_settings() -> None:
     assert "is not enforced" in findings(access(ORDERS), settings())
     assert findings(access(ORDERS), STRICT, MUTUAL, settings("enforce: true")) == ""
     assert findings(access("trustDomains: [cluster.local]"), settings("enforce: true")) == ""
-    assert "denies all local callers of shop/web on port 80" in findings(STRICT, settings(), protocol="TCP")
+    assert "with enforce: true, closes shop/web:80" in findings(STRICT, settings(), protocol="TCP")
     assert "comes first by name" in findings(settings(), settings(name="second"))
 
 

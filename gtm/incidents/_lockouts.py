@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents of security policies that close TCP or TLS ports by mistake."""
+
+from collections.abc import Iterator
+
+from gtm.incidents.wording import abbreviate_names, as_sentence
+from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.world import World
+from gtm.policy.analysis._lockouts import Lockout, served_lockouts
+
+
+def lockout_incidents(world: World, *, observe_by_default: bool) -> Iterator[Incident]:
+    """Yield one incident for each offending field, however many ports it closes."""
+    by_field: dict[str, list[Lockout]] = {}
+    for lockout in served_lockouts(world, observe_by_default=observe_by_default):
+        by_field.setdefault(f"{lockout.policy.key}/{lockout.field_path}", []).append(lockout)
+    for subject, lockouts in by_field.items():
+        yield Incident(
+            id=f"port-closed/{subject}",
+            kind="port-closed",
+            severity=IncidentSeverity.CRITICAL,
+            summary=lockouts[0].describe(abbreviate_names([str(lockout.port) for lockout in lockouts])),
+            services=tuple(sorted({str(lockout.port.service.service) for lockout in lockouts})),
+            effect="Gateways reject every workload's connections, including those of permitted callers.",
+            reaction="gtm moves no traffic, because the policy applies in every cluster.",
+            next_step=f"{as_sentence(lockouts[0].cause.fix)} `gtm analyze --live` lists every closed port.",
+        )

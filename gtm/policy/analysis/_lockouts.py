@@ -1,0 +1,249 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds the TCP and TLS ports that are closed although their policies are meant to admit callers. Pure."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache, lru_cache
+
+from pydantic.alias_generators import to_camel
+
+from gtm.model.connection_access import ConnectionAccess, assume_identity, connection_access, denies_everyone
+from gtm.model.document import (
+    AuthorizationPolicy,
+    Cluster,
+    Document,
+    GlobalService,
+    PeerAuthentication,
+    WorkloadIdentity,
+)
+from gtm.model.document.istio.security import AccessRulePart
+from gtm.model.ids import ServiceName
+from gtm.model.security import ServiceSecurity
+from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
+from gtm.model.world import World
+from gtm.policy.translate.authorization import by_target, security_of
+from gtm.policy.translate.authorization_tcp import connection_security
+from gtm.policy.translate.document_set import DocumentSet, build_document_set
+from gtm.policy.translate.peer_authentication import effective_mtls
+
+
+@dataclass(frozen=True, slots=True)
+class _Cause:
+    reason: str
+    fix: str
+    needs_enforcement: bool = True
+
+
+_HTTP_FIELD = _Cause(
+    "gtm cannot evaluate an HTTP field on a TCP or TLS port",
+    "limit that rule to HTTP ports with to.operation.ports, or remove its HTTP fields",
+    needs_enforcement=False,
+)
+_UNSUPPORTED = _Cause(
+    "gtm cannot evaluate this identity condition on a TCP or TLS port",
+    "name callers only by exact principals or serviceAccounts in ALLOW rules, "
+    "or limit that rule to HTTP ports with to.operation.ports",
+)
+_UNKNOWN_DOMAIN = _Cause(
+    "its callers match no cluster's trust domain",
+    "use serviceAccounts, or principals of the form cluster.local/ns/NAMESPACE/sa/ACCOUNT",
+)
+_NO_MESH = _Cause(
+    "callers need an injected sidecar, and the WorkloadIdentity lists no mesh for their clusters",
+    "turn on sidecar injection and list its CA in spec.meshes, or exempt the port from the policy",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ProtectedPort:
+    """A TCP or TLS port with security policies. `service` has only that port."""
+
+    service: GlobalService
+    policies: Sequence[AuthorizationPolicy]
+    strict_policy: PeerAuthentication | None
+    security: ServiceSecurity
+    access: ConnectionAccess | None
+    """The callers under `enforce`, even if that is still off."""
+
+    def __str__(self) -> str:
+        return f"{self.service.service}:{self.service.spec.ports[0].port}"
+
+    @property
+    def identity_policy(self) -> Document:
+        """The resource that makes a port with `access` need an identity."""
+        return self.strict_policy or next(
+            policy for policy in self.policies if needs_workload_identity(self.security_of(policy))
+        )
+
+    def security_of(self, policy: AuthorizationPolicy) -> ServiceSecurity:
+        return connection_security(self.service, [policy])
+
+    def access_of(self, policy: AuthorizationPolicy) -> ConnectionAccess:
+        return connection_access(self.security_of(policy), WorkloadTrust(enforce=True)) or ConnectionAccess()
+
+
+@dataclass(frozen=True, slots=True)
+class Lockout:
+    port: ProtectedPort
+    policy: Document
+    field_path: str
+    cause: _Cause
+
+    def describe(self, ports: str = "") -> str:
+        return (
+            f"{self.policy.key} ({self.field_path}) closes {ports or self.port}, because {self.cause.reason}"
+        )
+
+
+class PortPolicies:
+    """Evaluates one service at a time, so that a switchover does not wait for all others."""
+
+    def __init__(self, resources: DocumentSet) -> None:
+        self._policies, self._peers = by_target(resources.policies), by_target(resources.peer_authentications)
+        self._trust = replace(resources.trust, enforce=True) if resources.trust else None
+        self._is_enforced = self._trust == resources.trust
+        self._meshes = resources.workload_identities[0].spec.meshes if resources.workload_identities else ()
+        gateways = {
+            name: f"spiffe://{cluster.spec.trust_domain}/gtm/gateway/{name}"
+            for name, cluster in resources.clusters.items()
+            if cluster.spec.trust_domain
+        }
+        self._gateways = tuple(gateways.values())
+        self._gateways_with_mesh = tuple(
+            gateways[name] for name in gateways if any(mesh.covers(name) for mesh in self._meshes)
+        )
+
+    def ports(self, services: Iterable[GlobalService]) -> Iterator[ProtectedPort]:
+        for service in services:
+            for single_port in service.by_port():
+                if (port := single_port.spec.ports[0]).is_http:
+                    continue
+                policies = self._policies.of(service)
+                mtls = effective_mtls(service, port.port, self._peers.of(service))
+                strict = mtls.document if mtls and mtls.mode == "STRICT" else None
+                if policies or strict:
+                    security = replace(connection_security(single_port, policies), strict_mtls=bool(strict))
+                    access = connection_access(security, self._trust)
+                    yield ProtectedPort(single_port, policies, strict, security, access)
+
+    def lockouts(self, port: ProtectedPort) -> list[Lockout]:
+        """Include the lockouts that begin only with `enforce`."""
+        return list(
+            _port_lockouts(port, self._gateways, self._gateways_with_mesh, has_mesh=bool(self._meshes))
+        )
+
+    def active_lockouts(self, service: GlobalService) -> list[Lockout]:
+        found = (lockout for port in self.ports([service]) for lockout in self.lockouts(port))
+        return [lockout for lockout in found if self._is_enforced or not lockout.cause.needs_enforcement]
+
+
+def _port_lockouts(
+    port: ProtectedPort, gateways: tuple[str, ...], gateways_with_mesh: tuple[str, ...], *, has_mesh: bool
+) -> Iterator[Lockout]:
+    """`gateways` is empty when files are analyzed without their Clusters."""
+    access = port.access or ConnectionAccess()
+    if _is_closed(port.security):
+        yield from _http_lockouts(port)
+    elif access.unsupported_policies:
+        yield from _locate(port, _UNSUPPORTED, lambda part: bool(port.access_of(part).unsupported_policies))
+    elif access.callers and gateways and not _admits_any(access, gateways):
+        # A DENY rule for the callers' gateways is deliberate.
+        allowed = tuple((caller, replace(security, deny=())) for caller, security in access.callers)
+        if not _admits_any(ConnectionAccess(callers=allowed), gateways):
+            yield from _locate(port, _UNKNOWN_DOMAIN, lambda part: bool(port.access_of(part).named_callers))
+    elif access.callers and not (_admits_any(access, gateways_with_mesh) if gateways else has_mesh):
+        yield Lockout(port, port.identity_policy, "spec", _NO_MESH)
+
+
+@lru_cache(maxsize=1 << 12)
+def _admits_any(access: ConnectionAccess, gateways: tuple[str, ...]) -> bool:
+    return any(map(access.admitted_at, gateways))
+
+
+def _is_closed(security: ServiceSecurity) -> bool:
+    return denies_everyone(assume_identity(security, is_favourable=True))
+
+
+def _http_lockouts(port: ProtectedPort) -> Iterator[Lockout]:
+    """Policies that would close an HTTP port too are a deliberate deny-all."""
+
+    def closes_only_tcp(*policies: AuthorizationPolicy) -> bool:
+        as_http = security_of(port.service, policies, ())
+        return _is_closed(connection_security(port.service, policies)) and not _is_closed(as_http)
+
+    if closes_only_tcp(*port.policies):
+        # An ALLOW rule is not the cause while another one can match.
+        allows_nobody = _is_closed(replace(port.security, deny=()))
+        yield from _locate(
+            port, _HTTP_FIELD, lambda part: (allows_nobody or part.action == "DENY") and closes_only_tcp(part)
+        )
+
+
+def _locate(
+    port: ProtectedPort, cause: _Cause, has_cause: Callable[[AuthorizationPolicy], bool]
+) -> Iterator[Lockout]:
+    """Find each policy's first offending field, by evaluating its rules and then their fields alone."""
+    for policy in port.policies:
+        for index, rule in enumerate(policy.spec.rules):
+            if has_cause(with_only_rule(policy, rule)):
+                paths = (path for path, part in _split_rule(rule) if has_cause(with_only_rule(policy, part)))
+                yield Lockout(port, policy, f"spec.rules[{index}]{next(paths, '')}", cause)
+                break
+
+
+def with_only_rule(policy: AuthorizationPolicy, rule: AccessRulePart) -> AuthorizationPolicy:
+    return policy.model_copy(update={"spec": policy.spec.model_copy(update={"rules": (rule,)})})
+
+
+def _split_rule(rule: AccessRulePart) -> Iterator[tuple[str, AccessRulePart]]:
+    """Yield the path of each field that is set, and a rule with only that field."""
+    for key, member, entries in (("from", "source", rule.source), ("to", "operation", rule.to)):
+        for index, entry in enumerate(entries):
+            fields = getattr(entry, member)
+            for name, values in fields:
+                if values:
+                    only = entry.model_copy(update={member: fields.model_construct(**{name: values})})
+                    part = AccessRulePart().model_copy(update={"to" if key == "to" else "source": (only,)})
+                    yield f".{key}[{index}].{member}.{to_camel(name)}", part
+    for index, condition in enumerate(rule.when):
+        yield f".when[{index}]", AccessRulePart().model_copy(update={"when": (condition,)})
+
+
+@dataclass(frozen=True, slots=True)
+class _ResourcesKey:
+    """States share their resources until one changes. The reference to the state keeps the ID unique."""
+
+    documents_id: int
+    world: World = field(compare=False)
+
+
+@lru_cache(maxsize=2)
+def _lockout_finder(key: _ResourcesKey) -> Callable[[ServiceName | None], list[Lockout]]:
+    world = key.world
+    documents = world.documents_of(AuthorizationPolicy, PeerAuthentication, WorkloadIdentity, Cluster)
+    by_age = sorted(documents, key=lambda name: (world.created.get(name, 0), name))
+    policies = PortPolicies(build_document_set([documents[name] for name in by_age]))
+    services = {str(name): service for name, service in world.global_services().items()}
+
+    @cache
+    def of_service(name: ServiceName) -> list[Lockout]:
+        return policies.active_lockouts(services[name]) if name in services else []
+
+    of_fleet = cache(lambda: [lockout for name in services for lockout in of_service(name)])
+    return lambda name: of_fleet() if name is None else of_service(name)
+
+
+def served_lockouts(
+    world: World, services: Iterable[ServiceName] | None = None, *, observe_by_default: bool = False
+) -> list[Lockout]:
+    """Return the lockouts of these services, or of all, except for services in observe mode."""
+    find = _lockout_finder(_ResourcesKey(id(world.documents), world))
+    lockouts = find(None) if services is None else [lockout for name in services for lockout in find(name)]
+    modes = ("serve",) if observe_by_default else ("serve", None)
+    return [lockout for lockout in lockouts if lockout.port.service.spec.mode in modes]
+
+
+def lockout_warnings(world: World, services: Iterable[ServiceName]) -> list[str]:
+    """A move neither causes nor ends a lockout, so a lockout never blocks one."""
+    suffix = "A move does not open that port; `gtm status` names the fix."
+    return [f"{lockout.describe()}. {suffix}" for lockout in served_lockouts(world, services)]

@@ -1,0 +1,170 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Analysis and incidents agree on the TCP ports that policies close by mistake."""
+
+import pytest
+
+from gtm.incidents.compute import compute_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.installer.incident_baseline import FleetIncidentStatus, incident_baseline, new_incident_summaries
+from gtm.model.readiness import Readiness
+from gtm.policy.analysis._lockouts import served_lockouts
+from gtm.policy.analysis.rules import analyze
+from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.routing.simulation.scenarios import settle_and_plan
+from tests.support import standby_fleet
+from tests.support.lockouts import GET, NAMESPACE, ORDERS, STRICT, database, identity, policy, with_manifests
+from tests.support.pki import make_pki
+from tests.support.single_active_fleet import failing, fleet
+
+ADDRESSES = "{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}"
+OTHER_PORT = "{from: [{source: {namespaces: [shop]}}], to: [{operation: {ports: ['80']}}]}"
+
+
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory):
+    return make_pki(tmp_path_factory.mktemp("pki"), ["eu"])
+
+
+def principal(domain):
+    return f"{{from: [{{source: {{principals: ['{domain}/ns/shop/sa/orders']}}}}]}}"
+
+
+def state(*manifests):
+    return with_manifests(fleet(), database(), *manifests)
+
+
+def incidents(*manifests, **facts):
+    world, result = settle_and_plan(None, state(*manifests))
+    found = compute_incidents(world, result.plan, LocalProcessHealth(**facts))
+    return [incident for incident in found if incident.kind == "port-closed"]
+
+
+def findings(*manifests, severity="warning"):
+    return "\n".join(
+        str(finding)
+        for finding in analyze(list(state(*manifests).documents.values()))
+        if finding.severity == severity and finding.rule in ("security-unfit", "traffic-rules-unfit")
+    )
+
+
+@pytest.mark.parametrize("protocol", ["TCP", "TLS"])
+@pytest.mark.parametrize(
+    ("action", "rules", "field", "cause"),
+    [
+        ("ALLOW", [ORDERS, NAMESPACE], "[1].from[0].source.namespaces", "cannot evaluate"),
+        ("ALLOW", [OTHER_PORT, principal("*")], "[1].from[0].source.principals", "cannot evaluate"),
+        ("ALLOW", [ORDERS.replace("ser", "notSer")], "[0].from[0].source.notServiceAccounts", "cannot"),
+        ("ALLOW", ["{when: [{key: source.namespace, values: [a]}]}"], "[0].when[0]", "cannot evaluate"),
+        ("DENY", [ORDERS], "[0].from[0].source.serviceAccounts", "cannot evaluate"),
+        ("ALLOW", [OTHER_PORT, principal("typo.test")], "[1].from[0].source.principals", "trust domain"),
+        ("ALLOW", [OTHER_PORT, GET], "[1].to[0].operation.methods", "HTTP"),
+        ("DENY", [ADDRESSES, GET], "[1].to[0].operation.methods", "HTTP"),
+    ],
+)
+def test_a_lockout_names_the_policy_and_the_field(pki, protocol, action, rules, field, cause):
+    manifests = database(protocol=protocol), identity(pki), STRICT, policy(*rules, action=action)
+    (incident,) = incidents(*manifests)
+    assert (incident.severity, incident.services) == ("critical", ("shop/db",))
+    assert f"AuthorizationPolicy/shop/db (spec.rules{field})" in incident.summary
+    assert cause in incident.summary
+    assert f"AuthorizationPolicy/shop/db: spec.rules{field}: closes shop/db:5432" in findings(*manifests)
+
+
+@pytest.mark.parametrize(("manifest", "kind"), [(STRICT, "PeerAuth"), (policy(ORDERS), "Authorization")])
+def test_no_sidecar_can_call_without_a_mesh_for_its_cluster(pki, manifest, kind):
+    for settings in (identity(), identity(pki, clusters=["gone"])):
+        (incident,) = incidents(manifest, settings)
+        assert kind in incident.summary
+        assert "no mesh" in incident.summary
+
+
+@pytest.mark.parametrize(
+    "manifests",
+    [
+        [policy()],
+        [policy("{}", action="DENY", name="all"), policy(NAMESPACE, GET)],
+        [policy(OTHER_PORT)],
+        [policy(GET.replace("methods", "ports: ['80'], methods"))],
+        [policy(NAMESPACE), database("mode: observe")],
+        [policy(NAMESPACE), database(protocol="HTTP")],
+    ],
+)
+def test_an_intended_state_is_no_incident(pki, manifests):
+    assert not incidents(identity(pki), STRICT, *manifests)
+    assert not incidents(identity(), STRICT, *manifests)
+
+
+def test_a_manager_in_observe_mode_reports_only_served_services():
+    assert not incidents(policy(GET), observes_by_default=True)
+    assert incidents(policy(GET), database("mode: serve"), observes_by_default=True)
+
+
+def test_only_http_fields_close_a_port_before_enforcement(pki):
+    off = identity(pki, enforce=False)
+    assert incidents(policy(GET))
+    assert incidents(policy(GET), off)
+    assert not incidents(policy(GET, ADDRESSES))
+    assert not incidents(policy(NAMESPACE), off)
+    assert "with enforce: true, closes shop/db:5432" in findings(policy(NAMESPACE), off)
+
+
+@pytest.mark.parametrize("rule", [ORDERS, principal("cluster.local"), principal("mesh.test"), "{}"])
+def test_a_correct_setup_gets_only_a_note(pki, rule):
+    assert not incidents(identity(pki), STRICT, policy(rule))
+    assert not findings(identity(pki), STRICT, policy(rule))
+    for settings in (identity(pki), identity(pki, enforce=False)):
+        assert "injected sidecar" in findings(settings, STRICT, policy(rule), severity="info")
+
+
+def test_callers_that_lose_access_get_a_warning(pki):
+    tcp, tls = (database("hosts: [db.example.com]", protocol=protocol) for protocol in ("TCP", "TLS"))
+    assert "external clients" in findings(identity(pki), STRICT, tcp)
+    assert "external clients" in findings(identity(pki), policy(ORDERS), tls)
+    assert not findings(identity(pki), STRICT, tls)
+    assert "rules[1]: addresses alone admit no local" in findings(identity(pki), policy(ORDERS, ADDRESSES))
+    assert "addresses alone" not in findings(identity(pki), STRICT, policy(ADDRESSES))
+
+
+def test_routes_that_cannot_work_get_a_warning(pki):
+    def route(host, match=""):
+        return f"""{{apiVersion: networking.istio.io/v1, kind: VirtualService,
+        metadata: {{namespace: shop, name: r}},
+        spec: {{hosts: [{host}], tcp: [{{route: [{{destination: {{host: db}}}}], {match}}}]}}}}"""
+
+    tcp_route = """{apiVersion: gateway.networking.k8s.io/v1alpha2, kind: TCPRoute,
+    metadata: {namespace: shop, name: r}, spec: {parentRefs: [{group: "", kind: Service, name: old}],
+    rules: [{backendRefs: [{name: db, port: 5432}]}]}}"""
+    base = identity(pki), policy(ORDERS), database(name="old", port=5433)
+    for manifest in (route("old"), tcp_route):
+        assert "from shop/old:5433 to shop/db:5432 are dropped" in findings(*base, manifest)
+        assert not findings(*base, STRICT, manifest)
+    subnets = route("db", "match: [{destinationSubnets: [10.0.0.0/8]}]")
+    assert "destinationSubnets never matches" in findings(*base, subnets)
+    assert not findings(identity(pki), subnets)
+
+
+def test_one_policy_is_one_incident():
+    (incident,) = incidents(identity(), STRICT, database(name="old", port=5433))
+    assert incident.services == ("shop/db", "shop/old")
+
+
+def test_a_health_change_reuses_the_result():
+    world = state(policy(GET))
+    assert served_lockouts(failing(world, "eu"))[0] is served_lockouts(world)[0]
+    assert not served_lockouts(with_manifests(world, policy(ORDERS)))
+
+
+@pytest.mark.parametrize("reported_before", [None, ()])
+def test_a_lockout_that_older_managers_omit_stops_no_upgrade(reported_before):
+    baseline = incident_baseline(FleetIncidentStatus(plan_time=1, alarms=(), incidents=reported_before))
+    (incident,) = incidents(policy(GET))
+    after = FleetIncidentStatus(plan_time=2, alarms=(), incidents=(incident,))
+    assert not new_incident_summaries(after, baseline)
+
+
+def test_a_recovery_plan_warns_and_stays_ready():
+    service = database("group: data, routing: {singleActive: manual}")
+    world = standby_fleet.checked(with_manifests(standby_fleet.fleet(), service, policy(GET)))
+    (plan,) = fleet_readiness(world).values()
+    assert plan.state is Readiness.READY
+    assert "closes shop/db:5432" in plan.warnings[-1]
