@@ -20,7 +20,6 @@ from gtm.model.security import (
     all_of_conditions,
     any_of_conditions,
     negate_condition,
-    resolve_unknown_checks,
 )
 from gtm.model.workload_identity import (
     CLUSTER_LOCAL,
@@ -55,12 +54,10 @@ class ConnectionAccess:
         A gateway does not check its local callers' addresses. Beside a rule that names callers, a rule on
         addresses alone would admit every workload, so it admits none.
         """
-        has_names = bool(self.named_callers)
-        return frozenset(
-            caller
-            for caller, security in self.callers
-            if _admits(security, gateway_spiffe_id, by_address=caller != OTHER_WORKLOADS or not has_names)
-        )
+        conditions = {caller: _at_gateway(security, gateway_spiffe_id) for caller, security in self.callers}
+        for_others = conditions.get(OTHER_WORKLOADS, NEVER)
+        denied = {NEVER, for_others} - {ALWAYS} if self.named_callers else {NEVER}
+        return frozenset(caller for caller, condition in conditions.items() if condition not in denied)
 
 
 @lru_cache(maxsize=1 << 12)
@@ -145,12 +142,12 @@ def _for_caller(security: ServiceSecurity, caller: str, trust: WorkloadTrust) ->
     return replace(replace_identity_checks(security, bind), strict_mtls=False)
 
 
-def _admits(security: ServiceSecurity, gateway_spiffe_id: str, *, by_address: bool) -> bool:
+def _at_gateway(security: ServiceSecurity, gateway_spiffe_id: str) -> AccessCondition:
+    """Return what the ALLOW rules require of the address of a caller that uses this gateway."""
+
     def evaluate(check: AttributeMatch, _: bool) -> AccessCondition:
         pattern = check.match_value if check.match_type == "regex" else re.escape(check.match_value)
         return ALWAYS if re.fullmatch(pattern, gateway_spiffe_id) else NEVER
 
     bound = replace_identity_checks(security, evaluate)
-    allowed = _admission(replace(bound, deny=()))
-    is_allowed = resolve_unknown_checks(allowed, lambda _: True, favor_overall_match=by_address) == ALWAYS
-    return is_allowed and not denies_everyone(bound)
+    return NEVER if denies_everyone(bound) else _admission(replace(bound, deny=()))

@@ -22,6 +22,7 @@ from gtm.xds.gateway.localize import GatewayTlsKeyPairs, LocalGateway
 from gtm.xds.pipeline import GatewayPipeline, ReplicaPipeline
 from gtm.xds.resource import LISTENER, SIDECAR, Resource, XdsSnapshot, make_snapshot
 from gtm.xds.resources import names
+from gtm.xds.resources.listener.tcp_handshakes import terminates_tls
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, carries_sessions, keep_tcp_sessions
 from gtm.xds.resources.single_active import forwarded_tcp_name
 from gtm.xds.sidecar.inbound import unpack_resources
@@ -30,7 +31,7 @@ from gtm.xds.snapshot import build_snapshot
 
 _GATEWAY = LocalGateway(name="", bind_address="::", egress_port=1, ingress_port=2, public_port=3)
 _NO_KEYS = GatewayTlsKeyPairs(certificate_chain=b"", private_key=b"")
-_SAMPLED_CLUSTERS, _LISTED_RANGES = 3, 6
+_SAMPLED_CLUSTERS, _LISTED_SOURCES = 3, 6
 
 
 def closed_session_warnings(stored_world: World, new_world: World) -> list[Finding]:
@@ -125,7 +126,18 @@ def _at_sidecars(before: XdsSnapshot, after: XdsSnapshot) -> Iterator[tuple[str,
                 # Unlisted ports have listeners whether or not a pod has such a port.
                 if name.startswith("inbound|"):
                     for chain in _drained_chains(listener, new.get(name), is_sidecar=True):
-                        yield key.removeprefix(names.INJECTED_PREFIX), "to pods with sidecars", chain
+                        if not (key.startswith(names.INJECTED_PREFIX) and _is_unused(chain, listener)):
+                            yield key.removeprefix(names.INJECTED_PREFIX), "to pods with sidecars", chain
+
+
+def _is_unused(chain: FilterChain, injected_listener: Resource) -> bool:
+    """Sidecars never use mutual TLS to each other, and gateways prefer their own chain if there is one."""
+    is_for_gateways = names.AUTHORIZED_ALPN in chain.filter_chain_match.application_protocols
+    return (
+        terminates_tls(chain)
+        and not is_for_gateways
+        and names.AUTHORIZED_ALPN.encode() in injected_listener.body
+    )
 
 
 def _sidecar_listeners(assignment: XdsSnapshot, key: str) -> Mapping[str, Resource]:
@@ -165,6 +177,9 @@ def _warning(service: str, chains_by_path: Mapping[str, list[FilterChain]]) -> F
 
 
 def _describe_sources(chains: list[FilterChain]) -> str:
+    callers = [match for chain in chains if (match := re.search(r" from /ns/(\S+)/sa/(\S+)", chain.name))]
+    if len(callers) == len(chains):
+        return _list_sources(sorted({f"{match[1]}/{match[2]}" for match in callers}))
     matches = [chain.filter_chain_match.source_prefix_ranges for chain in chains]
     cidrs = {f"{cidr.address_prefix}/{cidr.prefix_len.value}" for ranges in matches for cidr in ranges}
     if not all(matches) or {"0.0.0.0/0", "::/0"} <= cidrs:
@@ -175,5 +190,9 @@ def _describe_sources(chains: list[FilterChain]) -> str:
         str, collapse_addresses(IPv4Network(cidr, strict=False) for cidr in cidrs if ":" not in cidr)
     )
     ranges += map(str, collapse_addresses(IPv6Network(cidr, strict=False) for cidr in cidrs if ":" in cidr))
-    more = f" and {len(ranges) - _LISTED_RANGES} more" if len(ranges) > _LISTED_RANGES else ""
-    return f" (from {', '.join(ranges[:_LISTED_RANGES])}{more})"
+    return _list_sources(ranges)
+
+
+def _list_sources(sources: list[str]) -> str:
+    more = f" and {len(sources) - _LISTED_SOURCES} more" if len(sources) > _LISTED_SOURCES else ""
+    return f" (from {', '.join(sources[:_LISTED_SOURCES])}{more})"

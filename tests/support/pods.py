@@ -69,7 +69,7 @@ class Pod:
 
 
 async def start_injected_sidecar(
-    directory, options, *, token, trust_domain, bundle, agent, admin, cluster="eu"
+    directory, options, *, token, trust_domain, bundle, agent, admin, cluster="eu", arguments=()
 ):
     """Start a sidecar in the current network namespace, as the sidecar's user."""
     token_path = write_file(directory / "token", token)
@@ -86,4 +86,4 @@ async def start_injected_sidecar(
         sds_files_directory=directory,
         options=options,
     )
-    return await Envoy.start(directory, bootstrap, admin, wrapper=as_user(SIDECAR_UID))
+    return await Envoy.start(directory, bootstrap, admin, *arguments, wrapper=as_user(SIDECAR_UID))

@@ -36,6 +36,7 @@ NODE, CLUSTER_IPV4, CLUSTER_IPV6 = "fd00:ff::1", "10.96.0.10", "fd00:96::10"
 WEB_PORT, WEBSOCKET_PORT, GRPC_PORT, SMTP_PORT, ADMIN_PORT = 8080, 8081, 9000, 25, 15000
 EXCLUDED_PORT, EXCLUDED_ADDRESS = 7000, "10.7.0.1"
 CLUSTER_IP_OF = {"orders": CLUSTER_IPV4, "catalog": CLUSTER_IPV6}
+IMPORTED_IP_OF = {"orders": "10.96.0.11", "catalog": "fd00:96::11"}
 _AGENT = f"[{NODE}]:18003"
 _ADDITIONAL_PORTS = {WEBSOCKET_PORT: "HTTP", GRPC_PORT: "GRPC", SMTP_PORT: "TCP"}
 WEB = ExportedKubernetesService(
@@ -53,12 +54,12 @@ _IDENTITY = """
 apiVersion: gtm.internal/v1alpha1
 kind: WorkloadIdentity
 metadata: {name: default}
-spec: {meshes: [{trustDomain: workloads.test, trustBundle: BUNDLE}]}
+spec: {enforce: ENFORCE, meshes: [{trustDomain: workloads.test, trustBundle: BUNDLE}]}
 """
 
 
 class InjectedCluster:
-    """`enforce` is off, so only the server's sidecar checks identities."""
+    """By default `enforce` is off, so only the server's sidecar checks identities."""
 
     def __init__(self, directory, pki, mesh, stack):
         self._directory, self._pki, self._stack = directory, pki, stack
@@ -90,12 +91,13 @@ class InjectedCluster:
             await sidecar.wait_listening("outbound-capture")
         await self.wait_until_meshed()
 
-    async def configure(self, manifests="", service=WEB, network=None):
+    async def configure(self, manifests="", service=WEB, network=None, *, enforce=False):
         """Restore the gateway's address, and replace the Service and the policies."""
         self.network = network or ClusterNetwork()
         self.services, self.gateways = [service], {(NODE, self.site.ports["egress"])}
+        identity = _IDENTITY.replace("ENFORCE", json.dumps(enforce))
         await apply(
-            self.mesh, _IDENTITY.replace("BUNDLE", json.dumps(self._ca.bundle().pem().decode())) + manifests
+            self.mesh, identity.replace("BUNDLE", json.dumps(self._ca.bundle().pem().decode())) + manifests
         )
         self.assignment = build_snapshot(self.mesh.fleet.world(), self.mesh.fleet.plan(), "eu")
 
@@ -122,6 +124,7 @@ class InjectedCluster:
             CollectorRegistry(),
             get_exported_services=lambda: self.services,
             get_network=lambda: self.network,
+            get_imported_ips=lambda _: tuple(IMPORTED_IP_OF.values()),
         )
         discovered.set()
         task = asyncio.create_task(server.run(lambda: self.assignment, discovered))

@@ -8,6 +8,7 @@ from gtm.control.writes.plan_change import deletion_warnings
 from gtm.model.ids import DocumentKey
 from gtm.model.report import GatewayStatus
 from tests.property.test_shared_listeners import fleet, prepare, read_input, records_of, world_of
+from tests.support.tcp_identity import accounts, policy
 
 IDLE_TIMEOUT = """
 apiVersion: networking.istio.io/v1
@@ -38,3 +39,14 @@ def test_a_new_idle_timeout_warns_only_for_a_gateway_with_an_old_bootstrap(keeps
 )
 def test_a_deletion_names_the_service_and_the_path(case, kind, name, expected):
     assert expected in " ".join(deletion_warnings(golden_world(case), [DocumentKey(kind, "shop", name)]))
+
+
+@pytest.mark.parametrize(
+    ("callers", "removed"), [(("orders", "reports", "catalog"), ""), (("reports",), "orders")]
+)
+def test_a_policy_edit_warns_only_of_removed_callers(callers, removed):
+    edit = list(records_of(policy(accounts(*callers))).values())
+    findings = prepare(golden_world("workload-identity-tcp-callers"), edit, []).findings
+    warnings = [finding.message for finding in findings if "TCP sessions" in finding.message]
+    assert len(warnings) == bool(removed)
+    assert all(f"at gateways (from shop/{removed})" in warning for warning in warnings)

@@ -1,4 +1,4 @@
-# A TCP port whose policy needs a workload identity fails closed.
+# A TCP port fails closed if its policy has a condition on workloads that names no exact caller.
 apiVersion: gtm.internal/v1alpha1
 kind: WorkloadIdentity
 metadata: {name: default}
