@@ -109,7 +109,7 @@ class PortPolicies:
             if cluster.spec.trust_domain
         }
         self._gateways = tuple(gateways.values())
-        self._gateways_with_mesh = tuple(
+        self._mesh_gateways = tuple(
             gateways[name] for name in gateways if any(mesh.covers(name) for mesh in self._meshes)
         )
 
@@ -128,9 +128,7 @@ class PortPolicies:
 
     def lockouts(self, port: ProtectedPort) -> list[Lockout]:
         """Include the lockouts that begin only with `enforce`."""
-        return list(
-            _port_lockouts(port, self._gateways, self._gateways_with_mesh, has_mesh=bool(self._meshes))
-        )
+        return list(_port_lockouts(port, self._gateways, self._mesh_gateways, has_mesh=bool(self._meshes)))
 
     def active_lockouts(self, service: GlobalService) -> list[Lockout]:
         found = (lockout for port in self.ports([service]) for lockout in self.lockouts(port))
