@@ -12,8 +12,10 @@ from prometheus_client import CollectorRegistry
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import NetworkPolicyConflict
 from gtm.supervision import Task
-from gtm.xds.gateway.localize import LocalEndpoint, read_subsets
+from gtm.xds.gateway.localize import LocalEndpoint, read_subsets, select_endpoint
 from gtm.xds.resource import CLUSTER, XdsSnapshot
+from gtm.xds.resources.cluster.clusters import endpoint_selector_of
+from gtm.xds.resources.names import is_local_cluster, service_of
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
@@ -27,6 +29,7 @@ from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.leader_orders import LeaderOrders
 from gtm_agent.gateways.self_probe import SelfProbe
+from gtm_agent.health._refused_ports import RefusedPorts, is_refused
 from gtm_agent.health.gateway_checks import GatewayChecks
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.health.summary import EndpointHealthState
@@ -82,6 +85,7 @@ class AgentLocalComponents:
         )
         self._certificates = self._open_certificate_watcher()
         self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
+        self._refused_ports = self._open_refused_ports()
         self.gateway_server.load_callbacks.append(self._on_load)
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
         self.gateway_addresses = GatewayAddressTracker(
@@ -157,6 +161,25 @@ class AgentLocalComponents:
             self.kubernetes, source.certificates, lambda: merger.assignment, merger.set_host_certificates
         )
 
+    def _open_refused_ports(self) -> RefusedPorts:
+        return RefusedPorts(
+            self._ingress_endpoints,
+            partial(is_refused, self._settings.checks.allowed_networks),
+            lambda key: self.merger.set_services(self._endpoints([key])),
+        )
+
+    def _ingress_endpoints(self, envoy_cluster: str) -> list[LocalEndpoint]:
+        """Return a local Envoy cluster's endpoints, unless its callers have no other cluster to try."""
+        cluster = self.merger.assignment.of(CLUSTER).get(envoy_cluster) if self.merger.assignment else None
+        if cluster is None or not is_local_cluster(envoy_cluster):
+            return []
+        observed = self.observer.observed_services.get(service_of(envoy_cluster))
+        if observed is None or self.observer.may_be_single_active(observed.service.key):
+            return []
+        selector = endpoint_selector_of(cluster.body)
+        endpoints = local_endpoints(observed, self.merger.region, self._settings.cluster)
+        return [selected for endpoint in endpoints if (selected := select_endpoint(endpoint, selector))]
+
     def _passes_health_check(self, key: ServiceKey) -> bool:
         observed = self.observer.observed_services.get(key)
         endpoints = observed.evaluated_endpoints if observed else ()
@@ -201,6 +224,7 @@ class AgentLocalComponents:
         yield Task("load balancer addresses", self.balancers.run, on_restart=self._balancers_changed)
         yield Task("gateway checks", self.self_probe.run, on_restart=updates.gateways_changed)
         yield Task("link probes", self._links.run)
+        yield Task("refused ports", self._refused_ports.run)
         if self._certificates:
             yield Task("host certificates", self._certificates.run)
         if self._settings.callers:
@@ -263,6 +287,7 @@ class AgentLocalComponents:
     def _on_load(self, load: GatewayLoad) -> None:
         if self.merger.assignment is not None:
             self._links.record_load(self.merger.assignment, load.total_rps_by_service)
+        self._refused_ports.record_failures(load.failing_tcp_clusters)
 
     def _on_health_changed(self, changed_services: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.
@@ -282,7 +307,10 @@ class AgentLocalComponents:
         cluster = self._settings.cluster
         observed = self.observer.observed_services
         return {
-            key: local_endpoints(observed[key], region, cluster) if key in observed else None for key in keys
+            key: self._refused_ports.apply(key, local_endpoints(observed[key], region, cluster))
+            if key in observed
+            else None
+            for key in keys
         }
 
     def _balancers_changed(self) -> None:

@@ -113,6 +113,9 @@ class HealthObserver:
         self._load_assignments = assignment.of(ENDPOINT)
         self.set_single_active(self._decisions)
 
+    def may_be_single_active(self, service: ServiceKey) -> bool:
+        return self._single_active is None or service in self._single_active
+
     def set_single_active(self, services: Iterable[ServiceKey]) -> None:
         """Name the services whose check selects a leader, and evaluate them before returning."""
         before, self._single_active = self._single_active, frozenset(services)

@@ -38,6 +38,7 @@ from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resources import names
+from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
 from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts
 
@@ -148,6 +149,8 @@ class GatewayLoad:
     attempts_interval_s: float = 0.0
     backend_traffic: Mapping[str, SideTraffic] = field(default_factory=dict)
     """The traffic at the cluster's own endpoints, for each service that has any."""
+    failing_tcp_clusters: frozenset[str] = frozenset()
+    """The Envoy clusters in which a connection reached no endpoint after its TLS handshake."""
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -246,6 +249,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         attempts=attempts,
         attempts_interval_s=attempts_s,
         backend_traffic=_read_backend_traffic(export_request),
+        failing_tcp_clusters=_read_failing_tcp_clusters(export_request),
     )
 
 
@@ -364,6 +368,15 @@ def _read_backend_traffic(export_request: _Export) -> dict[str, SideTraffic]:
         )
         for name, by_event in rates.items()
     }
+
+
+def _read_failing_tcp_clusters(export_request: _Export) -> frozenset[str]:
+    clusters = set()
+    for _, point in _data_points(export_request, (_BACKEND_EVENTS,)):
+        tags = {tag.key: tag.value.string_value for tag in point.attributes} if point.as_int > 0 else {}
+        if tags.get(names.EVENT_TAG) == CONNECT_FAILED:
+            clusters.add(tags.get(names.DETAIL_SERIES_TAG, "").partition(":")[2])
+    return frozenset(clusters)
 
 
 def _open_count(samples_per_second: float, sample_interval_ms: int) -> int:

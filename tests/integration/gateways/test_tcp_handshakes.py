@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from gtm.xds.resource import EXTENSION_CONFIG
-from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, INLINE_HANDSHAKE_WAIT, tcp_host
+from gtm.xds.resource import ENDPOINT, EXTENSION_CONFIG
+from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, INLINE_HANDSHAKE_WAIT, local_tcp_name, tcp_host
 from tests.integration.gateways.mesh import running_mesh
 from tests.support.envoy import eventually
 from tests.support.gateway_world import policy_document, route, service_document
@@ -130,6 +130,45 @@ async def test_a_caller_fails_over_from_a_cluster_without_endpoints(database):
     await database.publish()
     database.require_support()
     assert await database.attempts_after_failed_handshakes() == 0
+
+
+async def test_endpoints_that_arrive_before_the_proxy_settings_are_protected(database):
+    database.require_support()
+    us = database.us
+    endpoints, backends = us.target.of(ENDPOINT), us.backends.pop(DB)
+    try:
+        await database.publish()
+    finally:
+        us.backends[DB] = backends
+    us.target = replace(us.target, resources={**us.target.resources, ENDPOINT: endpoints})
+    us.board.publish("us", us.target)
+
+    async def has_endpoint():
+        return any((await us.envoy.counters(r"tcp\.gtm\.internal.local\.membership_total")).values())
+
+    await eventually(has_endpoint, "the endpoint has arrived")
+    assert await database.attempts_after_failed_handshakes() == 0
+
+
+async def test_a_gateway_reports_the_connections_that_fail_after_the_handshake(database):
+    database.require_support()
+    # In panic mode Envoy selects ejected endpoints, so even the control would not fail over.
+    spec = {"routing": {"allDown": "noData"}}
+    await database.publish(
+        services=(service_document(DB, (), protocol="TCP", port=database.port, spec=spec),),
+        routes={DB: (route("eu", {"us": 100}, ["eu"]), route("us", {"us": 100}))},
+    )
+    await database.us.backends[DB][0].close()
+    assert await answers(database.eu.address, database.port) == ""
+    failing = {local_tcp_name(database.server_name)}
+    await eventually(
+        lambda: any(load.failing_tcp_clusters == failing for load in database.us.loads), "us reports it"
+    )
+
+    # The control: an ingress listener that connects first needs no agent, once it has ejected the endpoint.
+    database.us.extensions |= {CONNECTS_BEFORE_HANDSHAKE}
+    await database.publish()
+    await eventually(lambda: answers(database.eu.address, database.port), "a caller fails over")
 
 
 async def test_an_agent_upgrade_protects_a_running_envoy_and_keeps_its_sessions(database):

@@ -11,11 +11,17 @@ from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
 from envoy.config.core.v3.health_check_pb2 import DRAINING, UNHEALTHY
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from envoy.config.listener.v3.listener_components_pb2 import FilterChain
+from envoy.extensions.access_loggers.stats.v3.stats_pb2 import Config as StatsLogger
 from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import ON_DOWNSTREAM_TLS_HANDSHAKE, TcpProxy
 from envoy.extensions.transport_sockets.tls.v3.tls_pb2 import DownstreamTlsContext
 
 from gtm.xds.resource import CLUSTER, ENDPOINT, EXTENSION_CONFIG, Resource, XdsSnapshot, make_resource
+from gtm.xds.resources.listener.tcp_proxy import BLACKHOLE_CLUSTER
+from gtm.xds.resources.names import ENDED, EVENT_TAG
 from gtm.xds.resources.proto import pack
+
+CONNECT_FAILED = "connect_failed"
+"""The value of `EVENT_TAG` for a connection that completed its handshake and then reached no endpoint."""
 
 
 def terminates_tls(chain: FilterChain) -> bool:
@@ -36,7 +42,19 @@ def with_handshake_wait(proxy_config: Resource, snapshot: XdsSnapshot) -> Resour
     """
     waiting, cluster_name = _waiting_config(proxy_config)
     cluster, endpoints = snapshot.of(CLUSTER).get(cluster_name), snapshot.of(ENDPOINT).get(cluster_name)
-    return proxy_config if cluster and endpoints and _selects_no_endpoint(cluster, endpoints) else waiting
+    if cluster and endpoints and _selects_no_endpoint(cluster, endpoints):
+        return _closing_config(proxy_config)
+    return waiting
+
+
+@lru_cache(maxsize=1 << 13)
+def _closing_config(proxy_config: Resource) -> Resource:
+    """The proxy must not name its cluster, because new endpoints can arrive before the config that waits."""
+    config = TypedExtensionConfig.FromString(proxy_config.body)
+    proxy = TcpProxy.FromString(config.typed_config.value)
+    proxy.cluster = BLACKHOLE_CLUSTER
+    config.typed_config.CopyFrom(pack(proxy))
+    return make_resource(EXTENSION_CONFIG, proxy_config.name, config)
 
 
 @lru_cache(maxsize=1 << 13)
@@ -44,8 +62,21 @@ def _waiting_config(proxy_config: Resource) -> tuple[Resource, str]:
     config = TypedExtensionConfig.FromString(proxy_config.body)
     proxy = TcpProxy.FromString(config.typed_config.value)
     wait_for_handshake(proxy)
+    _count_failures(proxy)
     config.typed_config.CopyFrom(pack(proxy))
     return make_resource(EXTENSION_CONFIG, proxy_config.name, config), proxy.cluster
+
+
+def _count_failures(proxy: TcpProxy) -> None:
+    """Copy the logger of ended connections, which a proxy has only if its Envoy reports such events."""
+    ended = StatsLogger.Tag(name=EVENT_TAG, value_format=ENDED)
+    for log in list(proxy.access_log):
+        stats = StatsLogger()
+        if log.typed_config.Unpack(stats) and stats.counters and ended in stats.counters[0].stat.tags:
+            next(tag for tag in stats.counters[0].stat.tags if tag == ended).value_format = CONNECT_FAILED
+            failures = proxy.access_log.add(name=log.name, typed_config=pack(stats))
+            # All attempts have failed, or all endpoints are ejected.
+            failures.filter.response_flag_filter.flags.extend(["URX", "UH"])
 
 
 @lru_cache(maxsize=1 << 13)

@@ -1610,7 +1610,7 @@ TypedExtensionConfig:
       backoff_options:
         base_interval: 0.010s
         max_interval: 0.100s
-      cluster: 5432._.web.shop.tcp.gtm.internal|local
+      cluster: '-'
       idle_timeout: 0s
       max_connect_attempts: 12
       stat_prefix: arriving

@@ -28,9 +28,15 @@ RouteConfiguration:
 TypedExtensionConfig:
   gtm.tcp/ingress/5432._.db.shop.forwarded.tcp.gtm.internal/bc174426deb5/proxy:
     typed_config:
+      access_log:
+        '[2]': (removed)
+      cluster: '-'
       max_early_data_bytes: (removed)
       upstream_connect_mode: (removed)
   gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal/c5ed66b0c017/proxy:
     typed_config:
+      access_log:
+        '[2]': (removed)
+      cluster: '-'
       max_early_data_bytes: (removed)
       upstream_connect_mode: (removed)

@@ -2570,6 +2570,24 @@ TypedExtensionConfig:
                 value_format: ended
             value_fixed: '1'
           stat_prefix: gtm_backends
+      - filter:
+          response_flag_filter:
+            flags:
+            - URX
+            - UH
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: events
+              tags:
+              - name: gtm_detail_series
+                value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+              - name: gtm_event
+                value_format: connect_failed
+            value_fixed: '1'
+          stat_prefix: gtm_backends
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -2634,6 +2652,24 @@ TypedExtensionConfig:
                 value_format: ended
             value_fixed: '1'
           stat_prefix: gtm_backends
+      - filter:
+          response_flag_filter:
+            flags:
+            - URX
+            - UH
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: events
+              tags:
+              - name: gtm_detail_series
+                value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+              - name: gtm_event
+                value_format: connect_failed
+            value_fixed: '1'
+          stat_prefix: gtm_backends
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -2696,6 +2732,24 @@ TypedExtensionConfig:
                 value_format: east-west:%UPSTREAM_CLUSTER_RAW%
               - name: gtm_event
                 value_format: ended
+            value_fixed: '1'
+          stat_prefix: gtm_backends
+      - filter:
+          response_flag_filter:
+            flags:
+            - URX
+            - UH
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: events
+              tags:
+              - name: gtm_detail_series
+                value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+              - name: gtm_event
+                value_format: connect_failed
             value_fixed: '1'
           stat_prefix: gtm_backends
       access_log_options:

@@ -1,0 +1,149 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Withholds a TCP port's endpoints from the gateways while all of them refuse connections.
+
+An ingress listener connects only after the TLS handshake, when the calling gateway can no longer try another
+cluster. Without endpoints, it closes connections before the handshake instead. Marking the endpoints
+unhealthy would not do that, because panic mode still selects them.
+
+The agent connects only after a gateway has reported a failure, because MariaDB bans a host that keeps
+connecting without logging in. Reports and the plan do not change.
+"""
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+import structlog
+
+from gtm.checks.allow_list import why_outside_allow_list
+from gtm.model.ids import ServiceKey
+from gtm.retry import Backoff
+from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
+from gtm.xds.resources.names import service_of
+
+_log = structlog.get_logger()
+
+MAX_PORTS = 64
+MAX_WITHHELD_S = 600.0
+"""After this time a gateway must fail again, in case only the agent's connections are refused."""
+_ROUND_S, _SPACING_S, _CONNECT_TIMEOUT_S = 0.5, 0.05, 1.0
+_MIN_BACKOFF_S, _MAX_BACKOFF_S = 4.0, 3600.0
+_RECVERR = {socket.AF_INET: (socket.IPPROTO_IP, 11), socket.AF_INET6: (socket.IPPROTO_IPV6, 25)}
+"""Linux's IP_RECVERR and IPV6_RECVERR, which queue the ICMP error that failed a connection."""
+
+_Sockets = frozenset[tuple[str, int]]
+
+
+class _Pause(NamedTuple):
+    unconfirmed_reports: int = 0
+    until_s: float = 0.0
+
+
+class RefusedPorts:
+    """A port is named by its local Envoy cluster. `endpoints_of` returns none if it must not be withheld."""
+
+    def __init__(
+        self,
+        endpoints_of: Callable[[str], Sequence[LocalEndpoint]],
+        is_refused: Callable[[str, int], Awaitable[bool]],
+        on_change: Callable[[ServiceKey], None],
+    ) -> None:
+        self._endpoints_of, self._is_refused, self._on_change = endpoints_of, is_refused, on_change
+        self._reported = asyncio.Queue[str]()
+        self._withheld: dict[str, _Sockets] = {}
+        """Has each port that is being probed. Its set is empty until the agent has confirmed the failure."""
+        self._pauses: dict[str, _Pause] = {}
+        self._backoff = Backoff(_MIN_BACKOFF_S, _MAX_BACKOFF_S, jitter_fraction=0)
+
+    def record_failures(self, envoy_clusters: Iterable[str]) -> None:
+        """Start to probe the ports at which a gateway could connect to no endpoint."""
+        now_s = asyncio.get_running_loop().time()
+        self._pauses = {
+            name: pause for name, pause in self._pauses.items() if now_s < pause.until_s + _MAX_BACKOFF_S
+        }
+        for name in envoy_clusters:
+            is_due = name not in self._withheld and now_s >= self._pauses.get(name, _Pause()).until_s
+            if is_due and len(self._withheld) < MAX_PORTS and self._endpoints_of(name):
+                self._withheld[name] = frozenset()
+                self._reported.put_nowait(name)
+
+    def apply(self, service: ServiceKey, endpoints: tuple[LocalEndpoint, ...]) -> tuple[LocalEndpoint, ...]:
+        """Return a service's endpoints without their withheld ports."""
+        for name, sockets in self._withheld.items():
+            if sockets and service_of(name) == service:
+                endpoints = tuple(_without_sockets(endpoint, sockets) for endpoint in endpoints)
+        return endpoints
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            while True:
+                group.create_task(self._probe(await self._reported.get()))
+
+    async def _probe(self, name: str) -> None:
+        loop, service = asyncio.get_running_loop(), service_of(name)
+        deadline_s = loop.time() + MAX_WITHHELD_S
+        try:
+            while loop.time() < deadline_s and (sockets := await self._refused_sockets(name)):
+                if sockets != self._withheld[name]:
+                    self._withheld[name] = sockets
+                    _log.warning("tcp_endpoints_withheld", envoy_cluster=name, reason="connect refused")
+                    self._on_change(service)
+                await asyncio.sleep(_ROUND_S)
+        finally:
+            previous = self._pauses.pop(name, _Pause())
+            if self._withheld.pop(name):
+                _log.info("tcp_endpoints_restored", envoy_cluster=name)
+                self._on_change(service)
+            else:
+                delay_s = self._backoff.delay_s(previous.unconfirmed_reports)
+                self._pauses[name] = _Pause(previous.unconfirmed_reports + 1, loop.time() + delay_s)
+
+    async def _refused_sockets(self, name: str) -> _Sockets:
+        """Return all of a port's sockets if every endpoint that Envoy prefers refuses a connection."""
+        endpoints = self._endpoints_of(name)
+        healthy = [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY]
+        for endpoint in healthy or endpoints:
+            await asyncio.sleep(_SPACING_S)
+            if not await self._is_refused(endpoint.address, endpoint.port):
+                return frozenset()
+        return frozenset((endpoint.address, endpoint.port) for endpoint in endpoints)
+
+
+def _without_sockets(endpoint: LocalEndpoint, sockets: _Sockets) -> LocalEndpoint:
+    """Load assignments omit a target port of 0, so the endpoint keeps serving its other ports."""
+
+    def target(port: int) -> int:
+        return 0 if (endpoint.address, port) in sockets else port
+
+    targets = {number: target(port) for number, port in endpoint.target_by_service_port.items()}
+    return replace(endpoint, port=target(endpoint.port), target_by_service_port=targets)
+
+
+async def is_refused(allowed_networks: Iterable[str], address: str, port: int) -> bool:
+    """Return whether a TCP reset refuses a connection.
+
+    A timeout or an ICMP error may come from overload, or from a firewall that admits only the gateways.
+    """
+    if why_outside_allow_list(address, allowed_networks):
+        return False
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with suppress(OSError), socket.socket(family, socket.SOCK_STREAM) as connection:
+        connection.settimeout(0)
+        connection.setsockopt(*_RECVERR[family], 1)
+        try:
+            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+                await asyncio.get_running_loop().sock_connect(connection, (address, port))
+        except ConnectionRefusedError:
+            return not _has_icmp_error(connection)
+    return False
+
+
+def _has_icmp_error(connection: socket.socket) -> bool:
+    try:
+        connection.recv(1, socket.MSG_ERRQUEUE)
+    except BlockingIOError:
+        return False
+    return True

@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The agent withholds a port only while its endpoints refuse, and rarely connects to a working server."""
+
+import asyncio
+import shutil
+import socket
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from gtm.model.ids import ServiceKey
+from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
+from gtm.xds.resources.names import local_tcp_cluster
+from gtm_agent.health._refused_ports import MAX_PORTS, MAX_WITHHELD_S, RefusedPorts, is_refused
+from tests.support.network import SKIP_REASON, own_network
+from tests.support.virtual_time import pass_virtual_time, run_in_virtual_time
+
+DB = ServiceKey("shop", "db")
+LOOPBACK = ("127.0.0.0/8", "::1/128")
+
+
+class Servers:
+    def __init__(self, *listening):
+        self.listening, self.accepted, self.changes = set(listening), 0, []
+        self.endpoints = [
+            LocalEndpoint(address=address, port=3306, target_by_service_port={3306: 3306, 80: 8080})
+            for address in ("a", "b")
+        ]
+        self.monitor = RefusedPorts(lambda _: self.endpoints, self.is_refused, self.changes.append)
+        self.task = asyncio.create_task(self.monitor.run())
+
+    async def is_refused(self, address, _port):
+        self.accepted += address in self.listening
+        return address not in self.listening
+
+    async def report(self):
+        self.monitor.record_failures([local_tcp_cluster(DB, 3306)])
+        await pass_virtual_time(5)
+
+    def ports(self, service=DB):
+        return [endpoint.port for endpoint in self.monitor.apply(service, tuple(self.endpoints))]
+
+
+def in_virtual_time(test):
+    return lambda: run_in_virtual_time(test())
+
+
+@in_virtual_time
+async def test_only_the_refused_port_is_withheld_until_one_connection_succeeds():
+    servers = Servers()
+    await servers.report()
+    assert servers.ports() == [0, 0]
+    assert servers.monitor.apply(DB, tuple(servers.endpoints))[0].target_by_service_port == {
+        3306: 0,
+        80: 8080,
+    }
+    assert servers.ports(ServiceKey("shop", "other")) == [3306, 3306]
+    servers.listening.add("b")
+    await pass_virtual_time(60)
+    assert (servers.ports(), servers.accepted, servers.changes) == ([3306, 3306], 1, [DB, DB])
+
+
+@in_virtual_time
+async def test_six_hours_of_reports_cause_few_connections_to_a_working_server():
+    servers = Servers("b")
+    for _ in range(6 * 720):
+        await servers.report()
+    assert servers.changes == []
+    assert 0 < servers.accepted <= 16
+
+
+@in_virtual_time
+async def test_an_unhealthy_endpoint_counts_only_if_none_is_healthy():
+    servers = Servers("b")
+    servers.endpoints[1] = replace(servers.endpoints[1], health=EndpointHealth.UNHEALTHY)
+    await servers.report()
+    assert servers.ports() == [0, 0]
+    servers.endpoints[0] = replace(servers.endpoints[0], health=EndpointHealth.UNHEALTHY)
+    await pass_virtual_time(1)
+    assert servers.ports() == [3306, 3306]
+
+
+@in_virtual_time
+async def test_endpoints_return_after_the_time_limit_and_when_the_task_ends():
+    servers = Servers()
+    await servers.report()
+    await pass_virtual_time(MAX_WITHHELD_S)
+    assert servers.ports() == [3306, 3306]
+    await servers.report()
+    assert servers.ports() == [0, 0]
+    servers.task.cancel()
+    await pass_virtual_time(1)
+    assert servers.ports() == [3306, 3306]
+
+
+@in_virtual_time
+async def test_the_number_of_probed_ports_is_bounded():
+    servers = Servers()
+    servers.monitor.record_failures(local_tcp_cluster(DB, port) for port in range(1, 1000))
+    await pass_virtual_time(5)
+    assert len(servers.changes) == MAX_PORTS
+
+
+async def test_a_closed_port_is_refused_but_an_overloaded_server_is_not():
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        assert await is_refused(LOOPBACK, *server.getsockname())
+        assert not await is_refused(("10.0.0.0/8",), *server.getsockname())
+        server.listen(0)
+        for _ in range(2):  # The first connection fills the accept queue.
+            assert not await is_refused(LOOPBACK, *server.getsockname())
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(bool(SKIP_REASON) or not shutil.which("nft"), reason="needs root and nft")
+def test_a_firewall_that_rejects_the_agent_is_not_taken_for_a_closed_port():
+    with own_network():
+        assert asyncio.run(is_refused(LOOPBACK, "127.0.0.1", 3306))
+        rules = "table ip test { chain input { type filter hook input priority 0; tcp dport 3306 reject; }; }"
+        subprocess.run(["nft", rules], check=True)
+        with socket.socket() as client, pytest.raises(ConnectionRefusedError):
+            client.connect(("127.0.0.1", 3306))
+        assert not asyncio.run(is_refused(LOOPBACK, "127.0.0.1", 3306))

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Remote TCP callers fail over from a cluster whose unchecked endpoints refuse connections."""
+
+import pytest
+
+from gtm.model.ids import ServiceKey
+from gtm.xds.resources.names import tcp_host
+from tests.integration.agent.two_clusters import two_clusters
+from tests.support.envoy import eventually
+from tests.support.gateway_world import service_document
+from tests.support.tcp_backend import answers, dial
+from tests.support.tls_clients import without_certificate
+
+pytestmark = pytest.mark.integration
+
+OTHER = ServiceKey("shop", "other")
+
+
+async def test_callers_fail_over_and_return_without_a_manager(tmp_path):
+    async with two_clusters(tmp_path) as fleet:
+        port, backend = fleet.other_port, fleet.us.tcp
+
+        async def served_by(name, port=port):
+            return all([await answers(fleet.eu.address, port) == name for _ in range(5)])
+
+        spec = {"routing": {"strategy": "failover", "order": ["us", "eu"]}}
+        await fleet.apply(service_document(str(OTHER), protocol="TCP", port=port, spec=spec))
+        await eventually(lambda: served_by("us"), "us serves the callers in eu")
+        session = await dial(fleet.eu.address, port)
+        fleet.stack.push_async_callback(session.close)
+        await fleet.record("us")
+        await eventually(lambda: served_by("us", fleet.db_port), "us is the primary of shop/db")
+        await fleet.manager.serve_nobody()
+
+        backend._server.close()  # Its open connections stay.
+        await answers(fleet.eu.address, fleet.db_port)
+        await eventually(lambda: served_by("eu"), "the callers fail over")
+        assert [await answers(fleet.eu.address, port) for _ in range(40)] == ["eu"] * 40
+        assert await session.echo("still open")
+
+        attempts = r"^cluster\..*other.*\.upstream_cx_total$"
+        before = await fleet.us.envoy.counters(attempts)
+        ingress = (fleet.us.address, fleet.us.ingress)
+        assert await answers(*ingress, without_certificate(), tcp_host(OTHER, port)) == ""
+        assert await fleet.us.envoy.counters(attempts) == before
+
+        await backend.start(backend.address, backend.port)
+        await eventually(lambda: served_by("us"), "the callers return")
+        assert await session.echo("still open")
+        # The single-active service has the same server.
+        log = (fleet.us.directory / "agent.log").read_text().splitlines()
+        (withheld,) = [line for line in log if "tcp_endpoints_withheld" in line]
+        assert tcp_host(OTHER, port) in withheld
