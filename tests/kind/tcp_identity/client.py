@@ -5,9 +5,9 @@ With a stop file, the client writes on one connection until that file exists, an
 A failed name lookup is an error, so that it cannot pass for a rejection.
 """
 
+import select
 import socket
 import sys
-import time
 from pathlib import Path
 
 
@@ -35,7 +35,7 @@ def main(address, stop_file=None):
             if is_last:
                 print("kept")
                 return
-            time.sleep(0.2)
+            select.select([connection], [], [], 0.2)  # Returns early if the session is cut.
 
 
 if __name__ == "__main__":
