@@ -56,7 +56,7 @@ def findings(*manifests, severity="warning"):
         ("ALLOW", [ORDERS.replace("ser", "notSer")], "[0].from[0].source.notServiceAccounts", "cannot"),
         ("ALLOW", ["{when: [{key: source.namespace, values: [a]}]}"], "[0].when[0]", "cannot evaluate"),
         ("DENY", [ORDERS], "[0].from[0].source.serviceAccounts", "cannot evaluate"),
-        ("ALLOW", [OTHER_PORT, principal("typo.test")], "[1].from[0].source.principals", "trust domain"),
+        ("ALLOW", [ADDRESSES, principal("typo.test")], "[1].from[0].source.principals", "trust domain"),
         ("ALLOW", [OTHER_PORT, GET], "[1].to[0].operation.methods", "HTTP"),
         ("DENY", [ADDRESSES, GET], "[1].to[0].operation.methods", "HTTP"),
     ],
