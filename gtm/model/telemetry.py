@@ -33,6 +33,14 @@ ISTIO_LABELS = (
     "connection_security_policy",
 )
 """Labels of the Istio standard metrics that gateways can export."""
+ISTIO_COUNTER_LABELS = (
+    "source_principal",
+    "source_canonical_service",
+    "source_canonical_revision",
+    "destination_canonical_service",
+    "destination_canonical_revision",
+)
+"""The counters' additional labels. On the histogram, each caller would cost a series for every bucket."""
 
 Reporter = Literal["source", "destination"]
 
@@ -104,7 +112,7 @@ class Metrics:
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class IstioMetrics:
-    """Request metrics with Istio's names and labels, from the viewpoint of one `reporter`."""
+    """Metrics with Istio's names and labels, from the viewpoint of one `reporter`."""
 
     reporter: Reporter
     metrics: tuple[Metric, ...]
@@ -158,6 +166,8 @@ class ServiceListenerTelemetry:
     """The enabled and the disabled records, so that toggling one changes no listener."""
     enabled_logs_and_metrics: frozenset[LogOrMetrics] = frozenset()
     sampling: Sampling = Sampling()
+    connection_metrics: tuple[IstioMetrics, ...] = ()
+    """The metrics of TCP and TLS ports."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

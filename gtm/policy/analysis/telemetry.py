@@ -5,10 +5,11 @@ from collections.abc import Iterator, Sequence
 
 from gtm.model.document import GlobalService, Telemetry, TelemetryProviders
 from gtm.model.document.istio.telemetry import ProviderRefPart
-from gtm.model.telemetry import ISTIO_LABELS, LABELS
+from gtm.model.telemetry import ISTIO_COUNTER_LABELS, ISTIO_LABELS, LABELS
 from gtm.policy.translate.authorization import by_target
 from gtm.policy.translate.telemetry import (
     METRICS,
+    TCP_METRICS,
     Providers,
     read_providers,
     scope_level,
@@ -35,7 +36,8 @@ def check_telemetry(
         *metric_providers,
         *providers.default_metrics_providers,
     }
-    labels = (*LABELS, *ISTIO_LABELS) if uses_istio else LABELS
+    labels = (*LABELS, *ISTIO_LABELS, *ISTIO_COUNTER_LABELS) if uses_istio else LABELS
+    metric_names = (*METRICS, *TCP_METRICS) if uses_istio else METRICS
     yield from _check_duplicate_providers(provider_documents)
     yield from _check_overridden(documents, services)
     for document, matched in by_target(documents).subjects_by_item(services):
@@ -43,11 +45,11 @@ def check_telemetry(
             yield document, "spec", "matches no GlobalService", "select one by its labels or name"
         if scope_level(document):
             for service in matched:
-                if not service.has_requests:
+                if not service.has_requests and not (uses_istio and document.spec.metrics):
                     message = f"{service.service} isn't HTTP, so Telemetry doesn't apply to its connections"
-                    yield document, "spec", message, "use Envoy's built-in metrics"
+                    yield document, "spec", message, "use the metrics provider istio"
         yield from _check_providers(document, providers)
-        yield from _check_metrics(document, labels)
+        yield from _check_metrics(document, metric_names, labels)
     yield from _check_tracing(documents, providers)
 
 
@@ -108,14 +110,16 @@ def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch_messa
     return f"no TelemetryProviders defines provider {ref.name}, so nothing is sent to it"
 
 
-def _check_metrics(document: Telemetry, known_labels: Sequence[str]) -> Iterator[TelemetryFinding]:
+def _check_metrics(
+    document: Telemetry, known_metrics: Sequence[str], known_labels: Sequence[str]
+) -> Iterator[TelemetryFinding]:
     for index, metrics in enumerate(document.spec.metrics):
         for position, override in enumerate(metrics.overrides):
             path = f"spec.metrics[{index}].overrides[{position}]"
             match = override.match
-            if match.custom_metric or match.metric not in {"ALL_METRICS", *METRICS}:
+            if match.custom_metric or match.metric not in {"ALL_METRICS", *known_metrics}:
                 name = match.custom_metric or match.metric
-                hint = f"known: {', '.join(METRICS)}"
+                hint = f"known: {', '.join(known_metrics)}"
                 yield document, f"{path}.match", f"gateways have no metric {name}", hint
             for label, change in override.tag_overrides.items():
                 if change.operation == "REMOVE" and label not in known_labels:

@@ -53,6 +53,8 @@ BUILT_IN: Mapping[str, Log] = {
 """The access log providers that need no `TelemetryProviders` resource."""
 METRICS = ("REQUEST_COUNT", "REQUEST_DURATION", "REQUEST_SIZE", "RESPONSE_SIZE")
 """The metrics that gateways export, by their Istio names."""
+TCP_METRICS = ("TCP_OPENED_CONNECTIONS", "TCP_CLOSED_CONNECTIONS", "TCP_SENT_BYTES", "TCP_RECEIVED_BYTES")
+"""The metrics that only the `istio` provider exports."""
 _PROMETHEUS, _ISTIO = "prometheus", "istio"
 _ISTIO_METRICS = METRICS[:2]
 _REPORTERS: Mapping[WorkloadMode, Mapping[Reporter, WorkloadMode]] = {
@@ -224,11 +226,11 @@ def _settings_for(
         if metrics:
             active.add(Metrics(metrics=metrics))
     configured.discard(Metrics(metrics=()))
+    connection_metrics, istio = [], providers.istio_metrics_provider_names
     for reporter, mode in _REPORTERS[listener_mode].items():
-        enabled = (
-            _metrics(documents_widest_first, providers, mode, providers.istio_metrics_provider_names) or ()
-        )
-        if standard := tuple(metric for metric in enabled if metric.name in _ISTIO_METRICS):
+        if tcp := _metrics(documents_widest_first, providers, mode, istio, TCP_METRICS):
+            connection_metrics.append(IstioMetrics(reporter=reporter, metrics=tcp))
+        if standard := _metrics(documents_widest_first, providers, mode, istio, _ISTIO_METRICS):
             record = IstioMetrics(reporter=reporter, metrics=standard)
             configured.add(record)
             active.add(record)
@@ -236,6 +238,7 @@ def _settings_for(
         declared_logs_and_metrics=frozenset(configured),
         enabled_logs_and_metrics=frozenset(active),
         sampling=_sampling(documents_widest_first, providers, listener_mode),
+        connection_metrics=tuple(connection_metrics),
     )
 
 
@@ -319,6 +322,7 @@ def _metrics(
     providers: Providers,
     listener_mode: WorkloadMode,
     provider_name_filter: frozenset[str],
+    metric_names: Sequence[str] = METRICS,
 ) -> tuple[Metric, ...] | None:
     """Return the enabled metrics, or None if no resource configures one of `provider_name_filter`."""
     selected_providers = providers.default_metrics_providers
@@ -332,7 +336,7 @@ def _metrics(
         ]
     if not is_configured or not provider_name_filter.intersection(selected_providers):
         return None
-    return tuple(metric for name in METRICS if (metric := _metric(name, overrides)) is not None)
+    return tuple(metric for name in metric_names if (metric := _metric(name, overrides)) is not None)
 
 
 def _metric(name: str, overrides: Sequence[MetricOverridePart]) -> Metric | None:

@@ -14,6 +14,7 @@ from functools import lru_cache
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
+from gtm.xds.gateway._connection_metrics import STATS_LOGGER, with_connection_metrics
 from gtm.xds.gateway.attempt_stats import can_count_attempts, with_attempt_stats, with_backend_stats
 from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
 from gtm.xds.internal_hops import InternalHopInserter
@@ -21,6 +22,7 @@ from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, keep_tcp_sessions
 from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS
 from gtm.xds.resources.proto import pack
+from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
 
 _LOGGERS = "envoy.access_loggers."
 
@@ -60,7 +62,10 @@ def add_internal_hops(
 
 
 def keep_sessions(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
-    return keep_tcp_sessions(snapshot, envoy_extensions) if TCP_SESSIONS in envoy_extensions else snapshot
+    if TCP_SESSIONS in envoy_extensions:
+        snapshot = keep_tcp_sessions(snapshot, envoy_extensions)
+    can_count = {TCP_SESSIONS, STATS_LOGGER, f"{_LOGGERS}extension_filters.cel"} <= envoy_extensions
+    return with_connection_metrics(snapshot, can_count=can_count) if envoy_extensions else snapshot
 
 
 def _map_listeners(snapshot: XdsSnapshot, rewrite: Callable[[Resource], Resource]) -> XdsSnapshot:
@@ -94,6 +99,9 @@ def _filter_loggers(resource: Resource, supported_loggers: frozenset[str]) -> Re
             for log in manager.access_log
             if log.name in supported_loggers or not log.name.startswith(_LOGGERS)
         ]
+        if STATS_LOGGER not in supported_loggers:
+            # It has no metrics to rename, and loading a Wasm module can crash Envoy 1.36.
+            supported = [log for log in supported if log != namespace_logger()]
         if len(supported) < len(manager.access_log):
             changed = True
             del manager.access_log[:]

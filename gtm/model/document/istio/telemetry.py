@@ -179,7 +179,7 @@ class MetricMatchPart(Part):
     """Selects metrics and listeners."""
 
     metric: MetricName = "ALL_METRICS"
-    """Istio's metric name. Gateways provide the four HTTP request metrics."""
+    """Istio's metric name. Gateways provide the HTTP metrics, and with `istio` the TCP metrics."""
     custom_metric: str | None = None
     """Name of a custom metric. Gateways have none."""
     mode: Mode = "CLIENT_AND_SERVER"

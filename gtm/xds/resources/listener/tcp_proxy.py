@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
+import msgspec
 from envoy.config.core.v3 import backoff_pb2, base_pb2
 from envoy.config.listener.v3 import listener_pb2
 from envoy.config.listener.v3.listener_components_pb2 import Filter, FilterChain, FilterChainMatch
@@ -36,6 +37,7 @@ from gtm.xds.resources.listener._tcp_routes import route_matches
 from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.single_active import forwarded_tcp_name
 from gtm.xds.resources.telemetry import access_logs_metrics
+from gtm.xds.resources.telemetry._istio_labels import SETTINGS_CHAIN, TcpMetricSettings
 from gtm.xds.resources.tls import transport_socket
 
 CONNECT_ATTEMPTS = 12
@@ -78,6 +80,7 @@ def build_tcp_listeners(
     for subset in subsets:
         if passes_tls_through(service, port, subset):
             ingress_chains.append(_passthrough_chain(service, port, subset))
+    ingress_chains += _metric_settings(service, port, WorkloadMode.SERVER)
     egress_chains, public_chains = [], []
     if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
         egress_chains = _routing_chains(service, port, service.hosts.domains, is_public_listener=False)
@@ -152,7 +155,27 @@ def _routing_chains(
         ]
         name = f"{_chain_label(service, port)} {len(chains)}"
         chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
-    return chains
+    return [*chains, *_metric_settings(service, port, WorkloadMode.CLIENT)] if chains else []
+
+
+def _metric_settings(
+    service: Service, port: ServicePortConfig, mode: WorkloadMode, trust_domain: str = ""
+) -> Iterator[FilterChain]:
+    """Yield a chain that matches no connection, and that asks the agent to add the port's metrics.
+
+    Loggers in the real chains would end sessions under an old bootstrap, and an older agent would send them
+    to an Envoy that lacks them.
+    """
+    if reporters := service.telemetry.of(mode).connection_metrics:
+        callers = access.named_callers if (access := service.identity_access(port)) else ()
+        settings = TcpMetricSettings(
+            service=str(service.key), reporters=reporters, callers=callers, trust_domain=trust_domain
+        )
+        proxy = tcp_proxy_pb2.TcpProxy(stat_prefix="unused", cluster=BLACKHOLE_CLUSTER)
+        chain = FilterChain(filters=[_gtm_network_filter("unused", proxy)])
+        chain.filter_chain_match.transport_protocol = f"metrics|{service.key}|{port.number}|{trust_domain}"
+        chain.metadata.filter_metadata[SETTINGS_CHAIN]["json"] = msgspec.json.encode(settings).decode()
+        yield chain
 
 
 def _identity_fragments(
@@ -169,7 +192,8 @@ def _identity_fragments(
         admitted = {key: access.admitted_at(gateway) for key, access in accesses}
         if (variant := tuple(admitted.values())) not in fragments:
             fragments[variant] = _serialise_chains(*_identity_chains(service, port, admitted))
-        yield gateway, fragments[variant]
+        settings = _metric_settings(service, port, WorkloadMode.CLIENT, trust_domain=gateway.split("/")[2])
+        yield gateway, fragments[variant] + _serialise_chains(*settings)
 
 
 def _identity_chains(

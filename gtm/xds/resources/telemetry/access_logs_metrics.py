@@ -31,7 +31,6 @@ from gtm.model.telemetry import (
     IstioMetrics,
     Log,
     LogOrMetrics,
-    Metric,
     Metrics,
     ServiceListenerTelemetry,
     WorkloadMode,
@@ -49,7 +48,7 @@ from gtm.xds.resources.names import (
     collector_cluster,
 )
 from gtm.xds.resources.proto import boolean, pack, proto_duration, set_endpoints, uint32
-from gtm.xds.resources.telemetry import istio_metrics, tracing
+from gtm.xds.resources.telemetry import _istio_labels, istio_metrics, tracing
 
 TELEMETRY_METADATA = "gtm.telemetry"
 """Virtual host metadata that lists the enabled access logs and metrics."""
@@ -199,7 +198,8 @@ def add_listener_telemetry(
         else:
             entry.name = "envoy.access_loggers.stats"
             entry.typed_config.CopyFrom(pack(_stats_logger_config(record, listener)))
-    if any(isinstance(record, IstioMetrics) for record in records):
+    counts_connections = any(service.of(direction).connection_metrics for service in fleet_telemetry.services)
+    if counts_connections or any(isinstance(record, IstioMetrics) for record in records):
         connection_manager.access_log.append(istio_metrics.namespace_logger())
     if fleet_telemetry.tracer is not None:
         tracing.add_tracer(connection_manager, fleet_telemetry.tracer, gateway_cluster_name)
@@ -332,26 +332,21 @@ def _stats_logger_config(metrics_config: Metrics | IstioMetrics, listener: Liste
     if isinstance(metrics_config, IstioMetrics):
         scope, prefix = istio_metrics.STAT_NAMESPACE, "istio_"
         labels = istio_metrics.label_formats(listener, metrics_config.reporter)
+        counter_labels = istio_metrics.label_formats(listener, metrics_config.reporter, with_caller=True)
     else:
         scope, prefix, labels = "gtm", "", default_metric_labels(listener)
+        counter_labels = labels
     # This is the only form that both Envoy 1.37 and 1.40 accept.
     config = stats_pb2.Config(stat_prefix=scope)
     for metric in metrics_config.metrics:
         name, value, unit = STATISTICS[metric.name]
-        stat = stats_pb2.Config.Stat(name=prefix + name, tags=_tags(metric, labels))
+        tags = _istio_labels.tags(metric, labels if value else counter_labels)
+        stat = stats_pb2.Config.Stat(name=prefix + name, tags=tags)
         if value:
             config.histograms.add(stat=stat, value_format=value, unit=unit)
         else:
             config.counters.add(stat=stat).value_fixed.value = 1
     return config
-
-
-def _tags(metric: Metric, default_formats_by_label: Mapping[str, str]) -> list[stats_pb2.Config.Tag]:
-    formats = {
-        **default_formats_by_label,
-        **{name: f"%CEL({value})%" if value else "" for name, value in metric.tags},
-    }
-    return [stats_pb2.Config.Tag(name=name, value_format=value) for name, value in formats.items() if value]
 
 
 def _build_collector_cluster(collector: Collector, *, http2: bool) -> Resource:

@@ -11,10 +11,11 @@ from envoy.config.accesslog.v3 import accesslog_pb2
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.access_loggers.wasm.v3 import wasm_pb2
 
-from gtm.model.telemetry import ISTIO_LABELS, Reporter
+from gtm.model.telemetry import ISTIO_COUNTER_LABELS, ISTIO_LABELS, Reporter
 from gtm.xds.resources import names
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack
+from gtm.xds.resources.telemetry import _istio_labels as labels
 
 STAT_NAMESPACE = "wasmcustom"
 """Envoy's Prometheus output drops this prefix, and then does not add `envoy_`. See `namespace_logger`."""
@@ -22,16 +23,28 @@ _PEER = "xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_matc
 REACHED_LOCAL_ENDPOINT = f"{_PEER} == '{names.LOCAL_ZONE}'"
 """A CEL condition. Such a request passes no ingress listener, so one gateway reports both ends."""
 
-_UNKNOWN = "unknown"
+_UNKNOWN = labels.UNKNOWN
 _DESTINATIONS = "xds.virtual_host_metadata.filter_metadata"
+_IS_ROUTED = f"has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
 _IS_GRPC = (
     "'content-type' in request.headers && request.headers['content-type'].startsWith('application/grpc')"
 )
-_SOURCE, _SAN = f"request.headers['{names.SOURCE_HEADER}']", "connection.uri_san_peer_certificate"
+_SOURCE, _SAN = f"request.headers['{names.SOURCE_HEADER}']", labels.PEER_ID
 _VERIFIED_SOURCE = (
     f"%CEL(connection.mtls && '{names.SOURCE_HEADER}' in request.headers && {_SAN}.contains('/gtm/gateway/')"
     f" && {_SAN}.endsWith({_SOURCE}) ? {_SOURCE} : '{_UNKNOWN}')%"
 )
+_RECORDED = f"metadata.filter_metadata['{names.CALLER_METADATA}']"
+_CALLER = f"{_RECORDED}['{names.WORKLOAD_KEY}']"
+_HAS_CALLER = (
+    f"'{names.CALLER_METADATA}' in metadata.filter_metadata && '{names.WORKLOAD_KEY}' in {_RECORDED}"
+)
+_FROM_FLEET = (
+    f"connection.requested_server_name.endsWith('{names.gateway_host('')}')"
+    " && xds.virtual_host_name.contains('/')"
+)
+"""A partner chooses its own identities. The host for forwarded requests, whose name has no slash, records
+a header before it has checked the peer."""
 _EMPTY_MODULE = (
     b"\0asm\x01\0\0\0"
     b"\x01\x09\x02\x60\0\0\x60\x01\x7f\x01\x7f"  # types: () and (i32) -> i32
@@ -43,7 +56,7 @@ _EMPTY_MODULE = (
 """The smallest module that Proxy-Wasm loads."""
 
 
-def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
+def label_formats(listener: ListenerName, reporter: Reporter, *, with_caller: bool = False) -> dict[str, str]:
     """Return each label's format string."""
     is_ingress = listener is ListenerName.INGRESS
     own_cluster = "%CEL(xds.node.cluster)%"
@@ -52,16 +65,15 @@ def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
         f" : {REACHED_LOCAL_ENDPOINT} ? xds.node.cluster : {_PEER})%"
     )
     at_source = reporter == "source"
+    version = f"{_DESTINATIONS}[xds.cluster_name]['version']"
     known = {
         "reporter": reporter,
         "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
         "destination_cluster": chosen_cluster if at_source else own_cluster,
-        "destination_workload": _destination_label_format("workload"),
-        "destination_workload_namespace": _destination_label_format("namespace"),
-        "destination_service": _destination_label_format("host"),
-        "destination_service_name": _destination_label_format("name"),
-        "destination_service_namespace": _destination_label_format("namespace"),
-        "destination_version": _destination_label_format("version"),
+        **{label: _destination_label_format(key) for label, key in labels.DESTINATION_KEYS.items()},
+        "destination_canonical_revision": (
+            f"%CEL({_IS_ROUTED} && {version} != '{_UNKNOWN}' ? {version} : '{labels.NO_REVISION}')%"
+        ),
         "request_protocol": f"%CEL({_IS_GRPC} ? 'grpc' : 'http')%",
         "response_code": "%RESPONSE_CODE%",
         "response_flags": "%RESPONSE_FLAGS%",
@@ -72,12 +84,17 @@ def label_formats(listener: ListenerName, reporter: Reporter) -> dict[str, str]:
             _UNKNOWN if at_source else "%CEL(connection.mtls ? 'mutual_tls' : 'none')%"
         ),
     }
-    return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
+    if not with_caller:
+        return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
+    is_verified = f"{_HAS_CALLER} && {_FROM_FLEET}" if is_ingress else _HAS_CALLER
+    principal = f"%CEL({is_verified} ? {_CALLER} : '{_UNKNOWN}')%"
+    known |= labels.caller_labels(principal, *labels.account_formats(_CALLER, is_verified))
+    return {name: known[name] for name in (*ISTIO_LABELS, *ISTIO_COUNTER_LABELS)}
 
 
 def _destination_label_format(virtual_host_metadata_key: str) -> str:
     return (
-        f"%CEL(has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
+        f"%CEL({_IS_ROUTED}"
         f" ? {_DESTINATIONS}[xds.cluster_name]['{virtual_host_metadata_key}'] : '{_UNKNOWN}')%"
     )
 
@@ -88,20 +105,7 @@ def describe_destinations(host: route_components_pb2.VirtualHost) -> None:
     Metadata on the clusters themselves would close their connections whenever the metrics are toggled.
     """
     for cluster in _routed_clusters(host):
-        service = names.service_of(cluster)
-        is_external = names.is_service_entry_host(service)
-        host.metadata.filter_metadata[cluster].update(
-            {
-                "name": service.name,
-                "namespace": service.namespace,
-                "host": service.name
-                if is_external
-                else f"{service.name}.{service.namespace}.svc.cluster.local",
-                # Flagger's Service NAME-canary selects the Deployment NAME, which its checks query.
-                "workload": _UNKNOWN if is_external else service.name.removesuffix("-canary"),
-                "version": names.subset_of(cluster) or _UNKNOWN,
-            }
-        )
+        host.metadata.filter_metadata[cluster].update(labels.describe_destination(cluster))
 
 
 def _routed_clusters(host: route_components_pb2.VirtualHost) -> Iterator[str]:

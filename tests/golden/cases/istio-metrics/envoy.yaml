@@ -23,9 +23,15 @@ Listener:
                         - name: reporter
                           value_format: source
                         - name: source_workload
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
                         - name: source_workload_namespace
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                            : ''unknown'')%'
                         - name: source_cluster
                           value_format: '%CEL(xds.node.cluster)%'
                         - name: destination_workload
@@ -60,6 +66,23 @@ Listener:
                             ? response.grpc_status : '''')%'
                         - name: connection_security_policy
                           value_format: unknown
+                        - name: source_principal
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
+                        - name: source_canonical_service
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
+                        - name: source_canonical_revision
+                          value_format: latest
+                        - name: destination_canonical_service
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                        - name: destination_canonical_revision
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -81,9 +104,15 @@ Listener:
                         - name: reporter
                           value_format: destination
                         - name: source_workload
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
                         - name: source_workload_namespace
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                            : ''unknown'')%'
                         - name: source_cluster
                           value_format: '%CEL(xds.node.cluster)%'
                         - name: destination_workload
@@ -117,6 +146,23 @@ Listener:
                             ? response.grpc_status : '''')%'
                         - name: connection_security_policy
                           value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                        - name: source_principal
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
+                        - name: source_canonical_service
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
+                        - name: source_canonical_revision
+                          value_format: latest
+                        - name: destination_canonical_service
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                        - name: destination_canonical_revision
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[2]':
@@ -180,9 +226,17 @@ Listener:
                         - name: reporter
                           value_format: destination
                         - name: source_workload
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
                         - name: source_workload_namespace
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                            : ''unknown'')%'
                         - name: source_cluster
                           value_format: '%CEL(connection.mtls && ''x-gtm-source'' in request.headers && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'')
                             && connection.uri_san_peer_certificate.endsWith(request.headers[''x-gtm-source'']) ?
@@ -218,6 +272,25 @@ Listener:
                             ? response.grpc_status : '''')%'
                         - name: connection_security_policy
                           value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                        - name: source_principal
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
+                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
+                        - name: source_canonical_service
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
+                        - name: source_canonical_revision
+                          value_format: latest
+                        - name: destination_canonical_service
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                        - name: destination_canonical_revision
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -275,9 +348,15 @@ Listener:
                         - name: reporter
                           value_format: source
                         - name: source_workload
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
                         - name: source_workload_namespace
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                            : ''unknown'')%'
                         - name: source_cluster
                           value_format: '%CEL(xds.node.cluster)%'
                         - name: destination_workload
@@ -312,6 +391,23 @@ Listener:
                             ? response.grpc_status : '''')%'
                         - name: connection_security_policy
                           value_format: unknown
+                        - name: source_principal
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
+                        - name: source_canonical_service
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
+                        - name: source_canonical_revision
+                          value_format: latest
+                        - name: destination_canonical_service
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                        - name: destination_canonical_revision
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -333,9 +429,15 @@ Listener:
                         - name: reporter
                           value_format: destination
                         - name: source_workload
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
                         - name: source_workload_namespace
-                          value_format: unknown
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                            : ''unknown'')%'
                         - name: source_cluster
                           value_format: '%CEL(xds.node.cluster)%'
                         - name: destination_workload
@@ -369,6 +471,23 @@ Listener:
                             ? response.grpc_status : '''')%'
                         - name: connection_security_policy
                           value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                        - name: source_principal
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
+                        - name: source_canonical_service
+                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
+                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                            : ''unknown'')%'
+                        - name: source_canonical_revision
+                          value_format: latest
+                        - name: destination_canonical_service
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                        - name: destination_canonical_revision
+                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[2]':

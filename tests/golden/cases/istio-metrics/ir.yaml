@@ -1,6 +1,43 @@
 shop/web:
   telemetry:
     client:
+      connection_metrics:
+      - metrics:
+        - name: TCP_OPENED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_CLOSED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_SENT_BYTES
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_RECEIVED_BYTES
+          tags:
+          - - response_flags
+            - ''
+        reporter: source
+      - metrics:
+        - name: TCP_OPENED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_CLOSED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_SENT_BYTES
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_RECEIVED_BYTES
+          tags:
+          - - response_flags
+            - ''
+        reporter: destination
       declared_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT
@@ -28,6 +65,25 @@ shop/web:
             - ''
         reporter: source
     server:
+      connection_metrics:
+      - metrics:
+        - name: TCP_OPENED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_CLOSED_CONNECTIONS
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_SENT_BYTES
+          tags:
+          - - response_flags
+            - ''
+        - name: TCP_RECEIVED_BYTES
+          tags:
+          - - response_flags
+            - ''
+        reporter: destination
       declared_logs_and_metrics:
       - metrics:
         - name: REQUEST_COUNT

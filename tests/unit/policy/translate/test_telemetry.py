@@ -166,6 +166,17 @@ def test_a_non_http_service_is_reported() -> None:
     assert any("isn't HTTP" in finding.message for finding in analyze(documents))
 
 
+def test_the_istio_provider_accepts_tcp_services_and_overrides() -> None:
+    database = service("db").model_dump(by_alias=True)
+    database["spec"]["ports"][0]["protocol"] = "TCP"
+    override = "{match: {metric: TCP_SENT_BYTES}, tagOverrides: {source_principal: {operation: REMOVE}}}"
+    found = telemetry(
+        f"{{metrics: [{{providers: [{{name: istio}}], overrides: [{override}]}}]}}", namespace="shop"
+    )
+    findings = analyze([GlobalService.model_validate(database), found])
+    assert not [finding for finding in findings if finding.document == str(found.key)]
+
+
 def test_conflicting_resources_are_reported() -> None:
     first = telemetry("{tracing: [{providers: [{name: otel}]}]}", "a")
     second = telemetry("{tracing: [{providers: [{name: zipkin}]}]}", "b")

@@ -1,0 +1,59 @@
+services:
+  shop/db:
+    clusters: {}
+    fallback_addresses: []
+    hosts: []
+    max_answers: 4
+    next_change_at: null
+    routes:
+    - excluded: []
+      fallbacks: []
+      outcome:
+        reason: all-down-no-data
+        values:
+          cluster: ''
+      source:
+        kind: clients
+        name: eu
+      targets: []
+    - excluded: []
+      fallbacks: []
+      outcome:
+        reason: all-down-no-data
+        values:
+          cluster: ''
+      source:
+        kind: clients
+        name: us
+      targets: []
+    - excluded: []
+      fallbacks: []
+      outcome:
+        reason: all-down-no-data
+        values:
+          cluster: ''
+      source:
+        kind: cluster
+        name: ap
+      targets: []
+    - excluded: []
+      fallbacks: []
+      outcome:
+        reason: all-down-no-data
+        values:
+          cluster: ''
+      source:
+        kind: cluster
+        name: eu
+      targets: []
+    - excluded: []
+      fallbacks: []
+      outcome:
+        reason: all-down-no-data
+        values:
+          cluster: ''
+      source:
+        kind: cluster
+        name: us
+      targets: []
+    ttl_s: 60
