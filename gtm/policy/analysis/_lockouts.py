@@ -36,13 +36,14 @@ class _Cause:
 
 _HTTP_FIELD = _Cause(
     "gtm cannot evaluate an HTTP field on a TCP or TLS port",
-    "limit that rule to HTTP ports with to.operation.ports, or remove its HTTP fields",
+    "limit that rule to HTTP ports with to.operation.ports, "
+    "and give this port's callers a rule without HTTP fields",
     needs_enforcement=False,
 )
 _UNSUPPORTED = _Cause(
     "gtm cannot evaluate this identity condition on a TCP or TLS port",
-    "name callers only by exact principals or serviceAccounts in ALLOW rules, "
-    "or limit that rule to HTTP ports with to.operation.ports",
+    "name this port's callers by exact principals or serviceAccounts in ALLOW rules, "
+    "and limit other rules to HTTP ports with to.operation.ports",
 )
 _UNKNOWN_DOMAIN = _Cause(
     "its callers match no cluster's trust domain",
