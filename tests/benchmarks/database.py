@@ -32,10 +32,11 @@ from tests.support.postgres import running_postgres
 from tests.support.waiting import until
 
 _ROUNDS, _CLIENTS, _STATS_INTERVAL_S = 5, 8, 5
-_MODES = ("leader", "healthCheck")
-_ADDRESSES = {"eu": "127.0.2.1", "us": "127.0.2.2"}
+MODES = ("leader", "healthCheck")
+ADDRESSES = {"eu": "127.0.2.1", "us": "127.0.2.2"}
 _WORKLOADS = {
     "query": ("select 1", 500, ()),
+    "first_query": ("select 1", 1, ()),
     "bulk": ("select repeat('x', 1000) from generate_series(1, 1000)", 10, ()),
     "connect": ("select 1", 10, ("--connect",)),
 }
@@ -97,7 +98,7 @@ async def serve_databases(fleet, server, mode, ports):
     """Make eu the active cluster of these services. The check fails at us, where no server listens."""
     check = {"protocol": "TCP", "interval": "3s", "timeout": "3s", "rise": 1}
     for site in (fleet.eu, fleet.us):
-        endpoints = [{"address": _ADDRESSES[site.name], "port": server.port}]
+        endpoints = [{"address": ADDRESSES[site.name], "port": server.port}]
         export = {"namespace": "shop", "protocol": "TCP", "endpoints": endpoints, "health_check": check}
         services = [export | {"name": key.name, "port": port} for key, port in ports.items()]
         written = write_file(site.directory / "services.new", json.dumps({"services": services}))
@@ -123,27 +124,32 @@ async def serve_databases(fleet, server, mode, ports):
             (),
         )
 
-    await eventually(
-        lambda: all(has_confirmed(key, site) for key in ports for site in _ADDRESSES), "eu opens"
-    )
+    await eventually(lambda: all(has_confirmed(key, site) for key in ports for site in ADDRESSES), "eu opens")
+
+
+async def is_serving(server, proxy):
+    command = f"psql -XAtc 'select 1' -h {proxy.address} -p {proxy.port} || true"
+    return await server.run("sh", "-c", command) == "1"
 
 
 async def wait_until_serving(server, proxy):
-    async def serves():
-        command = f"psql -XAtc 'select 1' -h {proxy.address} -p {proxy.port} || true"
-        return await server.run("sh", "-c", command) == "1"
-
-    await eventually(serves, f"{proxy} reaches the database")
+    await eventually(lambda: is_serving(server, proxy), f"{proxy} reaches the database")
 
 
-async def microseconds_per_transaction(server, proxy, workload):
+async def run_pgbench(server, proxy, workload):
+    """Return the number of transactions."""
     statement, count, options = _WORKLOADS[workload]
     script = server.data_dir.parent / "script.sql"
     script.write_text(statement)
     load = (f"--file={script}", f"--client={_CLIENTS}", f"--transactions={count}", *options)
-    before_s = proxy.cpu_s()
     await server.run("pgbench", "--no-vacuum", f"--host={proxy.address}", f"--port={proxy.port}", *load)
-    return (proxy.cpu_s() - before_s) / (_CLIENTS * count) * 1e6
+    return _CLIENTS * count
+
+
+async def microseconds_per_transaction(server, proxy, workload):
+    before_s = proxy.cpu_s()
+    transactions = await run_pgbench(server, proxy, workload)
+    return (proxy.cpu_s() - before_s) / transactions * 1e6
 
 
 async def compare(server, proxies, mode, workload):
@@ -170,11 +176,11 @@ async def traffic(fleet, server):
         "remote": Proxy(fleet.us.address, fleet.db_port, (fleet.us.envoy.pid, fleet.eu.envoy.pid)),
     }
     results = {}
-    for mode in _MODES:
+    for mode in MODES:
         await serve_databases(fleet, server, mode, {DB: fleet.db_port})
         for proxy in proxies.values():
             await wait_until_serving(server, proxy)
-        for workload in _WORKLOADS:
+        for workload in ("query", "bulk", "connect"):
             results |= await compare(server, proxies, mode, workload)
     return results
 
@@ -190,7 +196,7 @@ async def idle(fleet, server):
     gateway = Proxy(fleet.eu.address, fleet.db_port, (fleet.eu.envoy.pid,))
     for count in (10, 100):
         ports |= {ServiceKey("shop", f"db-{number}"): free_port() for number in range(len(ports), count)}
-        for mode in _MODES:
+        for mode in MODES:
             await serve_databases(fleet, server, mode, ports)
             await wait_until_serving(server, gateway._replace(port=list(ports.values())[-1]))
             cores = median([await cores_in_use(gateway) for _ in range(3)])
@@ -201,7 +207,7 @@ async def idle(fleet, server):
 
 async def measure(directory, parts):
     results = {}
-    async with running_postgres(_ADDRESSES["eu"], free_port()) as server, two_clusters(directory) as fleet:
+    async with running_postgres(ADDRESSES["eu"], free_port()) as server, two_clusters(directory) as fleet:
         for part in (traffic, idle):
             if not parts or part.__name__ in parts:
                 results |= await part(fleet, server)

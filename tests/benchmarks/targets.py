@@ -53,6 +53,11 @@ def _database_rows(mode: str) -> list[Row]:
     ]
 
 
+def _identity_row(mode: str, caller: str) -> Row:
+    title = f"{mode}: {caller} query's CPU, identity / none"
+    return Row("database_identity", f"{mode}_id_{caller}", title, "<=", 1.3)
+
+
 ROWS = (
     Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.9),
     Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 1),
@@ -87,6 +92,7 @@ ROWS = (
     Row("recovery", "recovery_share_s", "Planned recovery beyond its hooks, in seconds", "<=", 3),
     *_database_rows("leader"),
     *_database_rows("healthCheck"),
+    *(_identity_row(mode, caller) for mode in ("leader", "healthCheck") for caller in ("local", "remote")),
     Row("xds_agents", "manager_cpu_two_managers", "CPU per manager, two managers / one", "<=", 0.6),
     Row("xds_fanout", "fanout_p99", "Push to 500 xDS clients, p99 / go-control-plane", "<=", 2),
     Row("idle", "idle_writes_mb_per_day", "Idle disk writes of gtm up, in MB a day", "<=", 10),
