@@ -14,10 +14,10 @@ from pathlib import Path
 import structlog
 
 from gtm.lab.lab import LabStartError
-from tests.bystander.injected import intercepted_network
 from tests.bystander.runner import DISTURBANCES, SOAK_DISTURBANCES, Runner
 from tests.bystander.verdict import render_report, violations
 from tests.support import pods
+from tests.support.agent_sidecars import intercepted_network
 
 
 def main() -> int:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Opens HTTP and gRPC clients on a path to a service. Each has its own connections."""
+"""Opens HTTP, gRPC and TCP clients on a path to a service. Each has its own connections."""
 
+import asyncio
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +30,9 @@ class TrafficPath:
     grpc_port: int = 0
     """The port for gRPC, if it differs from `port`."""
 
+    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection(self.address, self.tcp_port)
+
     def http_session(self) -> aiohttp.ClientSession:
         tls = ssl.create_default_context(cafile=self.ca_file) if self.ca_file else False
         resolver = _FixedResolver(self.address, self.port)
@@ -52,6 +56,22 @@ class TrafficPath:
         credentials = grpc.ssl_channel_credentials(self.ca_file.read_bytes())
         return grpc.aio.secure_channel(
             target, credentials, [*options, ("grpc.ssl_target_name_override", self.host)]
+        )
+
+
+@dataclass(frozen=True)
+class TcpPath:
+    """A path that carries only TCP. With `tls`, the client wraps its connections as a sidecar would."""
+
+    name: str
+    address: str
+    tcp_port: int
+    tls: ssl.SSLContext | None = None
+    server_name: str | None = None
+
+    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection(
+            self.address, self.tcp_port, ssl=self.tls, server_hostname=self.server_name
         )
 
 

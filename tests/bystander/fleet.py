@@ -31,6 +31,7 @@ _TOLERANT_WITNESS = {
     "lease": "30s",
     "heartbeat": "3s",
 }
+_IDENTITY_SERVICES = (*manifests.PROTECTED, manifests.NEIGHBOUR)
 _REASON = {"reason": "bystander test"}
 
 
@@ -72,7 +73,7 @@ class Fleet(Lab):
         for cluster in self.topology.clusters:
             hosts = (f"127.0.{cluster.subnet_octet}.61", f"127.0.{cluster.subnet_octet}.62")
             self.backends[cluster.name] = BackendAddress(hosts, *(pick(hosts[0]) for _ in range(3)))
-        self._tcp_ports = {LOCAL: free_port(), REMOTE: free_port()}
+        self._tcp_ports = {service: free_port() for service in (LOCAL, REMOTE, *_IDENTITY_SERVICES)}
 
     def write_files(self) -> None:
         """Replace the lab's quick failure detection, so that a stalled machine causes no failover."""
@@ -100,7 +101,9 @@ class Fleet(Lab):
             await wait_until(lambda url=url: fetch(url), f"the backend in {cluster}")
             self.write_services(cluster, backend.hosts)
             self.issue_public_certificate(cluster)
-        bystanders = [manifests.global_service(service, port) for service, port in self._tcp_ports.items()]
+        bystanders = [
+            manifests.global_service(service, self._tcp_ports[service]) for service in (LOCAL, REMOTE)
+        ]
         await self.apply([*bystanders, manifests.global_service(NOISY), manifests.global_service(SECURED)])
         await self.wait_until_serving(self.egress("eu", NOISY))
 
@@ -108,7 +111,7 @@ class Fleet(Lab):
         """Write the agent's services file. The services that are no bystanders get `other_hosts`."""
         backend = self.backends[cluster]
         services = []
-        for service in (LOCAL, REMOTE, NOISY, SECURED, manifests.DATABASE, GOLDEN):
+        for service in (LOCAL, REMOTE, NOISY, SECURED, manifests.DATABASE, GOLDEN, *_IDENTITY_SERVICES):
             if cluster in service.clusters:
                 hosts = other_hosts if service.namespace == manifests.OTHER else backend.hosts
                 services.append(manifests.static_service(service, backend, hosts))

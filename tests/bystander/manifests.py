@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import yaml
 
 from gtm.model.document_base import API_VERSION
+from gtm.model.ids import ServiceKey
 
 OTHER = "other"
 """The namespace of the services that are no bystanders."""
@@ -37,6 +38,10 @@ class Service:
     """The clusters with endpoints."""
 
     @property
+    def key(self) -> ServiceKey:
+        return ServiceKey(self.namespace, self.name)
+
+    @property
     def host(self) -> str:
         return f"{self.name}.{self.namespace}.global"
 
@@ -47,6 +52,10 @@ class Service:
 
 LOCAL = Service("shop", "local", ("eu",))
 REMOTE = Service("shop", "remote", ("us",))
+PROTECTED = (Service("shop", "strict-local", ("eu",)), Service("shop", "strict-remote", ("us",)))
+"""The bystanders whose TCP port needs the caller's identity."""
+NEIGHBOUR = Service("shop", "neighbour", ("eu", "us"))
+"""The service for which identity is turned on and off."""
 NOISY = Service(OTHER, "noisy", ("eu", "us"))
 """The service of the clients that misbehave."""
 SECURED = Service(OTHER, "secured", ("eu", "us"))
@@ -75,6 +84,26 @@ def global_service(service: Service, gateway_port: int = 0) -> dict:
         ports.append({"name": "echo", "port": TCP_PORT, "protocol": "TCP", "gatewayPort": gateway_port})
         spec["hosts"] = [service.public_host]
     return resource(API_VERSION, "GlobalService", service, spec)
+
+
+def tcp_service(service: Service, gateway_port: int) -> dict:
+    """Return a service whose TCP port only the fleet's own callers can reach."""
+    manifest = global_service(service, gateway_port)
+    del manifest["spec"]["hosts"]
+    del manifest["spec"]["ports"][:-1]
+    return manifest
+
+
+def strict_mtls(service: Service) -> dict:
+    spec = {"selector": {"matchLabels": {"app": service.name}}, "mtls": {"mode": "STRICT"}}
+    return resource("security.istio.io/v1", "PeerAuthentication", service, spec)
+
+
+def allow_accounts(service: Service, accounts: Sequence[str]) -> dict:
+    """Return a policy that admits these service accounts of the namespace `shop`."""
+    source = {"principals": [f"cluster.local/ns/shop/sa/{account}" for account in accounts]}
+    spec = {"selector": {"matchLabels": {"app": service.name}}, "rules": [{"from": [{"source": source}]}]}
+    return resource("security.istio.io/v1", "AuthorizationPolicy", service, spec)
 
 
 def static_service(service: Service, backend: BackendAddress, hosts: Sequence[str]) -> dict:

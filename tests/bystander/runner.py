@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from gtm.model.errors import GtmError
-from tests.bystander import bad_clients, operations, soak, tcp_sessions
+from tests.bystander import bad_clients, operations, soak, tcp_identity, tcp_sessions
 from tests.bystander.clients import CLIENT_ERRORS, describe_error
 from tests.bystander.fleet import Fleet
 from tests.bystander.injected import injected_caller
@@ -27,6 +27,9 @@ DISTURBANCES: Mapping[str, Disturbance] = {
     "request-authentication": operations.request_authentication,
     "connect-timeout": operations.connect_timeout,
     "session-edits": tcp_sessions.session_edits,
+    "identity-callers": tcp_identity.other_callers,
+    "identity-neighbour": tcp_identity.neighbour_identity,
+    "identity-denied": tcp_identity.denied_callers,
     "stream-window": operations.stream_window,
     "geoip-file": operations.geoip_file,
     "endpoints": operations.endpoints,
@@ -112,6 +115,8 @@ class Runner:
                 await stack.enter_async_context(soak.closed_loop_callers(fleet, run))
             # Drains close connections by design, so in the soak the probes only set the pace.
             paths = fleet.bystander_paths()
+            if not self._is_soak:
+                paths += await tcp_identity.deploy(fleet, has_injected_caller=self._has_injected_caller)
             if self._has_injected_caller:
                 paths.append(await stack.enter_async_context(injected_caller(fleet)))
             await stack.enter_async_context(self._traffic.on(paths, record_failures=not self._is_soak))
@@ -126,8 +131,9 @@ class Runner:
     async def _disturb(self, step: Step) -> None:
         fleet, run = self._fleet, self.observations
         cases = {name: self._cases[name] for name in step.cases}
+        announce = partial(self._announce, step.kind)
         scene = Scene(
-            fleet, self._traffic, run, random.Random(step.seed), cases, partial(self._announce, step.kind)
+            fleet, self._traffic, run, random.Random(step.seed), cases, announce, self._has_injected_caller
         )
         failures = len(run.failures)
         await (SOAK_DISTURBANCES if self._is_soak else DISTURBANCES)[step.kind](scene)

@@ -20,3 +20,4 @@ class Scene:
     """The manifests of this step's golden cases."""
     announce: Callable[[str], None]
     """Records the action that comes next. Later failures are attributed to it."""
+    has_injected_caller: bool

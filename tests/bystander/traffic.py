@@ -9,7 +9,7 @@ from itertools import count
 
 from gtm.waiting import stop_tasks, wait_for_event
 from tests.bystander.backend import TICK_S
-from tests.bystander.clients import CLIENT_ERRORS, TrafficPath, describe_error
+from tests.bystander.clients import CLIENT_ERRORS, TcpPath, TrafficPath, describe_error
 from tests.bystander.verdict import Failure, Observations
 from tests.support.waiting import until_answered
 
@@ -69,8 +69,8 @@ async def _grpc_stream(path: TrafficPath):
             yield
 
 
-async def _tcp(path: TrafficPath):
-    reader, writer = await asyncio.open_connection(path.address, path.tcp_port)
+async def _tcp(path: TrafficPath | TcpPath):
+    reader, writer = await path.connect()
     with closing(writer):
         for payload in _payloads():
             writer.write(payload)
@@ -78,14 +78,27 @@ async def _tcp(path: TrafficPath):
             yield
 
 
-_REQUESTS = {"post": _post, "grpc-unary": _grpc_unary}
+async def _tcp_connect(path: TcpPath):
+    while True:
+        async with aclosing(_tcp(path)) as session:
+            await anext(session)
+        yield
+
+
+_REQUESTS = {"post": _post, "grpc-unary": _grpc_unary, "tcp-connect": _tcp_connect}
 _STREAMS = {"sse": _sse, "websocket": _websocket, "grpc-stream": _grpc_stream, "tcp": _tcp}
 _PACED_BY_SERVER = {"sse", "grpc-stream"}
 
 
+def _protocols(path: TrafficPath | TcpPath) -> list[str]:
+    if isinstance(path, TcpPath):
+        return ["tcp-connect", "tcp"]
+    return ["post", "grpc-unary", *(name for name in _STREAMS if name != "tcp" or path.tcp_port)]
+
+
 @dataclass(eq=False)
 class _Probe:
-    path: TrafficPath
+    path: TrafficPath | TcpPath
     protocol: str
     record_failures: bool
     successes: int = 0
@@ -102,14 +115,11 @@ class Traffic:
         self._probes: list[_Probe] = []
 
     @asynccontextmanager
-    async def on(self, paths: Sequence[TrafficPath], *, record_failures: bool = True) -> AsyncIterator[None]:
+    async def on(
+        self, paths: Sequence[TrafficPath | TcpPath], *, record_failures: bool = True
+    ) -> AsyncIterator[None]:
         """Run probes on the paths. The block begins when all of them work."""
-        probes = [
-            _Probe(path, protocol, record_failures)
-            for path in paths
-            for protocol in _REQUESTS | _STREAMS
-            if protocol != "tcp" or path.tcp_port
-        ]
+        probes = [_Probe(path, protocol, record_failures) for path in paths for protocol in _protocols(path)]
         stop = asyncio.Event()
         tasks = [asyncio.create_task(self._repeat(probe, stop)) for probe in probes]
         try:
