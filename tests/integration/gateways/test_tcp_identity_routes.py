@@ -20,13 +20,21 @@ from tests.support.tcp_identity import accounts, client_context, manifest, mtls,
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
-PROTOCOLS = {"db": "TCP", "alias": "TCP", "encrypted": "TCP", "broker": "TLS"}
+PROTOCOLS = {
+    "db": "TCP",
+    "alias": "TCP",
+    "encrypted": "TCP",
+    "broker": "TLS",
+    "named": "TCP",
+    "unnamed": "TCP",
+}
+OTHER_NETWORK = {"ipBlocks": ["10.9.0.0/16"]}
 
 
-def only_orders(service):
+def allow(service, *sources):
     spec = {
         "selector": {"matchLabels": {"app": service}},
-        "rules": [{"from": [{"source": accounts("orders")}]}],
+        "rules": [{"from": [{"source": source} for source in sources]}],
     }
     return manifest("security.istio.io/v1", "AuthorizationPolicy", spec, service)
 
@@ -64,7 +72,13 @@ async def lab(tmp_path_factory, pki):
         manifests = [
             tcp_identity.enforced_identity(ca),
             mtls("STRICT"),
-            *map(only_orders, ("db", "encrypted", "broker")),
+            *(allow(name, accounts("orders")) for name in ("db", "encrypted", "broker")),
+            allow(
+                "named",
+                accounts("catalog") | OTHER_NETWORK,
+                accounts("orders") | {"ipBlocks": ["127.0.0.0/16"]},
+            ),
+            allow("unnamed", OTHER_NETWORK),
             networking("VirtualService", hosts=["alias"], tcp=[{"route": split}]),
             networking("DestinationRule", host="encrypted", trafficPolicy={"tls": origination}),
         ]
@@ -103,3 +117,13 @@ async def test_a_tls_port_gets_no_connection_from_other_callers_or_public_client
         assert await answers(site.address, site.ports[listener], client_context(), "broker.example.com") == ""
     assert await lab.call(cluster, "orders", "broker") == "broker"
     assert lab.servers["broker"].connections == before + 1
+
+
+@pytest.mark.parametrize(("service", "permitted_cluster"), [("named", "us"), ("unnamed", "eu")])
+async def test_a_denied_address_causes_no_connection_and_no_ejection(lab, service, permitted_cluster):
+    await eventually(lambda: lab.call(permitted_cluster, "orders", service), "orders connects")
+    before = lab.servers[service].connections
+    assert {await lab.call("us", "catalog", service) for _ in range(10)} == {""}
+    assert await lab.call(permitted_cluster, "orders", service) == service
+    assert lab.servers[service].connections == before + 1
+    assert not any((await lab.sites["us"].envoy.counters("ejections_enforced_total")).values())

@@ -14,6 +14,8 @@ from gtm.xds.resources.names import AUTHORIZED_ALPN
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.tls import transport_socket
 
+IDENTITY_METADATA = "gtm.needs_identity"
+"""Marks an ingress chain whose denied callers must cause no connection. The agent removes the mark."""
 _CALLER_FILTER = "gtm.caller"
 
 

@@ -32,7 +32,12 @@ from gtm.xds.resources.cluster.clusters import local_cluster_name
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
-from gtm.xds.resources.listener._caller_chains import relay_caller, require_certificate, state_filter
+from gtm.xds.resources.listener._caller_chains import (
+    IDENTITY_METADATA,
+    relay_caller,
+    require_certificate,
+    state_filter,
+)
 from gtm.xds.resources.listener._tcp_routes import route_matches
 from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.single_active import forwarded_tcp_name
@@ -272,6 +277,8 @@ def _authorized_ingress_chains(
                 _gtm_network_filter("tcp_proxy", _tcp_proxy_config(str(service.key), cluster)),
             ]
             chain = _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
+            if access and caller in callers:
+                chain.metadata.filter_metadata.get_or_create(IDENTITY_METADATA)
             if caller != OTHER_WORKLOADS:
                 chain.name = f"{service.key} {sni} from {caller}"
                 relay_caller(chain, port, caller)

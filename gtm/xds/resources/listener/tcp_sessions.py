@@ -45,7 +45,7 @@ from gtm.model.security import (
 from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
-from gtm.xds.resources.listener._caller_chains import has_named_caller
+from gtm.xds.resources.listener._caller_chains import IDENTITY_METADATA, has_named_caller, state_filter
 from gtm.xds.resources.listener._source_blocks import Network, for_identities, read_admission, source_blocks
 from gtm.xds.resources.listener.peer_discovery import move_to_ecds, tcp_peer_identities
 from gtm.xds.resources.listener.tcp_handshakes import terminates_tls, wait_for_handshake, with_handshake_wait
@@ -259,8 +259,10 @@ def _blocks(
     if listener.name == names.ListenerName.EGRESS or listener.traffic_direction == OUTBOUND:
         return [(None, admission)]
     if has_named_caller(chain):
-        # Blocks would multiply the callers' chains. The first gateway ends the sessions of a removed cluster.
-        return [(None, resolve_unknown_checks(admission, _is_identity, favor_overall_match=True))]
+        # Adding a cluster must not drain the chain. The first gateway ends a removed cluster's sessions.
+        admission = resolve_unknown_checks(admission, _is_identity, favor_overall_match=True)
+        if admission == ALWAYS:
+            return [(None, admission)]  # Blocks would multiply the callers' chains.
     if routed_by_source.intersection(chain.filter_chain_match.server_names or [""]):
         return [(None, admission)]
     attributes = {RequestAttribute.CLIENT_ADDRESS}
@@ -285,6 +287,11 @@ def _split_chain(
         if block is not None:
             cidr = match.source_prefix_ranges.add(address_prefix=str(block.network_address))
             cidr.prefix_len.value = block.prefixlen
+        if IDENTITY_METADATA in chain.metadata.filter_metadata:
+            part.ClearField("metadata")
+            if admission == NEVER:
+                # The proxy still waits for the handshake, or the peer would eject this gateway.
+                part.filters.insert(0, state_filter("gtm.drop", "envoy.tcp_proxy.cluster", BLACKHOLE_CLUSTER))
         if admission != ALWAYS:
             part.filters.insert(len(part.filters) - 1, _admission_filter(admission))
         part.name = f"{chain.name} {_digest(match)}".strip()
