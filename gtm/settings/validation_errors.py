@@ -56,7 +56,7 @@ def suggest_name(name: str, known_names: Sequence[str]) -> str:
     if close:
         return f"did you mean {folded[close[0]]}?"
     if not known_names:
-        return "no keys are allowed here"
+        return "none is defined"
     shown = ", ".join(sorted(known_names)[:_MAX_NAMES_SHOWN])
     return f"known: {shown}{', …' if len(known_names) > _MAX_NAMES_SHOWN else ''}"
 

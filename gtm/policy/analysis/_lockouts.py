@@ -1,13 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finds the TCP and TLS ports that are closed although their policies are meant to admit callers. Pure."""
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache, lru_cache
 
 from pydantic.alias_generators import to_camel
 
-from gtm.model.connection_access import ConnectionAccess, assume_identity, connection_access, denies_everyone
+from gtm.model.connection_access import (
+    OTHER_WORKLOADS,
+    ConnectionAccess,
+    assume_identity,
+    connection_access,
+    denies_everyone,
+)
 from gtm.model.document import (
     AuthorizationPolicy,
     Cluster,
@@ -46,7 +53,7 @@ _UNSUPPORTED = _Cause(
     "and limit other rules to HTTP ports with to.operation.ports",
 )
 _UNKNOWN_DOMAIN = _Cause(
-    "its callers match no cluster's trust domain",
+    "it names no service account in any cluster's trust domain",
     "use serviceAccounts, or principals of the form cluster.local/ns/NAMESPACE/sa/ACCOUNT",
 )
 _NO_MESH = _Cause(
@@ -131,6 +138,15 @@ class PortPolicies:
         """Include the lockouts that begin only with `enforce`."""
         return list(_port_lockouts(port, self._gateways, self._mesh_gateways, has_mesh=bool(self._meshes)))
 
+    def impossible_callers(self, port: ProtectedPort, policy: AuthorizationPolicy) -> Iterator[str]:
+        """Yield the policy's callers with a malformed path or an unknown trust domain."""
+        access = connection_access(port.security_of(policy), self._trust) or ConnectionAccess()
+        for caller, security in access.callers:
+            alone = ConnectionAccess(callers=((caller, security),))
+            is_possible = _admits_any(alone, self._gateways) if self._gateways else _can_be_pod(caller)
+            if caller != OTHER_WORKLOADS and not is_possible:
+                yield caller
+
     def active_lockouts(self, service: GlobalService) -> list[Lockout]:
         found = (lockout for port in self.ports([service]) for lockout in self.lockouts(port))
         return [lockout for lockout in found if self._is_enforced or not lockout.cause.needs_enforcement]
@@ -156,7 +172,11 @@ def _port_lockouts(
 
 @lru_cache(maxsize=1 << 12)
 def _admits_any(access: ConnectionAccess, gateways: tuple[str, ...]) -> bool:
-    return any(map(access.admitted_at, gateways))
+    return any(_can_be_pod(caller) for gateway in gateways for caller in access.admitted_at(gateway))
+
+
+def _can_be_pod(caller: str) -> bool:
+    return caller == OTHER_WORKLOADS or re.fullmatch("/ns/[a-z0-9-]+/sa/[a-z0-9.-]+", caller) is not None
 
 
 def _is_closed(security: ServiceSecurity) -> bool:

@@ -29,6 +29,25 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.WARNING, lockout.policy, lockout.field_path, message, cause.fix)
         if port.access and port.access.callers and not lockouts:
             yield from _check_callers(port, port.access, prefix)
+            yield from _check_conditions(port, policies, prefix)
+
+
+def _check_conditions(port: ProtectedPort, policies: PortPolicies, prefix: str) -> Iterator[Finding]:
+    for policy in port.policies:
+        for caller in policies.impossible_callers(port, policy):
+            message = (
+                f"{prefix}the principal with the path {caller} matches no injected pod that could call {port}"
+            )
+            hint = "write cluster.local/ns/NAMESPACE/sa/ACCOUNT"
+            yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
+        for index, rule in enumerate(policy.spec.rules):
+            rest = assume_identity(port.security_of(with_only_rule(policy, rule)), is_favourable=True)
+            if any(part.condition not in (ALWAYS, NEVER) for part in (*rest.deny, *(rest.allow or ()))):
+                message = (
+                    f"{port} checks addresses only between clusters, where it sees the calling gateway's"
+                )
+                hint = "a failover can change who is admitted; name callers without addresses"
+                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, hint)
 
 
 def _check_callers(port: ProtectedPort, access: ConnectionAccess, prefix: str) -> Iterator[Finding]:

@@ -186,7 +186,10 @@ def _check_plaintext(
             continue
         target = f"{service.service} on port {port.port}"
         if not port.is_http:
-            message = f"{target} stays STRICT, because only HTTP identifies its service in plaintext"
+            message = (
+                f"{target} stays STRICT only between clusters; "
+                "callers in every cluster can use their own gateways without a certificate"
+            )
             yield document, mtls.field_path, message, ""
             continue
         message = f"anyone who can reach an ingress listener can call {target} without a certificate"

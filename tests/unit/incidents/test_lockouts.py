@@ -168,3 +168,20 @@ def test_a_recovery_plan_warns_and_stays_ready():
     (plan,) = fleet_readiness(world).values()
     assert plan.state is Readiness.READY
     assert "closes shop/db:5432" in plan.warnings[-1]
+
+
+@pytest.mark.parametrize(
+    "value", ["cluster.local/ns/shop/orders", "spiffe://cluster.local/ns/shop/sa/a", "typo.test/ns/shop/sa/a"]
+)
+def test_a_principal_that_no_pod_can_have_is_never_silent(pki, value):
+    rule = f"{{from: [{{source: {{principals: ['{value}']}}}}]}}"
+    (incident,) = incidents(identity(pki), policy(rule))
+    assert "spec.rules[0].from[0].source.principals" in incident.summary
+    assert not incidents(identity(pki), policy(ORDERS, rule))
+    assert "matches no injected pod" in findings(identity(pki), policy(ORDERS, rule))
+
+
+@pytest.mark.parametrize("action", ["ALLOW", "DENY"])
+def test_an_address_condition_warns_that_it_skips_local_callers(pki, action):
+    assert "only between clusters" in findings(identity(pki), STRICT, policy(ADDRESSES, action=action))
+    assert "only between clusters" not in findings(identity(pki), STRICT, policy(ORDERS))
