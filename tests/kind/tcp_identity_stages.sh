@@ -38,7 +38,9 @@ require_only_orders() {
         count=$(count_connections "$index")
         count=$((count - before[index] - 1)) # Reading the counter takes one connection.
         [ "$count" = 0 ] || fail "the server in ${sites[index]} got $count connections while only denied clients called"
-        # An outage would have rejected the clients too.
+    done
+    # An outage would have rejected the clients too. These writes connect, so they come after both counts.
+    for index in 0 1; do
         prints "^$1$" write_from "$index" orders gtm-db || fail "orders in ${sites[index]} no longer reaches $1"
     done
 }
