@@ -15,7 +15,7 @@ from gtm.model.telemetry import ISTIO_COUNTER_LABELS, ISTIO_LABELS, Reporter
 from gtm.xds.resources import names
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import pack
-from gtm.xds.resources.telemetry import _istio_labels as labels
+from gtm.xds.resources.telemetry import _istio_labels
 
 STAT_NAMESPACE = "wasmcustom"
 """Envoy's Prometheus output drops this prefix, and then does not add `envoy_`. See `namespace_logger`."""
@@ -23,13 +23,13 @@ _PEER = "xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_matc
 REACHED_LOCAL_ENDPOINT = f"{_PEER} == '{names.LOCAL_ZONE}'"
 """A CEL condition. Such a request passes no ingress listener, so one gateway reports both ends."""
 
-_UNKNOWN = labels.UNKNOWN
+_UNKNOWN = _istio_labels.UNKNOWN
 _DESTINATIONS = "xds.virtual_host_metadata.filter_metadata"
 _IS_ROUTED = f"has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
 _IS_GRPC = (
     "'content-type' in request.headers && request.headers['content-type'].startsWith('application/grpc')"
 )
-_SOURCE, _SAN = f"request.headers['{names.SOURCE_HEADER}']", labels.PEER_ID
+_SOURCE, _SAN = f"request.headers['{names.SOURCE_HEADER}']", _istio_labels.PEER_ID
 _VERIFIED_SOURCE = (
     f"%CEL(connection.mtls && '{names.SOURCE_HEADER}' in request.headers && {_SAN}.contains('/gtm/gateway/')"
     f" && {_SAN}.endsWith({_SOURCE}) ? {_SOURCE} : '{_UNKNOWN}')%"
@@ -70,9 +70,9 @@ def label_formats(listener: ListenerName, reporter: Reporter, *, with_caller: bo
         "reporter": reporter,
         "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
         "destination_cluster": chosen_cluster if at_source else own_cluster,
-        **{label: _destination_label_format(key) for label, key in labels.DESTINATION_KEYS.items()},
+        **{label: _destination_label_format(key) for label, key in _istio_labels.DESTINATION_KEYS.items()},
         "destination_canonical_revision": (
-            f"%CEL({_IS_ROUTED} && {version} != '{_UNKNOWN}' ? {version} : '{labels.NO_REVISION}')%"
+            f"%CEL({_IS_ROUTED} && {version} != '{_UNKNOWN}' ? {version} : '{_istio_labels.NO_REVISION}')%"
         ),
         "request_protocol": f"%CEL({_IS_GRPC} ? 'grpc' : 'http')%",
         "response_code": "%RESPONSE_CODE%",
@@ -88,7 +88,7 @@ def label_formats(listener: ListenerName, reporter: Reporter, *, with_caller: bo
         return {name: known.get(name, _UNKNOWN) for name in ISTIO_LABELS}
     is_verified = f"{_HAS_CALLER} && {_FROM_FLEET}" if is_ingress else _HAS_CALLER
     principal = f"%CEL({is_verified} ? {_CALLER} : '{_UNKNOWN}')%"
-    known |= labels.caller_labels(principal, *labels.account_formats(_CALLER, is_verified))
+    known |= _istio_labels.caller_labels(principal, *_istio_labels.account_formats(_CALLER, is_verified))
     return {name: known[name] for name in (*ISTIO_LABELS, *ISTIO_COUNTER_LABELS)}
 
 
@@ -105,7 +105,7 @@ def describe_destinations(host: route_components_pb2.VirtualHost) -> None:
     Metadata on the clusters themselves would close their connections whenever the metrics are toggled.
     """
     for cluster in _routed_clusters(host):
-        host.metadata.filter_metadata[cluster].update(labels.describe_destination(cluster))
+        host.metadata.filter_metadata[cluster].update(_istio_labels.describe_destination(cluster))
 
 
 def _routed_clusters(host: route_components_pb2.VirtualHost) -> Iterator[str]:
