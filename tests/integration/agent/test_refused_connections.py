@@ -17,7 +17,11 @@ OTHER = ServiceKey("shop", "other")
 
 
 async def test_callers_fail_over_and_return_without_a_manager(tmp_path):
-    async with two_clusters(tmp_path) as fleet:
+    async with two_clusters(tmp_path, lambda fleet: fleet.initial_sites.remove(fleet.eu)) as fleet:
+        # If eu's witness saw us before it listens, the manager could stop with a plan that avoids us.
+        log_path = fleet.us.directory / "agent.log"
+        await eventually(lambda: "side=ingress answers=true" in log_path.read_text(), "us listens")
+        await fleet.eu.start()
         port, backend = fleet.other_port, fleet.us.tcp
 
         async def served_by(name, port=port):
@@ -48,6 +52,6 @@ async def test_callers_fail_over_and_return_without_a_manager(tmp_path):
         await eventually(lambda: served_by("us"), "the callers return")
         assert await session.echo("still open")
         # The single-active service has the same server.
-        log = (fleet.us.directory / "agent.log").read_text().splitlines()
+        log = log_path.read_text().splitlines()
         (withheld,) = [line for line in log if "tcp_endpoints_withheld" in line]
         assert tcp_host(OTHER, port) in withheld

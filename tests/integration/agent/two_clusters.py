@@ -169,6 +169,7 @@ class TwoClusters:
         self.eu, self.us = Site("eu", self), Site("us", self)
         self.change_id, self._changes = "", itertools.count()
         self.envoy_arguments = ()
+        self.initial_sites = [self.eu, self.us]
 
     async def apply(self, *documents: Document) -> None:
         await self.manager.store.commit((), [Put(keys.document(doc.key), encode(doc)) for doc in documents])
@@ -202,6 +203,6 @@ async def two_clusters(directory: Path, prepare=lambda fleet: None) -> AsyncIter
             service_document("shop/other", protocol="TCP", port=fleet.other_port),
         )
         prepare(fleet)
-        await fleet.eu.start()
-        await fleet.us.start()
+        for site in fleet.initial_sites:
+            await site.start()
         yield fleet
