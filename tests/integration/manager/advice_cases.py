@@ -24,8 +24,8 @@ from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.scenario.gray_loop import TWO, Loop, signal
+from tests.support import lockouts, standby_fleet, targets
 from tests.support import single_active_fleet as single
-from tests.support import standby_fleet, targets
 from tests.support.fleet_records import WEB, report, service
 from tests.support.regions import client_map, regional_service
 from tests.support.rollout_guide import MANIFEST
@@ -191,6 +191,10 @@ def stopped_recovery():
     return restore_world(standby_fleet.fleet(), standby_fleet.run(RecoveryState.STOPPED, steps=steps))
 
 
+def closed_port():
+    return lockouts.with_manifests(single.fleet(), lockouts.database(), lockouts.policy(lockouts.GET))
+
+
 def closed_after_reboot():
     return single.with_reports(single.fleet(), "eu", gate=GateReport(change_id="first", reason="rebooted"))
 
@@ -254,6 +258,7 @@ CASES = [
     Case("name-removed", partial(heartbeat_with, removed_names={"old.example.com": 3})),
     Case("identity-invalid", partial(heartbeat_with, identity_fault="expired")),
     Case("location-missing", lambda: targets.fleet(regional_service(), client_map()), "alphabet"),
+    Case("port-closed", closed_port, "closes shop/db:5432"),
     Case("unknown-cluster", partial(fleet, order=("ue", "us")), "routing.order"),
     Case("resource-warning", partial(fleet, policy=_STRANDING_POLICY), "routing.policy"),
 ]
