@@ -1,15 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reports the callers and routes that security policies exclude from TCP and TLS ports. Pure."""
+"""Reports the callers and routes that security policies unexpectedly exclude or admit on TCP ports. Pure."""
 
 from collections.abc import Iterator, Mapping
 
-from gtm.model.connection_access import OTHER_WORKLOADS, ConnectionAccess, assume_identity
-from gtm.model.document import Document
-from gtm.model.security import ALWAYS, NEVER
+from gtm.model.connection_access import (
+    OTHER_WORKLOADS,
+    ConnectionAccess,
+    assume_identity,
+    connection_access,
+    denies_everyone,
+)
+from gtm.model.document import AuthorizationPolicy, Document
+from gtm.model.security import ALWAYS, NEVER, ServiceSecurity
 from gtm.model.traffic import ConnectionRule
+from gtm.model.workload_identity import WorkloadTrust
 from gtm.policy.analysis._lockouts import PortPolicies, ProtectedPort, with_only_rule
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import HostIndex
+from gtm.policy.translate.authorization import security_of
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service_tcp import ServicePortKey, Services, connection_rules
@@ -21,6 +29,7 @@ def _precondition(resources: DocumentSet) -> str:
 
 def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
     prefix, policies = _precondition(resources), PortPolicies(resources)
+    with_http_port = {service.service for service in resources.proxied if service.has_requests}
     for port in policies.ports(resources.proxied):
         lockouts = policies.lockouts(port)
         for lockout in lockouts:
@@ -30,6 +39,45 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
         if port.access and port.access.callers and not lockouts:
             yield from _check_callers(port, port.access, prefix)
             yield from _check_conditions(port, policies, prefix)
+            # check_connection_policies reports the HTTP fields of the other services.
+            if port.service.service in with_http_port and OTHER_WORKLOADS not in dict(port.access.callers):
+                yield from _check_http_rules(port, port.access)
+        if port.service.spec.bound_to and not lockouts:
+            yield from _check_shared_policies(port, prefix)
+
+
+def _check_http_rules(port: ProtectedPort, access: ConnectionAccess) -> Iterator[Finding]:
+    for policy in port.policies:
+        for index, rule in enumerate(policy.spec.rules):
+            alone = with_only_rule(policy, rule)
+            as_http = connection_access(security_of(port.service, [alone], ()), WorkloadTrust(enforce=True))
+            names_other_callers = as_http and not set(as_http.named_callers) <= set(access.named_callers)
+            if names_other_callers and denies_everyone(port.security_of(alone)):
+                message = f"this rule admits nobody to {port}, because it has an HTTP field"
+                hint = "limit it to HTTP ports with to.operation.ports, or remove its HTTP fields"
+                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, hint)
+
+
+def _check_shared_policies(port: ProtectedPort, prefix: str) -> Iterator[Finding]:
+    """A bound service can bypass a single-writer fence, so only its own policy should admit callers."""
+    allowing = [policy for policy in port.policies if policy.spec.action == "ALLOW"]
+    own = [policy for policy in allowing if not _is_shared(policy)]
+    named = {caller for policy in own for caller in port.access_of(policy).named_callers}
+    for policy in filter(_is_shared, allowing) if named else ():
+        admits_everyone = assume_identity(port.security_of(policy), is_favourable=False).admits_all_of(
+            ServiceSecurity()
+        )
+        if admits_everyone or not set(port.access_of(policy).named_callers) <= named:
+            message = (
+                f"{prefix}admits more callers to {port} than {own[0].key}, because ALLOW policies add up"
+            )
+            hint = "they can reach a standby; limit this policy with a selector or ports"
+            yield finding_on(Severity.WARNING, policy, "spec", message, hint)
+
+
+def _is_shared(policy: AuthorizationPolicy) -> bool:
+    spec = policy.spec
+    return not (spec.target_ref or spec.target_refs or (spec.selector and spec.selector.match_labels))
 
 
 def _check_conditions(port: ProtectedPort, policies: PortPolicies, prefix: str) -> Iterator[Finding]:

@@ -7,9 +7,12 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.installer.incident_baseline import FleetIncidentStatus, incident_baseline, new_incident_summaries
 from gtm.model.readiness import Readiness
+from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.policy.analysis.rules import analyze
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.recovery_plans.run.safety_checks import check_run
+from gtm.recovery_plans.run.transition import Evidence
 from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support import standby_fleet
 from tests.support.lockouts import GET, NAMESPACE, ORDERS, STRICT, database, identity, policy, with_manifests
@@ -185,3 +188,47 @@ def test_a_principal_that_no_pod_can_have_is_never_silent(pki, value):
 def test_an_address_condition_warns_that_it_skips_local_callers(pki, action):
     assert "only between clusters" in findings(identity(pki), STRICT, policy(ADDRESSES, action=action))
     assert "only between clusters" not in findings(identity(pki), STRICT, policy(ORDERS))
+
+
+def test_a_recovery_run_warns_that_the_port_stays_closed():
+    def check(*manifests):
+        service = database("group: data, routing: {singleActive: manual}")
+        world, result = settle_and_plan(None, with_manifests(standby_fleet.fleet(), service, *manifests))
+        steps = (RecoveryStep(action="open", cluster="us", services=("shop/db",)),)
+        (run,) = standby_fleet.run(RecoveryState.RUNNING, steps=steps).values()
+        evidence = Evidence(world=world, routing=result.plan, now=world.clock, nonce="1")
+        return check_run(run, evidence, {}, is_new=True)
+
+    failed_checks, warnings = check(policy(GET))
+    assert "closes shop/db:5432" in "".join(warnings)
+    assert (failed_checks, []) == check()
+
+
+def test_an_http_field_that_excludes_one_of_several_callers_gets_a_warning(pki):
+    service = database().replace("ports: [", "ports: [{name: web, port: 80, protocol: HTTP}, ")
+    reports = "{from: [{source: {serviceAccounts: [reports]}}], to: [{operation: {notPaths: [/admin]}}]}"
+    assert "rules[1]: this rule admits nobody to shop/db:5432" in findings(
+        identity(pki), service, policy(ORDERS, reports)
+    )
+    for rule in (
+        reports.replace("notPaths", "ports: ['80'], notPaths"),
+        reports.replace("reports", "orders"),
+        GET,
+    ):
+        assert not findings(identity(pki), service, policy(ORDERS, rule))
+
+
+@pytest.mark.parametrize("namespace", ["shop", "istio-system"])
+@pytest.mark.parametrize("rule", ["{}", principal("cluster.local").replace("orders", "web")])
+def test_a_shared_policy_that_opens_a_sites_own_name_gets_a_warning(pki, namespace, rule):
+    def shared(rule):
+        manifest = policy(rule, name="shared").replace("selector: {matchLabels: {app: db}},", "")
+        return manifest.replace("namespace: shop", f"namespace: {namespace}")
+
+    base, bound = (identity(pki), policy(ORDERS)), database("boundTo: eu")
+    assert f"{namespace}/shared: spec: admits more callers to shop/db:5432" in findings(
+        *base, bound, shared(rule)
+    )
+    assert "admits more" not in findings(*base, shared(rule))
+    for harmless in (principal("cluster.local"), OTHER_PORT, GET, ""):
+        assert "admits more" not in findings(*base, bound, shared(harmless))
