@@ -29,7 +29,7 @@ from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.leader_orders import LeaderOrders
 from gtm_agent.gateways.self_probe import SelfProbe
-from gtm_agent.health._refused_ports import RefusedPorts, is_refused
+from gtm_agent.health._refused_ports import RefusedPorts, try_connect
 from gtm_agent.health.gateway_checks import GatewayChecks
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.health.summary import EndpointHealthState
@@ -164,7 +164,7 @@ class AgentLocalComponents:
     def _open_refused_ports(self) -> RefusedPorts:
         return RefusedPorts(
             self._ingress_endpoints,
-            partial(is_refused, self._settings.checks.allowed_networks),
+            partial(try_connect, self._settings.checks.allowed_networks),
             lambda key: self.merger.set_services(self._endpoints([key])),
         )
 

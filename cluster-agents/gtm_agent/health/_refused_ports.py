@@ -14,6 +14,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from enum import Enum, auto
 from typing import NamedTuple
 
 import structlog
@@ -37,8 +38,16 @@ _RECVERR = {socket.AF_INET: (socket.IPPROTO_IP, 11), socket.AF_INET6: (socket.IP
 _Sockets = frozenset[tuple[str, int]]
 
 
+class ConnectResult(Enum):
+    ACCEPTED = auto()
+    REFUSED = auto()
+    """The server's host sent a TCP reset."""
+    UNKNOWN = auto()
+    """A timeout or an ICMP error may come from overload, or from a firewall that admits only the gateways."""
+
+
 class _Pause(NamedTuple):
-    unconfirmed_reports: int = 0
+    accepted_connections: int = 0
     until_s: float = 0.0
 
 
@@ -48,10 +57,10 @@ class RefusedPorts:
     def __init__(
         self,
         endpoints_of: Callable[[str], Sequence[LocalEndpoint]],
-        is_refused: Callable[[str, int], Awaitable[bool]],
+        connect: Callable[[str, int], Awaitable[ConnectResult]],
         on_change: Callable[[ServiceKey], None],
     ) -> None:
-        self._endpoints_of, self._is_refused, self._on_change = endpoints_of, is_refused, on_change
+        self._endpoints_of, self._connect, self._on_change = endpoints_of, connect, on_change
         self._reported = asyncio.Queue[str]()
         self._withheld: dict[str, _Sockets] = {}
         """Has each port that is being probed. Its set is empty until the agent has confirmed the failure."""
@@ -85,8 +94,13 @@ class RefusedPorts:
     async def _probe(self, name: str) -> None:
         loop, service = asyncio.get_running_loop(), service_of(name)
         deadline_s = loop.time() + MAX_WITHHELD_S
+        result = ConnectResult.UNKNOWN
         try:
-            while loop.time() < deadline_s and (sockets := await self._refused_sockets(name)):
+            while loop.time() < deadline_s:
+                endpoints = self._endpoints_of(name)
+                if (result := await self._connect_to_any(endpoints)) is not ConnectResult.REFUSED:
+                    break
+                sockets = frozenset((endpoint.address, endpoint.port) for endpoint in endpoints)
                 if sockets != self._withheld[name]:
                     self._withheld[name] = sockets
                     _log.warning("tcp_endpoints_withheld", envoy_cluster=name, reason="connect refused")
@@ -97,19 +111,21 @@ class RefusedPorts:
             if self._withheld.pop(name):
                 _log.info("tcp_endpoints_restored", envoy_cluster=name)
                 self._on_change(service)
+            elif result is ConnectResult.ACCEPTED:
+                delay_s = self._backoff.delay_s(previous.accepted_connections)
+                self._pauses[name] = _Pause(previous.accepted_connections + 1, loop.time() + delay_s)
             else:
-                delay_s = self._backoff.delay_s(previous.unconfirmed_reports)
-                self._pauses[name] = _Pause(previous.unconfirmed_reports + 1, loop.time() + delay_s)
+                # The server saw no connection, and a crash often follows an overload.
+                self._pauses[name] = previous._replace(until_s=loop.time() + _MIN_BACKOFF_S)
 
-    async def _refused_sockets(self, name: str) -> _Sockets:
-        """Return all of a port's sockets if every endpoint that Envoy prefers refuses a connection."""
-        endpoints = self._endpoints_of(name)
+    async def _connect_to_any(self, endpoints: Sequence[LocalEndpoint]) -> ConnectResult:
+        """Try the endpoints that Envoy prefers, and stop at the first that does not refuse."""
         healthy = [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY]
         for endpoint in healthy or endpoints:
             await asyncio.sleep(_SPACING_S)
-            if not await self._is_refused(endpoint.address, endpoint.port):
-                return frozenset()
-        return frozenset((endpoint.address, endpoint.port) for endpoint in endpoints)
+            if (result := await self._connect(endpoint.address, endpoint.port)) is not ConnectResult.REFUSED:
+                return result
+        return ConnectResult.REFUSED if endpoints else ConnectResult.UNKNOWN
 
 
 def _without_sockets(endpoint: LocalEndpoint, sockets: _Sockets) -> LocalEndpoint:
@@ -122,13 +138,9 @@ def _without_sockets(endpoint: LocalEndpoint, sockets: _Sockets) -> LocalEndpoin
     return replace(endpoint, port=target(endpoint.port), target_by_service_port=targets)
 
 
-async def is_refused(allowed_networks: Iterable[str], address: str, port: int) -> bool:
-    """Return whether a TCP reset refuses a connection.
-
-    A timeout or an ICMP error may come from overload, or from a firewall that admits only the gateways.
-    """
+async def try_connect(allowed_networks: Iterable[str], address: str, port: int) -> ConnectResult:
     if why_outside_allow_list(address, allowed_networks):
-        return False
+        return ConnectResult.UNKNOWN
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_STREAM) as connection:
         connection.settimeout(0)
@@ -137,8 +149,9 @@ async def is_refused(allowed_networks: Iterable[str], address: str, port: int) -
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 await asyncio.get_running_loop().sock_connect(connection, (address, port))
         except ConnectionRefusedError:
-            return not _has_icmp_error(connection)
-    return False
+            return ConnectResult.UNKNOWN if _has_icmp_error(connection) else ConnectResult.REFUSED
+        return ConnectResult.ACCEPTED
+    return ConnectResult.UNKNOWN
 
 
 def _has_icmp_error(connection: socket.socket) -> bool:

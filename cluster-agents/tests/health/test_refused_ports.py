@@ -12,7 +12,13 @@ import pytest
 from gtm.model.ids import ServiceKey
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
 from gtm.xds.resources.names import local_tcp_cluster
-from gtm_agent.health._refused_ports import MAX_PORTS, MAX_WITHHELD_S, RefusedPorts, is_refused
+from gtm_agent.health._refused_ports import (
+    MAX_PORTS,
+    MAX_WITHHELD_S,
+    ConnectResult,
+    RefusedPorts,
+    try_connect,
+)
 from tests.support.network import SKIP_REASON, own_network
 from tests.support.virtual_time import pass_virtual_time, run_in_virtual_time
 
@@ -27,12 +33,12 @@ class Servers:
             LocalEndpoint(address=address, port=3306, target_by_service_port={3306: 3306, 80: 8080})
             for address in ("a", "b")
         ]
-        self.monitor = RefusedPorts(lambda _: self.endpoints, self.is_refused, self.changes.append)
+        self.monitor = RefusedPorts(lambda _: self.endpoints, self.connect, self.changes.append)
         self.task = asyncio.create_task(self.monitor.run())
 
-    async def is_refused(self, address, _port):
+    async def connect(self, address, _port):
         self.accepted += address in self.listening
-        return address not in self.listening
+        return ConnectResult.ACCEPTED if address in self.listening else ConnectResult.REFUSED
 
     async def report(self):
         self.monitor.record_failures([local_tcp_cluster(DB, 3306)])
@@ -105,20 +111,21 @@ async def test_the_number_of_probed_ports_is_bounded():
 async def test_a_closed_port_is_refused_but_an_overloaded_server_is_not():
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
-        assert await is_refused(LOOPBACK, *server.getsockname())
-        assert not await is_refused(("10.0.0.0/8",), *server.getsockname())
+        assert await try_connect(LOOPBACK, *server.getsockname()) is ConnectResult.REFUSED
+        assert await try_connect(("10.0.0.0/8",), *server.getsockname()) is ConnectResult.UNKNOWN
         server.listen(0)
-        for _ in range(2):  # The first connection fills the accept queue.
-            assert not await is_refused(LOOPBACK, *server.getsockname())
+        # The first connection fills the accept queue.
+        for expected in (ConnectResult.ACCEPTED, ConnectResult.UNKNOWN):
+            assert await try_connect(LOOPBACK, *server.getsockname()) is expected
 
 
 @pytest.mark.integration
 @pytest.mark.skipif(bool(SKIP_REASON) or not shutil.which("nft"), reason="needs root and nft")
 def test_a_firewall_that_rejects_the_agent_is_not_taken_for_a_closed_port():
     with own_network():
-        assert asyncio.run(is_refused(LOOPBACK, "127.0.0.1", 3306))
+        assert asyncio.run(try_connect(LOOPBACK, "127.0.0.1", 3306)) is ConnectResult.REFUSED
         rules = "table ip test { chain input { type filter hook input priority 0; tcp dport 3306 reject; }; }"
         subprocess.run(["nft", rules], check=True)
         with socket.socket() as client, pytest.raises(ConnectionRefusedError):
             client.connect(("127.0.0.1", 3306))
-        assert not asyncio.run(is_refused(LOOPBACK, "127.0.0.1", 3306))
+        assert asyncio.run(try_connect(LOOPBACK, "127.0.0.1", 3306)) is ConnectResult.UNKNOWN
