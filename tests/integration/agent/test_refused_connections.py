@@ -55,3 +55,11 @@ async def test_callers_fail_over_and_return_without_a_manager(tmp_path):
         log = log_path.read_text().splitlines()
         (withheld,) = [line for line in log if "tcp_endpoints_withheld" in line]
         assert tcp_host(OTHER, port) in withheld
+
+        backend._server.close()
+        await eventually(lambda: served_by("eu"), "the callers fail over again")
+        await fleet.us.kill_agent()
+        await backend.start(backend.address, backend.port)
+        await fleet.us.start_agent()
+        await eventually(lambda: served_by("us"), "a new agent restores the port")
+        assert await session.echo("still open")

@@ -5,6 +5,7 @@ import asyncio
 import hashlib
 import json
 from contextlib import AsyncExitStack, closing, suppress
+from functools import partial
 
 import pytest
 import pytest_asyncio
@@ -261,4 +262,21 @@ async def test_a_new_agent_checks_through_the_sidecar_without_ending_sessions(db
 
     await db.move_to("eu")
     await db.sessions("orders")
+    assert all([await session.echo("write") for session in sessions])
+
+
+@pytest.mark.faults
+async def test_a_caller_is_added_beside_two_hundred_others(db):
+    sessions, others = await db.sessions("orders"), [f"job-{number}" for number in range(200)]
+    orders, servers = workload_context(db.ca, "orders"), []
+
+    async def admits(context):
+        servers.extend([await answers(site.address, site.egress, orders, db.sni) for site in db.sites])
+        return all([await answers(site.address, site.egress, context, db.sni) == "eu" for site in db.sites])
+
+    for callers in (others, [*others, "catalog"]):
+        await db.apply(policy(accounts("orders", *callers)))
+        await eventually(partial(admits, workload_context(db.ca, callers[-1])), f"{callers[-1]} is admitted")
+    await eventually(db.has_drained, "the changed chains are gone")
+    assert set(servers) == {"eu"}
     assert all([await session.echo("write") for session in sessions])
