@@ -139,13 +139,6 @@ def columns_by_cost(costs: IntMatrix) -> IntMatrix:
     return np.argsort(costs, axis=1, kind="stable")
 
 
-def only_name_decides(
-    traffic_source: TrafficSource, first: ClusterView, second: ClusterView, regions: RegionPairLookup
-) -> bool:
-    """Return whether two clusters cost a source the same, so that their names decide their order."""
-    return _path_cost(traffic_source, first, regions) == _path_cost(traffic_source, second, regions)
-
-
 def _name_tie_break(cluster_column: int) -> int:
     return min(cluster_column, NAME_TIE_BREAKS - 1)
 
