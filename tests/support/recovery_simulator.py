@@ -60,6 +60,7 @@ class Simulator:
         self.primaries = {f"shop/{step.service}": {"eu"} for step in self.plan.spec.switchovers}
         self.outcomes, self.results, self.started = {}, {}, []
         self.frozen_gates, self.silence_s, self.orders = set(), 0.0, []
+        self.heartbeat_age_s = 0.0
         self._ids = map(str, count())
 
     @property
@@ -169,6 +170,7 @@ class Simulator:
             nonce=next(self._ids),
             hook=self.results.get(step.order_id) if step and step.state != "pending" else None,
             silence_s=self.silence_s,
+            heartbeat_age_s=self.heartbeat_age_s,
         )
 
     def _write(self, transition):

@@ -122,6 +122,7 @@ class RecoveryDriver:
             nonce=uuid.uuid4().hex,
             # The site may have lived until just before its next heartbeat.
             silence_s=max(0.0, self._stopwatch.silence_s(world, run.source) - self._manager.heartbeat_s),
+            heartbeat_age_s=self._stopwatch.silence_s(world, run.source),
             pending_gateways=pending,
             stuck_gateways=stuck,
         )

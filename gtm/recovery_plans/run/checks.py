@@ -130,6 +130,8 @@ def _record_loss(
     if was_primary and not knows_active_cluster(group):
         loss, cause = DataLoss(service=loss.service, is_record_outdated=True), ""
     if run.outage_started_at is None:
-        run = replace(run, outage_started_at=step.started_at, earlier_outage_s=round(silence_s, 3))
+        # The outage errs towards being longer, so it counts from the last heartbeat.
+        earlier_s = max(silence_s, (step.started_at or 0.0) - (evidence.now - evidence.heartbeat_age_s))
+        run = replace(run, outage_started_at=step.started_at, earlier_outage_s=round(earlier_s, 3))
     losses = (*(other for other in run.losses if other.service != loss.service), loss)
     return succeed(replace(run, losses=losses), evidence.now, describe_loss(run, loss) + cause)

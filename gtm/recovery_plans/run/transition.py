@@ -33,6 +33,8 @@ class Evidence:
     """Those that have rejected it, or whose agent has no manager."""
     published_ttl_s: float | None = None
     """The largest minimum TTL of the DnsPublications, once all of them have the current routing."""
+    heartbeat_age_s: float = 0.0
+    """The time since the source's last heartbeat. The source may have been lost right after it."""
 
 
 @dataclass(frozen=True, slots=True)

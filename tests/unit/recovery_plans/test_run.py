@@ -136,6 +136,14 @@ def test_a_loss_above_the_objective_or_unknown_needs_acceptance(sim, age_s, unti
     assert "demote eu" not in sim.started
 
 
+def test_a_loss_between_two_heartbeats_understates_neither_the_outage_nor_the_lost_data(sim):
+    sim.lose("eu")
+    sim.outcomes["check"] = replace(FAILED, data_age_s=25)
+    sim.silence_s, sim.heartbeat_age_s = 20, 22
+    run = sim.submit(to="us", fenced=("eu",))
+    assert (run.outage_s, run.losses[0].until_last_contact_s) == (22, 5)
+
+
 @pytest.mark.parametrize("takes_over", [False, True])
 @pytest.mark.parametrize("request_fields", [{"action": "resume"}, {"to": "us"}])
 def test_the_source_dies_during_its_demotion(sim, takes_over, request_fields):
