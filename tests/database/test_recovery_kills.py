@@ -6,10 +6,13 @@ move by a web tier that is scaled to zero.
 """
 
 import asyncio
+import math
+import re
 import signal
 import time
 from collections import Counter
 from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 from itertools import groupby
 
 import aiohttp
@@ -166,8 +169,8 @@ class InterruptedMove:
 
     async def expect_each_hook_once(self):
         run = await self.application.wait_for_run(lambda run: run.state == "succeeded")
-        started = [(name, site) for name, site, _ in self.application.hook_events("start")]
-        assert [hook for hook in started if hook[0] != "db-check"] == [
+        started = self.application.hook_events("start")
+        assert [(name, site) for name, site, _ in started if name != "db-check"] == [
             ("scale-up", self.target),
             ("db-demote", self.source),
             ("db-promote", self.target),
@@ -175,7 +178,17 @@ class InterruptedMove:
         ]
         # A slow run orders another check before it closes the source.
         checks = [step for step in run.steps if (step.action, step.cluster) == ("check", self.target)]
-        assert started.count(("db-check", self.target)) == sum(step.attempts for step in checks)
+        end = self.next_periodic_check(after=checks[-1].order_id)
+        check_count = sum(
+            (name, site) == ("db-check", self.target) and at < end for name, site, at in started
+        )
+        assert check_count == sum(step.attempts for step in checks)
+
+    def next_periodic_check(self, after):
+        """Return when the target got the readiness check that follows a run, which uses the same hook."""
+        _, later_log = self.lab.paths.log(f"agent-{self.target}").read_text().split(after, 1)
+        ordered = re.search(r"timestamp=(\S+) .*event=hook_ordered order=ready-", later_log)
+        return datetime.fromisoformat(ordered[1]).timestamp() if ordered else math.inf
 
 
 RUNS = [
