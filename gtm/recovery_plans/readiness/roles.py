@@ -8,17 +8,7 @@ from gtm.model.document import RecoveryPlan
 from gtm.model.hook import DatabaseRole
 from gtm.model.readiness import CheckEvidence, CheckStatus, ReadinessRecord
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER, Observer, age_s, basis_of, max_age_s
-
-
-@dataclass(frozen=True, slots=True)
-class ReportedRole:
-    role: DatabaseRole
-    passed: bool
-    """Whether the check passed. At the active site, a primary that passes could be demoted."""
-    age_s: float
-    is_expired: bool
-    """Whether the report is too old to act on."""
+from gtm.recovery_plans.readiness.evidence import Observer, age_s, basis_of, max_age_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,22 +35,6 @@ class Roles:
         """Whether both had these roles at the same time. Otherwise, they may have swapped between checks."""
         first, second = self.at_active, self.at_standby
         return bool(first and second and first.follows_role_of(second) and second.follows_role_of(first))
-
-
-def reported_role(
-    world: World, plan: RecoveryPlan, service: str, cluster: str, observer: Observer = ANY_OBSERVER
-) -> ReportedRole | None:
-    """Return the role in the last check of a database, or None if that check printed none.
-
-    `service` is a switchover step's service, with or without its namespace. A check from before the last
-    switchover, run, takeover or change of the plan does not count.
-    """
-    name = service.rpartition("/")[2]
-    for result in last_checks(world, plan, name):
-        if result and result.role and result.order.cluster == cluster:
-            age = age_s(world, result.order, observer)
-            return ReportedRole(result.role, bool(result.passed), age, age > max_age_s(plan))
-    return None
 
 
 def last_checks(

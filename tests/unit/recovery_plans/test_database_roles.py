@@ -8,7 +8,7 @@ from gtm.incidents.compute import compute_incidents
 from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.roles import reported_role
+from gtm.recovery_plans.readiness.roles import last_checks
 from gtm.recovery_plans.readiness.schedule import awaited_checks, hook_orders, refreshed
 from gtm.recovery_plans.readiness.sites import recovery_status
 from gtm.routing.simulation.scenarios import settle_and_plan
@@ -161,7 +161,7 @@ def test_roles_from_before_or_during_a_move_raise_nothing(change):
     world = restore_world(one_step(after(world, 30)), change)
     assert not role_incidents(world)
     assert not role_incidents(one_step(world, eu=FAILING_STANDBY, us=FAILING_PRIMARY))
-    assert reported_role(world, world.recovery_plans()[SHOP], "shop/db", "eu") is None
+    assert last_checks(world, world.recovery_plans()[SHOP], "db") == (None, None)
 
 
 def test_the_target_of_a_stopped_run_cannot_be_lost():
@@ -176,7 +176,8 @@ def test_the_target_of_a_stopped_run_cannot_be_lost():
 
 def test_an_expired_role_raises_nothing():
     world = after(reported(with_current_agents(), eu=FAILING_STANDBY, us=STANDBY), 700)
-    assert reported_role(world, world.recovery_plans()[SHOP], "db", "eu").is_expired
+    at_active, _ = last_checks(world, world.recovery_plans()[SHOP], "db")
+    assert at_active.role == "standby"
     assert not role_incidents(world)
 
 
