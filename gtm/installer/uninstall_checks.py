@@ -15,6 +15,7 @@ from gtm.installer.releases import AGENT
 from gtm.installer.state import ClusterInstallState, read_state
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.interception import INJECTED_LABEL
+from gtm.model.syntax._humanize import join_names
 
 _LISTED_NAMES = 5
 
@@ -79,9 +80,11 @@ def describe_traffic(rps_by_service: Mapping[str, float | None]) -> list[str]:
     """Return the warnings for each service's requests per second. None means not measured."""
     warnings = []
     if busy := [f"{service} ({rate:g} requests/s)" for service, rate in rps_by_service.items() if rate]:
-        warnings.append(f"traffic still flows to {_abbreviate(busy)}. These requests will fail.")
+        listed = join_names(busy, _LISTED_NAMES)
+        warnings.append(f"traffic still flows to {listed}. These requests will fail.")
     if unmeasured := [service for service, rate in rps_by_service.items() if rate is None]:
-        warnings.append(f"traffic may still flow to {_abbreviate(unmeasured)}: there are no measurements.")
+        listed = join_names(unmeasured, _LISTED_NAMES)
+        warnings.append(f"traffic may still flow to {listed}: there are no measurements.")
     return warnings
 
 
@@ -102,13 +105,8 @@ def describe_injected_pods(cluster_name: str, pod_namespaces: list[str]) -> list
         return []
     warning = (
         f"cluster {cluster_name}: pods in these namespaces have an injected sidecar, and their requests will "
-        f"fail without gtm: {_abbreviate(sorted(set(pod_namespaces)))}. First remove the label "
+        f"fail without gtm: {join_names(sorted(set(pod_namespaces)), _LISTED_NAMES)}. First remove the label "
         "gtm.internal/inject, or deploy the workloads without `gtm inject`, and restart the pods. "
         f"`kubectl get pods -A -l {INJECTED_LABEL}` lists them."
     )
     return [warning]
-
-
-def _abbreviate(names: list[str]) -> str:
-    listed = ", ".join(names[:_LISTED_NAMES])
-    return f"{listed} and {len(names) - _LISTED_NAMES} more" if len(names) > _LISTED_NAMES else listed

@@ -32,6 +32,7 @@ from gtm.model.document import Cluster
 from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
+from gtm.model.syntax._humanize import join_names
 from gtm.model.world import World
 from gtm.recovery_plans.readiness.evidence import Observer
 from gtm.recovery_plans.readiness.sites import without_outages_of
@@ -192,7 +193,7 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             replace(voters, completed_round_by_voter=rounds), name, active[name]
         ):
             undetected.append(name)
-            reason = f"{_abbreviate_names(sorted(isolated))} would reach no other site, and so could not vote"
+            reason = f"{join_names(sorted(isolated))} would reach no other site, and so could not vote"
             fix = "set spec.ready in each Witness" + _dns_only_failover_note(fleet.world, name)
             yield f"no automatic failover if {name} goes down: {reason}", fix
     regions = sorted({cluster.spec.locality.region for cluster in active.values()})
@@ -238,14 +239,10 @@ def _dns_only_failover_note(world: World, cluster: str) -> str:
         return ""
     note = ". Until then only DNS answers move, by each node's own checks"
     return (
-        f"{note}, and not for {_abbreviate_names(without_failover)} (withoutQuorum: hold)"
+        f"{note}, and not for {join_names(without_failover)} (withoutQuorum: hold)"
         if without_failover
         else note
     )
-
-
-def _abbreviate_names(names: Sequence[str]) -> str:
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
 
 
 def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -269,7 +266,7 @@ def targets(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
                 undetected[cluster, reason].append(str(key))
     for (cluster, reason), services in sorted(undetected.items()):
         yield (
-            f"the loss of {cluster} would not be detected for {_abbreviate_names(services)}: {reason}",
+            f"the loss of {cluster} would not be detected for {join_names(services)}: {reason}",
             "check every target, and run witnesses at two other sites or set withoutQuorum: localChecks",
         )
 
@@ -351,9 +348,7 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             str(key) for key, service in services.items() if service.spec.without_quorum == "hold"
         )
         if without_failover:
-            problem = (
-                f"etcd is unreachable, so DNS would not fail over for {_abbreviate_names(without_failover)}"
-            )
+            problem = f"etcd is unreachable, so DNS would not fail over for {join_names(without_failover)}"
             yield f"{problem} (withoutQuorum: hold)", "restore etcd"
     if fleet.etcd_members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"

@@ -24,6 +24,7 @@ from gtm.model.document.istio.destination_rule import (
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Liveness
 from gtm.model.report import Nack, ServiceReport
+from gtm.model.syntax._humanize import join_names
 from gtm.model.traffic import Destination
 from gtm.model.world import World
 from gtm.policy.analysis.shadowed_matches import MatchIndex
@@ -36,8 +37,6 @@ from gtm.xds.resources.names import service_of, subset_of
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import missing_subset_or_port
 
-_MAX_NAMES = 3
-"""The maximum number of routes, clusters or gateways that one finding names."""
 _ENVOY_CLUSTER = re.compile(r"(?<!\S)(\S+\|(?:egress|local)): ")
 """Matches the names in Envoy's `Error adding/updating cluster(s) shop/web|egress: why, ...`."""
 _PREVIOUS_SETTINGS_HINT = "the previous settings stay in effect, but a restarted gateway has none"
@@ -125,10 +124,7 @@ def _route_destinations(service: Service) -> Iterator[RouteNameAndDestination]:
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:
-    unique_names = list(dict.fromkeys(names))
-    return ", ".join(unique_names[:_MAX_NAMES]) + (
-        f" and {len(unique_names) - _MAX_NAMES} more" if len(unique_names) > _MAX_NAMES else ""
-    )
+    return join_names(list(dict.fromkeys(names)))
 
 
 def _missing_destination(

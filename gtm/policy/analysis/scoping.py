@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import DestinationRule, Document, GlobalService, ServiceEntry, VirtualService
 from gtm.model.document.export_to import exported_namespaces
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
+from gtm.model.syntax._humanize import join_names
 from gtm.policy.finding import Finding, Severity
 from gtm.policy.index.visibility import (
     ClusterScope,
@@ -20,7 +21,6 @@ from gtm.policy.translate.document_set import DocumentSet
 
 _SHARED = "has no effect, because callers in all namespaces share the gateways"
 _LIST_CALLERS = "list each cluster's callers in imports.callerNamespaces of its Cluster"
-_MAX_EXAMPLES = 3
 
 
 def scoping(resources: DocumentSet) -> Iterator[Finding]:
@@ -39,12 +39,12 @@ def scoping(resources: DocumentSet) -> Iterator[Finding]:
     for scope in restricted:
         cluster = resources.clusters[scope.cluster_name]
         if unknown := sorted((scope.imported_namespaces or frozenset()) - namespaces):
-            message = f"no GlobalService or ServiceEntry is in {_format_examples(unknown)}"
+            message = f"no GlobalService or ServiceEntry is in {join_names(unknown)}"
             yield _finding(
                 Severity.WARNING, cluster, "spec.imports.namespaces", message, "check the spelling"
             )
         for reason, names in _hidden_services(scope, declared).items():
-            message = f"its callers cannot call {_format_examples(names)}: {reason}"
+            message = f"its callers cannot call {join_names(names)}: {reason}"
             yield _finding(Severity.INFO, cluster, "spec.imports", message, "")
 
 
@@ -115,11 +115,6 @@ def _sidecars_without_egress(
         ):
             message = f"is missing, so the gateways receive every service despite {default.key}"
             yield _finding(Severity.WARNING, sidecar, "spec.egress", message, "list the workload's hosts")
-
-
-def _format_examples(names: Sequence[str]) -> str:
-    more = len(names) - _MAX_EXAMPLES
-    return ", ".join(names[:_MAX_EXAMPLES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _finding(severity: Severity, document: Document, field_path: str, message: str, hint: str) -> Finding:
