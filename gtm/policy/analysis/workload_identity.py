@@ -11,6 +11,7 @@ from gtm.model.document import (
     ServicePortPart,
     WorkloadIdentity,
 )
+from gtm.model.syntax._humanize import join_names
 from gtm.model.workload_identity import needs_workload_identity
 from gtm.model.world import World
 from gtm.policy.translate.authorization import by_target, security_of
@@ -20,13 +21,14 @@ from gtm.policy.translate.peer_authentication import effective_mtls
 
 _MAX_LISTED = 5
 _ENFORCE_HINT = "issue workload certificates, then set enforce: true in a WorkloadIdentity resource"
+_PolicyOnPort = tuple[Document, GlobalService, ServicePortPart]
 
 
 def _identity_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
     peer_authentications: Sequence[PeerAuthentication],
-) -> Iterator[tuple[Document, GlobalService, ServicePortPart]]:
+) -> Iterator[_PolicyOnPort]:
     """Yield each policy with every port on which it needs the caller's identity.
 
     `peer_authentications` must be sorted oldest first.
@@ -66,17 +68,24 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     policies = [document for document in ordered if isinstance(document, AuthorizationPolicy)]
     peers = [document for document in ordered if isinstance(document, PeerAuthentication)]
     services = [service for service in world.global_services().values() if service.spec.ports]
-    keys = sorted({str(document.key) for document, _, _ in _identity_policies(services, policies, peers)})
+    found = list(_identity_policies(services, policies, peers))
+    keys = sorted({str(document.key) for document, _, _ in found})
     if not keys:
         return []
-    listed = ", ".join(keys[:_MAX_LISTED]) + (
-        f" and {len(keys) - _MAX_LISTED} more" if len(keys) > _MAX_LISTED else ""
-    )
+    listed = join_names(keys, _MAX_LISTED)
     alert = (
         f"workload identity is not enforced for {listed}. Any caller in the same cluster passes their "
-        f"identity checks. To fix this, {_ENFORCE_HINT}"
+        f"identity checks{_sidecar_effect(settings, found)}. To fix this, {_ENFORCE_HINT}"
     )
     return [alert]
+
+
+def _sidecar_effect(settings: WorkloadIdentity | None, found: Sequence[_PolicyOnPort]) -> str:
+    """A mesh's sidecars check policies without `enforce` too, when TCP connections carry no identity."""
+    ports = sorted({f"{service.service}:{port.port}" for _, service, port in found if not port.is_http})
+    if not (ports and settings and settings.spec.meshes):
+        return ""
+    return f", but if the servers of {join_names(ports)} have sidecars, those can reject every caller"
 
 
 def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
@@ -87,13 +96,16 @@ def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, 
     for extra in extras:
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, resources.clusters)
-    unenforced = set()
-    for document, _, _ in _identity_policies(
+    if settings.spec.enforce:
+        return
+    by_policy: dict[str, list[_PolicyOnPort]] = {}
+    for policy, service, port in _identity_policies(
         resources.proxied, resources.policies, resources.peer_authentications
     ):
-        if not settings.spec.enforce and document.key not in unenforced:
-            unenforced.add(document.key)
-            yield document, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT
+        by_policy.setdefault(str(policy.key), []).append((policy, service, port))
+    for found in by_policy.values():
+        message = f"is not enforced for callers in the same cluster{_sidecar_effect(settings, found)}"
+        yield found[0][0], "spec", message, _ENFORCE_HINT
 
 
 def _check_meshes(
