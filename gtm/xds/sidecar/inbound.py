@@ -83,7 +83,7 @@ def _port_resources(port: InboundPort, trust: SidecarTrustedIdentities) -> Itera
         yield build_routes(name, name, port, trust)
     yield make_resource(CLUSTER, name, cluster)
     listener = build_listener(name, name, port, trust)
-    if has_named_callers(port, trust):
+    if has_workload_rules(port, trust):
         admit_authorized_connections(listener, port, trust)
     yield make_resource(LISTENER, name, listener)
 
@@ -119,9 +119,11 @@ def build_listener(
     return listener
 
 
-def has_named_callers(port: InboundPort, trust: SidecarTrustedIdentities) -> bool:
-    """Return whether the gateways admit a TCP or TLS port's callers by name."""
+def has_workload_rules(port: InboundPort, trust: SidecarTrustedIdentities) -> bool:
+    """Return whether a TCP or TLS port has named callers, or other rules that admit only workloads."""
     access = connection_access(port.security, trust.fleet_trust) if port.protocol in {"tcp", "tls"} else None
+    if access and access.unsupported_policies:
+        return denies_everyone(port.security.for_clients())
     return access is not None and bool(access.named_callers)
 
 

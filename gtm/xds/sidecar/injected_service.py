@@ -131,7 +131,7 @@ def _inbound_resources(
         inbound_port,
         trust,
         gateways_use_mutual_tls="ISTIO_MUTUAL" in tls_modes,
-        has_named_callers=port.protocol != "http" and inbound.has_named_callers(inbound_port, trust),
+        has_workload_rules=port.protocol != "http" and inbound.has_workload_rules(inbound_port, trust),
     )
 
 
@@ -141,12 +141,12 @@ def _listener_resources(
     trust: SidecarTrustedIdentities,
     *,
     gateways_use_mutual_tls: bool,
-    has_named_callers: bool = False,
+    has_workload_rules: bool = False,
 ) -> Iterator[Resource]:
     listener = inbound.build_listener(name, ORIGINAL_DESTINATION, inbound_port, trust, tcp_idle_timeout_s=0)
     if inbound_port.protocol == "http1":
         yield inbound.build_routes(name, ORIGINAL_DESTINATION, inbound_port, trust)
-    elif has_named_callers:
+    elif has_workload_rules:
         inbound.admit_authorized_connections(listener, inbound_port, trust)
     elif inbound_port.accepts_plaintext and not gateways_use_mutual_tls:
         _keep_only_plaintext(listener)

@@ -71,6 +71,24 @@ async def test_only_the_permitted_pod_reaches_the_server_by_either_name(cluster,
     assert cluster.server.connections == before + 2
 
 
+async def test_a_port_that_a_policy_closes_takes_no_plaintext_connection(cluster):
+    await permit(cluster, "orders", "PERMISSIVE")
+    sidecar, updates = cluster.sidecars["web"], "listener_manager.listener_modified"
+    counted = await sidecar.counters(updates)
+    await cluster.configure(f"---\n{policy({'namespaces': ['shop']})}", enforce=True)
+
+    async def is_closed():
+        return await sidecar.counters(updates) != counted and not await call(
+            cluster, "orders", IMPORTED_IP_OF
+        )
+
+    await eventually(is_closed, "the gateway and the server's sidecar have the policy")
+    before = cluster.server.connections
+    assert await answers(cluster.pods["web"].ipv4, SMTP_PORT) == ""
+    assert await call(cluster, "catalog", CLUSTER_IP_OF) == ""
+    assert cluster.server.connections == before
+
+
 @pytest.mark.parametrize("size", [0, 10, 1 << 20])
 async def test_data_followed_by_a_half_close_arrives_whole(cluster, size):
     await permit(cluster, "orders", "STRICT")
