@@ -143,7 +143,7 @@ test-install: setup ## Install gtm from the directory, a wheel and a git URL, an
 
 soak: test-upgrade soak-store soak-retries soak-certificates endurance drills ## Run all long tests that CI leaves out (more than an hour)
 
-older-envoy: setup ## Run the gateway tests with the oldest supported Envoy (1.36)
+older-envoy: setup ## Run the gateway tests with Envoy 1.36 and 1.37
 	@.ci/setup older-envoy
 	@.ci/test older-envoy
 

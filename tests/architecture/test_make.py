@@ -13,7 +13,7 @@ def normal(name: str) -> str:
 
 
 def test_every_locked_package_has_a_hash() -> None:
-    for lock in ("requirements.lock", "etcd.lock", "older-envoy.lock"):
+    for lock in ("requirements.lock", "etcd.lock", "older-envoy.lock", "envoy-1.37.lock"):
         entries = re.split(r"\n(?=\S)", (ROOT / ".ci" / lock).read_text().strip())
         assert entries
         assert all("--hash=sha256:" in entry for entry in entries)

@@ -125,6 +125,16 @@ _OLDER_ENVOY = Job(
     ],
     {"TEST_ENVOY": str(_CACHE / "older-envoy/envoy/_bin/envoy")},
 )
+_ENVOY_1_37 = Job(
+    "envoy-1.37",
+    [
+        # That case imitates an older agent, which sends the Wasm module that can crash this Envoy.
+        *("-k", "not unadapted"),
+        *_files("integration/gateways", "caller_metrics istio_metrics tcp_handshakes tcp_identity_routes"),
+        *_files("integration/gateways", "injected_tcp_identity"),
+    ],
+    {"TEST_ENVOY": str(_CACHE / "envoy-1.37/envoy/_bin/envoy")},
+)
 _OLDER_KUBERNETES = Job(
     "older-kubernetes",
     # test_source.py comes last because it erases the API server's data, which the other files share.
@@ -166,7 +176,7 @@ SUITES = {
     "platforms": Suite(
         [_select(_KUBERNETES["installer"], _PLATFORMS), _select(_KUBERNETES["kubernetes"], _CLOUDNATIVE_PG)]
     ),
-    "older-envoy": Suite([_OLDER_ENVOY]),
+    "older-envoy": Suite([_OLDER_ENVOY, _ENVOY_1_37]),
     "older-kubernetes": Suite([_OLDER_KUBERNETES]),
-    "older-versions": Suite([_OLDER_KUBERNETES, _OLDER_ENVOY]),
+    "older-versions": Suite([_OLDER_KUBERNETES, _OLDER_ENVOY, _ENVOY_1_37]),
 }

@@ -24,8 +24,9 @@ DEADLINE_S = 90.0
 _UNSHARE = ("unshare", "--map-root-user", "--mount")
 _WITH_CA_BUNDLE = (*_UNSHARE, "sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh")
 
-REPORTS_LOAD = not os.environ.get("TEST_ENVOY")
-"""Whether bootstraps ask for load reports: older Envoys don't start with them."""
+_OTHER_ENVOY = os.environ.get("TEST_ENVOY")
+REPORTS_LOAD = not _OTHER_ENVOY or b"/1.36." not in subprocess.check_output([_OTHER_ENVOY, "--version"])
+"""Whether bootstraps ask for load reports. Envoy 1.36 does not start with them."""
 
 
 def get_envoy_path() -> str:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from immutables import Map
+from msgspec import UNSET
 
 from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
@@ -27,6 +28,7 @@ from gtm.model.plan import (
 )
 from gtm.model.reason import Because, Reason
 from gtm.model.report import Gateway, GatewayPorts, LocalityHealth, ServiceReport
+from gtm.model.single_active import ActiveCluster
 from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
@@ -149,6 +151,7 @@ class Fleet:
     reports: Mapping[tuple[str, str], ServiceReport] = field(default_factory=dict)
     partners: Mapping[str, Bundle] = field(default_factory=dict)
     drained: tuple[str, ...] = ()
+    active: Mapping[str, ActiveCluster] = field(default_factory=dict)
 
     def world(self) -> World:
         """Documents, reports and bundles; a cluster publishes the bundle of its own domain."""
@@ -202,6 +205,7 @@ class Fleet:
                         sorted(self.routes.get(str(doc.service), ()), key=lambda route: route.source)
                     ),
                     clusters=service_clusters,
+                    active=self.active.get(str(doc.service), UNSET),
                 )
                 for doc in self.services
             },

@@ -20,7 +20,7 @@ from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
 from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, keep_tcp_sessions
-from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS
+from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS, WASM_CAN_CRASH
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
 
@@ -77,7 +77,7 @@ def remove_missing_loggers(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[
     listeners = snapshot.of(LISTENER)
     if not envoy_extensions or not listeners:
         return snapshot
-    known = frozenset(name for name in envoy_extensions if name.startswith(_LOGGERS))
+    known = frozenset(name for name in envoy_extensions if name.startswith((_LOGGERS, WASM_CAN_CRASH)))
     filtered = {name: _filter_loggers(resource, known) for name, resource in listeners.items()}
     if all(filtered[name] is listeners[name] for name in listeners):
         return snapshot
@@ -85,7 +85,7 @@ def remove_missing_loggers(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[
 
 
 @lru_cache(maxsize=1 << 8)
-def _filter_loggers(resource: Resource, supported_loggers: frozenset[str]) -> Resource:
+def _filter_loggers(resource: Resource, extensions: frozenset[str]) -> Resource:
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
     for network_filter in (
@@ -95,14 +95,14 @@ def _filter_loggers(resource: Resource, supported_loggers: frozenset[str]) -> Re
         if not network_filter.typed_config.Unpack(manager):
             continue
         supported = [
-            log
-            for log in manager.access_log
-            if log.name in supported_loggers or not log.name.startswith(_LOGGERS)
+            log for log in manager.access_log if log.name in extensions or not log.name.startswith(_LOGGERS)
         ]
-        if STATS_LOGGER not in supported_loggers:
+        if STATS_LOGGER not in extensions:
             # It has no metrics to rename, and loading a Wasm module can crash Envoy 1.36.
             supported = [log for log in supported if log != namespace_logger()]
-        if len(supported) < len(manager.access_log):
+        elif WASM_CAN_CRASH in extensions and namespace_logger() in supported:
+            supported[supported.index(namespace_logger())] = namespace_logger(with_module=False)
+        if supported != list(manager.access_log):
             changed = True
             del manager.access_log[:]
             manager.access_log.extend(supported)

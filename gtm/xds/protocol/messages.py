@@ -16,13 +16,13 @@ from gtm.model.errors import WireError
 from gtm.model.ids import Position
 from gtm.xds.protocol.subscription import ClientImplementation, ParsedXdsRequest, Variant, XdsResponse
 from gtm.xds.resource import Resource
-from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE
+from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, WASM_CAN_CRASH
 
 POSITION_KEY = "gtm.position"
 SERVING_KEY = "gtm-serving"
 """Initial metadata key. The server sends it, with its position, when it starts to serve a stream."""
 
-_CONNECT_MODE_SINCE = (1, 37)
+_LIMITATIONS_FIXED_IN = {CONNECTS_BEFORE_HANDSHAKE: (1, 37, 0), WASM_CAN_CRASH: (1, 38, 2)}
 
 TTL_FEATURE = "xds.config.supports-resource-ttl"
 """The client feature that announces TTL support (xDS, "TTL")."""
@@ -88,8 +88,9 @@ def read_node(node: Node) -> NodeInfo:
     version = node.user_agent_build_version.version
     envoy_version = (version.major_number, version.minor_number) if version.major_number else None
     extensions = {extension.name for extension in node.extensions}
-    if extensions and envoy_version is not None and envoy_version < _CONNECT_MODE_SINCE:
-        extensions.add(CONNECTS_BEFORE_HANDSHAKE)
+    if extensions and envoy_version is not None:
+        release = (*envoy_version, version.patch)
+        extensions.update(name for name, fixed_in in _LIMITATIONS_FIXED_IN.items() if release < fixed_in)
     return NodeInfo(
         id=node.id,
         cluster=node.cluster,

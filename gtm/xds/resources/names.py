@@ -87,6 +87,8 @@ SIGNALS = "gtm.signals"
 
 ROUTES_BY_HOST = "gtm.routes_by_host"
 """The agent adds this to the extensions of an Envoy that ignores `vhost_header`."""
+WASM_CAN_CRASH = "gtm.wasm_can_crash"
+"""Added to the extensions of an Envoy that can crash if it gets its first Wasm module while it runs."""
 CONNECTS_BEFORE_HANDSHAKE = "gtm.connects_before_handshake"
 """Added to the extensions of an Envoy whose TCP proxy lacks `upstream_connect_mode`."""
 INLINE_HANDSHAKE_WAIT = "gtm.inline_handshake_wait"

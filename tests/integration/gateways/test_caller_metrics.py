@@ -6,6 +6,7 @@ import json
 import shutil
 import ssl
 from contextlib import AsyncExitStack, closing, suppress
+from dataclasses import replace
 
 import aiohttp
 import pytest
@@ -13,6 +14,7 @@ import pytest_asyncio
 
 from gtm.federation.ca.authority import Authority
 from gtm.model.ids import ServiceKey
+from gtm.model.single_active import ActiveCluster
 from gtm.model.telemetry import ISTIO_COUNTER_LABELS
 from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
@@ -89,13 +91,13 @@ class Gateways:
     async def connect(self, site, account):
         return await self.open(site, site.ports["egress"], workload_context(self.ca, account), self.sni)
 
-    async def request(self, site, account=""):
+    async def request(self, site, account="", service="web"):
         forged = {"x-gtm-caller": caller("eu", "forged")[0], "x-gtm-source": "eu;/ns/shop/sa/forged"}
         tls = {"ssl": workload_context(self.ca, account)} if account else {}
         url = f"http{'s' if tls else ''}://{site.address}:{site.ports['egress']}/"
         async with (
             aiohttp.ClientSession() as session,
-            session.get(url, headers={"host": "web.shop.global", **forged}, **tls) as response,
+            session.get(url, headers={"host": f"{service}.shop.global", **forged}, **tls) as response,
         ):
             return response.status
 
@@ -134,6 +136,7 @@ async def shared_gateways(tmp_path_factory, pki):
         tls=tls,
         arguments=("--drain-time-s", "0"),
     ) as mesh:
+        mesh.fleet = replace(mesh.fleet, active={"shop/ledger": ActiveCluster(cluster="us")})
         yield Gateways(mesh, Authority.create(folder / "workloads", MESH), ports)
 
 
@@ -170,6 +173,28 @@ async def test_requests_name_only_the_verified_caller(gateways):
         f"source_workload source_workload_namespace {added}",
         {("unknown", "unknown", *[None] * 5): 8},
     )
+
+
+async def test_a_remote_call_to_a_single_active_service_names_both_ends(gateways):
+    await gateways.enable()
+    assert await gateways.request(gateways.eu, "orders", service="ledger") == 200
+    await gateways.expect(
+        REQUESTS,
+        f"{CALLER} source_cluster destination_service_name destination_canonical_revision",
+        {(reporter, *caller("eu", "orders"), "eu", "ledger", "latest"): 1 for reporter in BOTH},
+    )
+
+
+async def test_a_forwarded_request_counts_once_for_its_destination(gateways, pki):
+    await gateways.enable()
+    eu, peer = gateways.eu, pki.gateway("us")
+    headers = {"host": "ledger.shop.global", "x-gtm-source": "us;/ns/shop/sa/orders"}
+    tls = {"ssl": client_context(peer.svid_path, peer.key_path), "server_hostname": names.gateway_host("eu")}
+    url = f"https://{eu.address}:{eu.ports['ingress']}/"
+    async with aiohttp.ClientSession() as session, session.get(url, headers=headers, **tls) as response:
+        assert response.status == 200
+    expected = {("eu", "unknown"): 1, ("us", "ledger"): 1}
+    await gateways.expect(REQUESTS, "destination_cluster destination_service_name", expected)
 
 
 async def test_the_ingress_names_the_callers_that_it_denies(gateways, pki):

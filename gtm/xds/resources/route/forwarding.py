@@ -41,6 +41,7 @@ from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route import retry_policy
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts, build_virtual_hosts, serialise_host
+from gtm.xds.resources.telemetry._istio_labels import FORWARDING
 
 FORWARDED_DOMAIN = "forwarded.gtm.internal"
 """The suffix of the virtual hosts that receive forwarded requests."""
@@ -122,6 +123,8 @@ def _entry_host(service: Service, host: VirtualHost, forwarding: Forwarding) -> 
     for local in host.routes:
         if local.route.cluster in local_clusters:
             for route in _forwarding_routes(service, local, *local_clusters[local.route.cluster]):
+                if metric_labels := host.metadata.filter_metadata.get(local.route.cluster):
+                    host.metadata.filter_metadata[FORWARDING][route.route.cluster] = metric_labels
                 if forwarding.single_active_gateways:
                     routes.append(route)
                 elif forwarding.forwards_partners:

@@ -11,6 +11,8 @@ from gtm.xds.resources import names
 
 SETTINGS_CHAIN = "gtm.tcp_metrics"
 """The metadata namespace of a filter chain that only carries `TcpMetricSettings` to the agent."""
+FORWARDING = "gtm.forwarding"
+"""The metadata namespace of an ingress host that describes the Envoy clusters of its forwarding routes."""
 UNKNOWN, NO_REVISION = "unknown", "latest"
 PEER_ID = "connection.uri_san_peer_certificate"
 DESTINATION_KEYS = {

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from envoy.config.accesslog.v3 import accesslog_pb2
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.access_loggers.wasm.v3 import wasm_pb2
+from envoy.extensions.wasm.v3.wasm_pb2 import FAIL_OPEN
 
 from gtm.model.telemetry import ISTIO_COUNTER_LABELS, ISTIO_LABELS, Reporter
 from gtm.xds.resources import names
@@ -26,13 +27,17 @@ REACHED_LOCAL_ENDPOINT = f"{_PEER} == '{names.LOCAL_ZONE}'"
 _UNKNOWN = _istio_labels.UNKNOWN
 _DESTINATIONS = "xds.virtual_host_metadata.filter_metadata"
 _IS_ROUTED = f"has(xds.cluster_name) && xds.cluster_name in {_DESTINATIONS}"
+_STAYED_LOCAL = (
+    f"has(xds.cluster_name) && '{_istio_labels.FORWARDING}' in {_DESTINATIONS}"
+    f" && (!has(xds.upstream_host_metadata) || {REACHED_LOCAL_ENDPOINT})"
+)
+"""An ingress route that can forward did not do so. Otherwise the next gateway counts for the destination."""
 _IS_GRPC = (
     "'content-type' in request.headers && request.headers['content-type'].startsWith('application/grpc')"
 )
 _SOURCE, _SAN = f"request.headers['{names.SOURCE_HEADER}']", _istio_labels.PEER_ID
-_VERIFIED_SOURCE = (
-    f"%CEL(connection.mtls && '{names.SOURCE_HEADER}' in request.headers && {_SAN}.contains('/gtm/gateway/')"
-    f" && {_SAN}.endsWith({_SOURCE}) ? {_SOURCE} : '{_UNKNOWN}')%"
+_FROM_GATEWAY = (
+    f"connection.mtls && '{names.SOURCE_HEADER}' in request.headers && {_SAN}.contains('/gtm/gateway/')"
 )
 _RECORDED = f"metadata.filter_metadata['{names.CALLER_METADATA}']"
 _CALLER = f"{_RECORDED}['{names.WORKLOAD_KEY}']"
@@ -65,14 +70,19 @@ def label_formats(listener: ListenerName, reporter: Reporter, *, with_caller: bo
         f" : {REACHED_LOCAL_ENDPOINT} ? xds.node.cluster : {_PEER})%"
     )
     at_source = reporter == "source"
-    version = f"{_DESTINATIONS}[xds.cluster_name]['version']"
+    # The histogram keeps its released values, which are unknown on a route that can forward.
+    reads_forwarding = is_ingress and with_caller
+    values = {
+        label: _destination(key, reads_forwarding) for label, key in _istio_labels.DESTINATION_KEYS.items()
+    }
+    version = f"({values['destination_version']})"
     known = {
         "reporter": reporter,
-        "source_cluster": _VERIFIED_SOURCE if is_ingress else own_cluster,
+        "source_cluster": _source_cluster_format(reads_forwarding) if is_ingress else own_cluster,
         "destination_cluster": chosen_cluster if at_source else own_cluster,
-        **{label: _destination_label_format(key) for label, key in _istio_labels.DESTINATION_KEYS.items()},
+        **{label: f"%CEL({value})%" for label, value in values.items()},
         "destination_canonical_revision": (
-            f"%CEL({_IS_ROUTED} && {version} != '{_UNKNOWN}' ? {version} : '{_istio_labels.NO_REVISION}')%"
+            f"%CEL({version} != '{_UNKNOWN}' ? {version} : '{_istio_labels.NO_REVISION}')%"
         ),
         "request_protocol": f"%CEL({_IS_GRPC} ? 'grpc' : 'http')%",
         "response_code": "%RESPONSE_CODE%",
@@ -92,11 +102,18 @@ def label_formats(listener: ListenerName, reporter: Reporter, *, with_caller: bo
     return {name: known[name] for name in (*ISTIO_LABELS, *ISTIO_COUNTER_LABELS)}
 
 
-def _destination_label_format(virtual_host_metadata_key: str) -> str:
-    return (
-        f"%CEL({_IS_ROUTED}"
-        f" ? {_DESTINATIONS}[xds.cluster_name]['{virtual_host_metadata_key}'] : '{_UNKNOWN}')%"
-    )
+def _source_cluster_format(reads_forwarding: bool) -> str:
+    other = f"'{_UNKNOWN}'"
+    if reads_forwarding:  # Such a route has already changed the header.
+        other = f"{_FROM_GATEWAY} && {_STAYED_LOCAL} ? re.capture({_SAN}, '.*/(.*)') : {other}"
+    return f"%CEL({_FROM_GATEWAY} && {_SAN}.endsWith({_SOURCE}) ? {_SOURCE} : {other})%"
+
+
+def _destination(metadata_key: str, reads_forwarding: bool) -> str:
+    lookup, other = f"[xds.cluster_name]['{metadata_key}']", f"'{_UNKNOWN}'"
+    if reads_forwarding:
+        other = f"{_STAYED_LOCAL} ? {_DESTINATIONS}['{_istio_labels.FORWARDING}']{lookup} : {other}"
+    return f"{_IS_ROUTED} ? {_DESTINATIONS}{lookup} : {other}"
 
 
 def describe_destinations(host: route_components_pb2.VirtualHost) -> None:
@@ -115,15 +132,24 @@ def _routed_clusters(host: route_components_pb2.VirtualHost) -> Iterator[str]:
         yield from (cluster.name for cluster in route.route.weighted_clusters.clusters)
 
 
-def namespace_logger() -> accesslog_pb2.AccessLog:
+def namespace_logger(*, with_module: bool = True) -> accesslog_pb2.AccessLog:
     """Return an access logger that never runs, but whose presence activates `STAT_NAMESPACE`.
 
     Envoy registers that namespace when it loads its first Wasm extension. It has no other way to serve a
-    metric whose name does not start with `envoy_`.
+    metric whose name does not start with `envoy_`. It also does so for a module that it cannot fetch, and
+    then starts no Wasm runtime but logs errors.
     """
     config = wasm_pb2.WasmAccessLog()
     config.config.name = config.config.vm_config.vm_id = "gtm.istio_metrics"
-    config.config.vm_config.code.local.inline_bytes = _EMPTY_MODULE
+    code = config.config.vm_config.code
+    if with_module:
+        code.local.inline_bytes = _EMPTY_MODULE
+    else:
+        config.config.failure_policy = FAIL_OPEN
+        # No Envoy cluster has this name, so the fetch fails at once and sends nothing.
+        code.remote.http_uri.cluster = code.remote.http_uri.uri = code.remote.sha256 = "gtm.unused"
+        code.remote.http_uri.timeout.seconds = 1
+        code.remote.retry_policy.num_retries.value = 0
     logger = accesslog_pb2.AccessLog(name="envoy.access_loggers.wasm", typed_config=pack(config))
     logger.filter.runtime_filter.runtime_key = "gtm.unused"  # samples 0% of the requests
     return logger

@@ -80,9 +80,11 @@ Listener:
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
                             ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
                         - name: destination_canonical_revision
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
+                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -160,9 +162,11 @@ Listener:
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
                             ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
                         - name: destination_canonical_revision
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
+                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[2]':
@@ -240,25 +244,53 @@ Listener:
                         - name: source_cluster
                           value_format: '%CEL(connection.mtls && ''x-gtm-source'' in request.headers && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'')
                             && connection.uri_san_peer_certificate.endsWith(request.headers[''x-gtm-source'']) ?
-                            request.headers[''x-gtm-source''] : ''unknown'')%'
+                            request.headers[''x-gtm-source''] : connection.mtls && ''x-gtm-source'' in request.headers
+                            && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'') && has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? re.capture(connection.uri_san_peer_certificate, ''.*/(.*)'') : ''unknown'')%'
                         - name: destination_workload
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
+                            : ''unknown'')%'
                         - name: destination_workload_namespace
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
+                            : ''unknown'')%'
                         - name: destination_service
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''host'']
+                            : ''unknown'')%'
                         - name: destination_service_name
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''name'']
+                            : ''unknown'')%'
                         - name: destination_service_namespace
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
+                            : ''unknown'')%'
                         - name: destination_version
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                            : ''unknown'')%'
                         - name: destination_cluster
                           value_format: '%CEL(xds.node.cluster)%'
                         - name: request_protocol
@@ -286,11 +318,23 @@ Listener:
                           value_format: latest
                         - name: destination_canonical_service
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
+                            : ''unknown'')%'
                         - name: destination_canonical_revision
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
+                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                            : ''unknown'') != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                            : ''unknown'') : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -405,9 +449,11 @@ Listener:
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
                             ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
                         - name: destination_canonical_revision
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
+                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[1]':
@@ -485,9 +531,11 @@ Listener:
                           value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
                             ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
                         - name: destination_canonical_revision
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            && xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] != ''unknown''
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''latest'')%'
+                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                            : ''latest'')%'
                       value_fixed: '1'
                     stat_prefix: wasmcustom
                 '[2]':

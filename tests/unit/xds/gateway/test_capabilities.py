@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """An Envoy that lacks an access logger is given its listeners without it, and nothing else changes."""
 
+import pytest
+from envoy.config.core.v3.base_pb2 import Node
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import (
     http_connection_manager_pb2 as hcm_pb2,
@@ -8,6 +10,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import (
 
 from gtm.model.telemetry import (
     FleetTelemetry,
+    IstioMetrics,
     Log,
     LogOrMetrics,
     Metric,
@@ -16,6 +19,7 @@ from gtm.model.telemetry import (
     ServiceTelemetry,
 )
 from gtm.xds.gateway.capabilities import adapt_to_extensions
+from gtm.xds.protocol.messages import read_node
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot
 from gtm.xds.resources.listener import listeners
 
@@ -51,3 +55,21 @@ def test_only_extensions_that_an_envoy_lacks_are_removed() -> None:
     assert loggers(older) == ["file"]
     assert older.version != egress.version
     assert adapt_to_extensions(snapshot, frozenset({file})).of(LISTENER)["egress"] is older
+
+
+@pytest.mark.parametrize(
+    ("minor", "patch", "gets_module"), [(37, 0, False), (38, 1, False), (38, 2, True), (40, 0, True)]
+)
+def test_an_envoy_that_could_crash_gets_the_wasm_logger_without_a_module(minor, patch, gets_module):
+    records = frozenset({IstioMetrics(reporter="source", metrics=(Metric(name="REQUEST_COUNT"),))})
+    client = ServiceListenerTelemetry(declared_logs_and_metrics=records, enabled_logs_and_metrics=records)
+    telemetry = FleetTelemetry(services=(ServiceTelemetry(client=client),))
+    egress = listeners.build_egress_listener("eu", (), telemetry)
+    node = Node(
+        user_agent_build_version={"version": {"major_number": 1, "minor_number": minor, "patch": patch}},
+        extensions=[{"name": f"envoy.access_loggers.{name}"} for name in ("stats", "wasm")],
+    )
+    snapshot = XdsSnapshot(resources={LISTENER: {"egress": egress}})
+    adapted = adapt_to_extensions(snapshot, read_node(node).extensions).of(LISTENER)["egress"]
+    assert loggers(adapted) == ["stats", "wasm"]
+    assert (b"\0asm" in adapted.body) == gets_module
