@@ -174,18 +174,20 @@ def settle_and_plan(plan_cache: PlanCache | None, world: World) -> tuple[World, 
         if not result.writes:
             break
         before, world = world, apply_ledger_writes(world, result.writes)
-        if all(_is_already_in_plan(before, write) for write in result.writes):
+        if all(_is_already_in_plan(before, result, write) for write in result.writes):
             plan = replace(result.plan, position=world.position)
             return world, dataclasses.replace(result, plan=plan, writes=())
         result = replan(result.plan_cache, world)
     return world, result
 
 
-def _is_already_in_plan(world: World, write: LedgerWrite) -> bool:
+def _is_already_in_plan(world: World, result: ReplanResult, write: LedgerWrite) -> bool:
     """Return whether a write only records removals that the plan already reflects."""
     if not isinstance(write.record, ServiceLedger):
         return False
     key = ServiceKey.parse(write.key.removeprefix(keys.cluster_ledger("")))
+    if any(route.outcome for route in result.plan.services[str(key)].routes):
+        return False  # Fail-open and panic prefer the clusters that left last, which this write records.
     old, new = world.service_ledgers.get(key, ServiceLedger()), write.record
     new_absences = [absence for name, absence in new.out.items() if old.out.get(name) != absence]
     return new == replace(old, out=old.out | new.out, penalty=new.penalty) and not any(

@@ -6,6 +6,7 @@ from itertools import chain
 
 from gtm.model.connection_access import OTHER_WORKLOADS
 from gtm.model.interception import INJECTED_LABEL, ExportedKubernetesService
+from gtm.model.syntax._humanize import join_names
 from gtm.model.vote import NetworkPolicyConflict
 from gtm.xds.sidecar._identity_ports import IdentityPort
 from gtm.xds.sidecar.service_ports import ServicePortResources
@@ -14,7 +15,6 @@ from gtm_agent.sidecars.network_policy.network import ClusterNetwork, Denial, Wo
 
 _INJECTED = frozenset({(INJECTED_LABEL, "true")})
 _OTHER_NAMESPACE = "(other)"
-_MAX_NAMED = 5
 
 
 def service_conflict(
@@ -167,5 +167,4 @@ def _port_names(service: ExportedKubernetesService, ports: Iterable[ServicePortR
 
 
 def _abbreviate(names: set[str]) -> str:
-    listed = ", ".join(sorted(names)[:_MAX_NAMED])
-    return f"{listed} and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else listed
+    return join_names(sorted(names), limit=5)
