@@ -37,7 +37,7 @@ from gtm.model.ids import Percent, ServiceKey, ServiceName, Side
 from gtm.model.impact import Impact
 from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
-from gtm.model.plan import Route, RoutingPlan, ServicePlan, SourceKind
+from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline, moved_percent
@@ -272,7 +272,11 @@ def _after_ramps(ledger: ServiceLedger) -> ServiceLedger:
 
 def shares_of(plan: RoutingPlan) -> PercentSharesBySource:
     """Return the traffic split of every source."""
-    return {f"{service} from {route.source}": route.weights for service, route in _routes(plan)}
+    return {
+        f"{service} from {route.source}": route.weights
+        for service in sorted(plan.services)
+        for route in plan.services[service].routes
+    }
 
 
 def _after_fault(world: World, fault: DrillFault, *, is_lab: bool) -> World:
@@ -316,12 +320,6 @@ def _without_healthy_backends(world: World, cluster: str) -> World:
             unhealthy = tuple(replace(locality, healthy=0, degraded=0) for locality in report.localities)
             services = services.set(key, reports.set(cluster, replace(report, localities=unhealthy)))
     return world.evolve(services=Map(services))
-
-
-def _routes(plan: RoutingPlan) -> Iterator[tuple[str, Route]]:
-    for service, service_plan in sorted(plan.services.items()):
-        for route in service_plan.routes:
-            yield service, route
 
 
 def _cut_link_clusters(spec: DrillPlanSpec) -> frozenset[str]:

@@ -12,9 +12,9 @@ region. Any other witness that cannot vote counts as "reachable".
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from hashlib import blake2b
 from itertools import chain, islice, zip_longest
 
+from gtm.health.write_order import rank_by_affinity
 from gtm.model.document import Cluster
 from gtm.model.ledger import HeartbeatLoss
 from gtm.model.world import RegisteredWitness, World
@@ -211,10 +211,4 @@ def _round_began_after_loss(heartbeat_loss: HeartbeatLoss | None, witness: str, 
 @lru_cache(maxsize=1 << 15)
 def _rank_witnesses(witness_or_region_names: frozenset[str], cluster_or_service: str) -> tuple[str, ...]:
     """Rank members for a cluster by rendezvous hash. A new or removed witness re-ranks only its region."""
-    return tuple(
-        sorted(witness_or_region_names, key=lambda member: (_affinity(member, cluster_or_service), member))
-    )
-
-
-def _affinity(witness_or_region_name: str, cluster_or_service: str) -> bytes:
-    return blake2b(f"{witness_or_region_name}\0{cluster_or_service}".encode(), digest_size=8).digest()
+    return rank_by_affinity(witness_or_region_names, cluster_or_service)

@@ -16,6 +16,7 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import DocumentKey, PlanTime, ServiceKey
 from gtm.model.plan import Exclusion, Fallback, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
+from gtm.model.syntax._humanize import join_names
 from gtm.model.world import World
 from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 from gtm.recovery_plans.readiness.standbys import idle_standbys
@@ -172,8 +173,7 @@ def _message(
 ) -> NotificationMessage:
     count = len(services)
     if count > 1:
-        more = f" and {count - _MAX_NAMED} more" if count > _MAX_NAMED else ""
-        details = [*details, f"Services: {', '.join(services[:_MAX_NAMED])}{more}"]
+        details = [*details, f"Services: {join_names(services, _MAX_NAMED)}"]
     subject = services[0] if count == 1 else f"{count} services"
     return NotificationMessage(
         type=event_type,
@@ -274,5 +274,4 @@ def _describe_split(service_name: str, service: ServicePlan | None) -> str:
     if outcome := next((route.outcome for route in routes if route.outcome), None):
         return f"{service_name}: {outcome}"
     clusters = sorted({target.cluster for route in routes for target in route.targets})
-    more = f" and {len(clusters) - _MAX_NAMED} more" if len(clusters) > _MAX_NAMED else ""
-    return f"{service_name} is served by {', '.join(clusters[:_MAX_NAMED])}{more}" if clusters else ""
+    return f"{service_name} is served by {join_names(clusters, _MAX_NAMED)}" if clusters else ""

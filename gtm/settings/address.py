@@ -5,6 +5,8 @@ import ipaddress
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from gtm.model.syntax.ip_prefix import _is_loopback
+
 if TYPE_CHECKING:
     from pydantic import GetCoreSchemaHandler
     from pydantic_core import CoreSchema
@@ -119,12 +121,3 @@ class TcpOrUnixListenAddress(ListenAddress):
         if not path.is_absolute() or len(str(path).encode()) > 100:
             raise ValueError(f"{text!r}: a socket file needs an absolute path of at most 100 bytes")
         return cls(text)
-
-
-def _is_loopback(host: str) -> bool:
-    if host == "localhost":
-        return True
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False

@@ -396,3 +396,11 @@ def _validate_endpoints(record: HeadlessEndpointShard) -> str | None:
         except ValueError as error:
             return f"endpoints: {error}"
     return None
+
+
+def _decode_or_none(value: bytes | None, record_type: type[_T]) -> _T | None:
+    """Return None for a deleted or invalid record."""
+    try:
+        return msgspec.json.decode(value or b"", type=record_type)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        return None

@@ -194,3 +194,13 @@ def reject_conflicting_operations(operations: Sequence[WriteOperation]) -> None:
         raise ValueError(
             f"a transaction touches {', '.join(duplicates)} twice; a key can change only once per revision"
         )
+
+
+def _count_fitting(operations: Sequence[WriteOperation], max_bytes: int) -> int:
+    """Return how many leading operations fit in one transaction, and at least one."""
+    size = 0
+    for count, operation in enumerate(operations):
+        size += len(operation.value) if isinstance(operation, Put) else 0
+        if count and size > max_bytes:
+            return count
+    return len(operations)

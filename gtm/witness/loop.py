@@ -26,7 +26,7 @@ from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.codec import decode, encode
-from gtm.store.protocol import Delete, Put, Store, WriteOperation
+from gtm.store.protocol import Delete, Put, Store, WriteOperation, _count_fitting
 from gtm.waiting import until_tick_s
 from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.witness.prober import ListenerOrWitnessTarget, Prober
@@ -355,7 +355,8 @@ class WitnessLoop:
             await self.heartbeat_lease.beat()
             self._stored_by_etcd_key = await self._read_stored()
             self._restore_votes(self._stored_by_etcd_key)
-        operations = _first_transaction(self._pending_vote_writes())
+        pending = self._pending_vote_writes()[:_MAX_OPERATIONS]
+        operations = pending[: _count_fitting(pending, _MAX_WRITE_BYTES)]
         self.heartbeat_lease.check_error = self.check_error
         await self.heartbeat_lease.write(operations, with_heartbeat=True)
         for operation in operations:
@@ -391,16 +392,6 @@ class WitnessLoop:
                 )
                 self._tallies.setdefault(key.rpartition("/")[2], restore_tally(vantage))
         self._round = max(self._round, newest_round)
-
-
-def _first_transaction(operations: list[WriteOperation]) -> list[WriteOperation]:
-    """Return as many operations as etcd accepts in one transaction."""
-    size = 0
-    for count, operation in enumerate(operations):
-        size += len(operation.value) if isinstance(operation, Put) else 0
-        if count == _MAX_OPERATIONS or (count and size > _MAX_WRITE_BYTES):
-            return operations[:count]
-    return operations
 
 
 def _by_cluster(

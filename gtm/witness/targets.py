@@ -99,17 +99,19 @@ def gateway_listener_targets(
                 )
             )
         if gateway.ports.public:
-            targets.append(
-                ListenerTarget(
-                    cluster=cluster,
-                    gateway=gateway.name,
-                    listener=Side.PUBLIC,
-                    address=address,
-                    port=gateway.ports.public,
-                    is_tcp_check_only=gateway.is_foreign,
-                )
-            )
+            targets.append(_public_target(cluster, gateway, address))
     return targets
+
+
+def _public_target(cluster: str, gateway: Gateway, address: str) -> ListenerTarget:
+    return ListenerTarget(
+        cluster=cluster,
+        gateway=gateway.name,
+        listener=Side.PUBLIC,
+        address=address,
+        port=gateway.ports.public,
+        is_tcp_check_only=gateway.is_foreign,
+    )
 
 
 def _cluster_listener_targets(world: World, resource: Cluster) -> list[ListenerTarget]:

@@ -9,8 +9,6 @@ open shows that the site was not down.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
-import msgspec
-
 from gtm.model.document import Cluster, Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ServiceKey
@@ -19,6 +17,7 @@ from gtm.model.single_active import ActiveCluster, ActiveRecord
 from gtm.model.world import World
 from gtm.retry import Backoff
 from gtm.store import codec, keys
+from gtm.store.codec import _decode_or_none
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Listing, Store
 
@@ -100,7 +99,7 @@ class ActiveRecords:
                 )
             revision = event.revision
             for change in event.entries if isinstance(event, Listing) else event.changes:
-                old, record = before.get(change.key), _decode(change.value)
+                old, record = before.get(change.key), _decode_or_none(change.value, ActiveRecord)
                 if record is None:
                     self._records.pop(change.key, None)
                     continue
@@ -151,7 +150,7 @@ class ActiveRecords:
             return _TWO_TAKEOVERS
         # Read again, because the store now rejects the members that those sites have superseded.
         listing = await store.list(_PREFIX)
-        current = {entry.key: _decode(entry.value) for entry in listing.entries}
+        current = {entry.key: _decode_or_none(entry.value, ActiveRecord) for entry in listing.entries}
         for key, record in self._unverified().items():
             if current.get(key) == record:
                 self._trusted[key] = record.change_id
@@ -186,10 +185,3 @@ async def _addresses_by_site(store: Store) -> dict[str, set[str]]:
         if witness := codec.decode_if_valid(entry, Witness):
             addresses.setdefault(witness.spec.site, set()).update(filter(None, [witness.spec.ready]))
     return addresses
-
-
-def _decode(value: bytes | None) -> ActiveRecord | None:
-    try:
-        return msgspec.json.decode(value or b"", type=ActiveRecord)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return None  # It is deleted, or it is invalid and the managers report it.

@@ -3,10 +3,9 @@
 
 from collections.abc import Mapping
 
-import msgspec
-
 from gtm.model.override import Action, Override
 from gtm.store import keys
+from gtm.store.codec import _decode_or_none
 from gtm.store.protocol import Listing, Store
 from gtm_agent.gateways.replica_set import GatewayReplicas
 
@@ -19,11 +18,8 @@ async def follow_drains(store: Store, cluster: str, gateways: Mapping[str, Gatew
             scope_by_key.clear()
         for change in event.entries if isinstance(event, Listing) else event.changes:
             scope_by_key.pop(change.key, None)
-            try:
-                override = msgspec.json.decode(change.value or b"", type=Override)
-            except (msgspec.MsgspecError, UnicodeDecodeError):
-                continue  # It is deleted, or it is invalid and the managers report it.
-            if override.cluster == cluster and override.action is Action.DRAIN:
+            override = _decode_or_none(change.value, Override)  # The managers report an invalid one.
+            if override and override.cluster == cluster and override.action is Action.DRAIN:
                 scope_by_key[change.key] = override.service
         for gateway in gateways.values():
             gateway.set_drain_scopes(frozenset(scope_by_key.values()))

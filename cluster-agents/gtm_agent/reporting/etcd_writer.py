@@ -13,7 +13,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.retry import Backoff
-from gtm.store.protocol import Delete, Listing, Put, Store
+from gtm.store.protocol import Delete, Listing, Put, Store, _count_fitting
 from gtm.witness.heartbeat_lease import HeartbeatLease
 
 _log = structlog.get_logger()
@@ -169,7 +169,7 @@ class ReportPublisher:
                 for operation in self._operations()
                 if self._rejected.get(operation.key) != operation
             ]
-            operations = _first_batch(waiting[:batch_size])
+            operations = waiting[: _count_fitting(waiting[:batch_size], _MAX_BYTES)]
             if not operations:
                 continue
             try:
@@ -216,13 +216,3 @@ class ReportPublisher:
             self._record_stored(
                 operation.key, operation.value if isinstance(operation, Put) else None, committed.revision
             )
-
-
-def _first_batch(pending_operations: list[Put | Delete]) -> list[Put | Delete]:
-    """Return the leading operations that fit in one transaction, and at least one."""
-    size = 0
-    for count, operation in enumerate(pending_operations):
-        size += len(operation.value) if isinstance(operation, Put) else 0
-        if count and size > _MAX_BYTES:
-            return pending_operations[:count]
-    return pending_operations

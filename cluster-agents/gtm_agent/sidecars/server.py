@@ -100,7 +100,6 @@ class SidecarXdsServer:
         self._groups_by_view: dict[str, _SidecarGroup] = {}
         self._certificates: dict[WorkloadServiceAccount, _SidecarCertificateState] = {}
         self._signer_pem = b""
-        self._assignment: XdsSnapshot | None = None
         self._changed = asyncio.Event()
         self._server = XdsServer(
             self._snapshots,

@@ -195,7 +195,7 @@ class FleetHandlers:
 
     async def service(self, request: web.Request) -> web.Response:
         """Show one service in detail."""
-        key = _service_of(request)
+        key = _key_in_path(request)
         world, plan = self._manager.world, _service_plan(self._manager.plan, key)
         return json_response(fleet.service_view(world, key, Distances(world).explained_service(plan)))
 
@@ -203,7 +203,7 @@ class FleetHandlers:
         """Explain a service's traffic split."""
         world = self._manager.world
         plan = self._manager.plan
-        key = _service_of(request)
+        key = _key_in_path(request)
         source = _source_of(request.query.get("from"), _service_plan(plan, key))
         if isinstance(self._manager, ServesAnswers):
             plan = with_served_ttl(plan, key, self._manager.answer_table())
@@ -223,7 +223,7 @@ class FleetHandlers:
     async def history(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured shares over the last hour."""
         plan = self._manager.plan
-        key = _service_of(request)
+        key = _key_in_path(request)
         source = _source_of(request.query.get("from"), _service_plan(plan, key))
         return json_response(self._history.of(str(key), str(source or "")))
 
@@ -278,7 +278,7 @@ def _document_cursor(document: fleet.ApiJsonObject) -> str:
     return " ".join((document["kind"], metadata.get("namespace") or "", metadata["name"]))
 
 
-def _service_of(request: web.Request) -> ServiceKey:
+def _key_in_path(request: web.Request) -> ServiceKey:
     return ServiceKey(request.match_info["namespace"], request.match_info["name"])
 
 

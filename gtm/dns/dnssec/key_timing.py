@@ -7,11 +7,11 @@ gtm.dns.dnssec.key_rollover sets the times.
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 
 from gtm.dns.dnssec.records import dnskey_rdata, ds_rdata, key_tag
 from gtm.dns.protocol.key_set import SigningKey
+from gtm.model.expiry import _date
 from gtm.model.ids import UnixTimeWholeSeconds
 
 
@@ -204,7 +204,3 @@ def key_expiry_warning(zone: str, keys: Sequence[ZoneKey], now: float) -> str:
     if end <= now:
         return f"{zone}: its keys have expired but still sign; {hint}"
     return f"{zone}: its keys expire at {_date(end)}; {hint}"
-
-
-def _date(unix_s: int) -> str:
-    return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M} UTC"

@@ -6,6 +6,7 @@ gtm.policy.translate.http_route translates the routes.
 
 from collections.abc import Iterator, Sequence
 
+from gtm.model.document import VirtualService
 from gtm.model.document.gateway_api.http_route import BackendRefPart, HttpRouteRulePart, ParentRefPart
 from gtm.model.ids import ServiceKey
 from gtm.policy.analysis.shadowed_matches import MatchIndex
@@ -37,14 +38,7 @@ def check_http_routes(
         owners_by_host = {
             host: owner
             for _, host, scope in route_attachments(document, host_index)
-            if (
-                owner := owners.owner(
-                    host,
-                    for_internal_callers=scope.for_internal_callers,
-                    route_host_breadth=scope.host_breadth,
-                )
-            )
-            is not None
+            if (owner := _owner(owners, host, scope)) is not None
         }
         if lost_hosts := sorted(owners_by_host):
             message = (
@@ -97,14 +91,7 @@ def _check_shadowed_rules(
     scopes_by_host: dict[str, dict[int, RouteListenerScope]] = {}
     for number, document in enumerate(documents):
         for _, host, scope in route_attachments(document, host_index):
-            if (
-                owners.owner(
-                    host,
-                    for_internal_callers=scope.for_internal_callers,
-                    route_host_breadth=scope.host_breadth,
-                )
-                is None
-            ):
+            if _owner(owners, host, scope) is None:
                 scopes_by_host.setdefault(host, {})[number] = scope
     reachable: set[_RouteRuleMatchIndexes] = set()
     shadowed: dict[_RouteRuleMatchIndexes, str] = {}
@@ -217,3 +204,9 @@ def _check_backend(
 def _unknown_service_hint(unknown_service: str, host_index: HostIndex) -> str:
     service_names = sorted({key.name for key in host_index.authorities_by_service})
     return suggest_name(unknown_service, service_names) if service_names else "create the GlobalService"
+
+
+def _owner(owners: VirtualServiceHostOwners, host: str, scope: RouteListenerScope) -> VirtualService | None:
+    return owners.owner(
+        host, for_internal_callers=scope.for_internal_callers, route_host_breadth=scope.host_breadth
+    )

@@ -8,7 +8,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from gtm.model.ids import ServiceKey
-from gtm.model.plan import Route, RoutingPlan
+from gtm.model.plan import RoutingPlan
 from gtm.model.readiness import (
     BoundService,
     NeededRecovery,
@@ -31,6 +31,7 @@ from gtm.recovery_plans.readiness.evaluate import (
 )
 from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.recovery_plans.readiness.standbys import unfinished_run
+from gtm.routing.impairments import _clusters_of
 from gtm.routing.simulation.impact import Outlook
 from gtm.routing.simulation.plan_diff import Comparison
 from gtm.routing.single_active.following import single_active_groups
@@ -237,7 +238,7 @@ def _stranded_services(
     for name, service in sorted(routing.services.items()):
         if service.active or service.bound_to or (inputs := capacity.service(ServiceKey.parse(name))) is None:
             continue
-        choices = {_usable_clusters(route) for route in service.routes}
+        choices = {frozenset(_clusters_of(route)) for route in service.routes}
         usable = frozenset[str]().union(*choices)
         for site in {site_of[cluster] for cluster in usable}:
             others = {cluster for cluster in usable if site_of[cluster] != site}
@@ -256,7 +257,3 @@ def _stranded_services(
                     f"the agents of the other clusters of {name} are silent",
                 )
     return stranded
-
-
-def _usable_clusters(route: Route) -> frozenset[str]:
-    return frozenset([*route.weights, *(fallback.cluster for fallback in route.fallbacks)])

@@ -6,7 +6,6 @@ import socket
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated
 
@@ -30,6 +29,7 @@ from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.standalone import load_zones
 from gtm.dns.tools.bench import MAX_DURATION_S, BenchResult, DnsBenchOptions, run_bench
 from gtm.model.errors import ConfigError
+from gtm.model.syntax.ip_prefix import _is_loopback
 
 QuestionArgument = Annotated[
     list[str],
@@ -142,13 +142,6 @@ def _free_port() -> int:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]
         return port
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _print_result(server: str, result: BenchResult, console: Console) -> None:

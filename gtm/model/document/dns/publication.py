@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `DnsPublication` resource, which publishes hosts to an external DNS provider."""
 
-import ipaddress
 from typing import Annotated, Literal, Self
 
 from pydantic import Field, StringConstraints, ValidationInfo, model_validator
@@ -15,19 +14,13 @@ from gtm.model.document_base import (
     Part,
     raise_validation_errors,
 )
+from gtm.model.syntax.ip_prefix import _is_loopback
 from gtm.model.syntax.quantity import Duration, Fraction
 
 _AbsolutePath = Annotated[str, StringConstraints(pattern=r"^/", max_length=4096)]
 
 CLOUDFLARE_MIN_TTL_S = 60
 _RFC2136_LEASE_S = 30.0
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 class TsigPart(Part):

@@ -35,6 +35,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
     HttpFilter,
 )
 from google.protobuf import any_pb2
+from google.protobuf.message import Message
 
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, ROUTE, Resource, make_resource
 from gtm.xds.resources.http_filters.fault import FAULT_FILTER
@@ -62,7 +63,7 @@ def read_config(resource: Resource) -> JwtAuthentication:
     return JwtAuthentication.FromString(TypedExtensionConfig.FromString(resource.body).typed_config.value)
 
 
-def write_config(filter_name: str, config: JwtAuthentication) -> Resource:
+def write_config(filter_name: str, config: Message) -> Resource:
     return make_resource(
         EXTENSION_CONFIG, filter_name, TypedExtensionConfig(name=filter_name, typed_config=pack(config))
     )

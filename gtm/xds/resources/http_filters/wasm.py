@@ -16,10 +16,10 @@ from envoy.extensions.filters.http.fault.v3.fault_pb2 import HTTPFault
 from envoy.extensions.filters.http.wasm.v3.wasm_pb2 import Wasm
 from envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2 import HttpFilter
 from envoy.extensions.wasm.v3 import wasm_pb2
-from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import StringValue
 
-from gtm.xds.resource import EXTENSION_CONFIG, Resource, make_resource
+from gtm.xds.resource import Resource
+from gtm.xds.resources.http_filters.jwt_discovery import write_config
 from gtm.xds.resources.names import WASM_FILTERS
 from gtm.xds.resources.proto import ads_config_source, pack
 
@@ -122,12 +122,12 @@ def build_module_config(plugin: PluginSettings, module: bytes) -> Resource:
     config.vm_config.code.local.inline_bytes = module
     if plugin.env:
         config.vm_config.environment_variables.key_values.update(plugin.env)
-    return _extension_config(plugin.name, Wasm(config=config))
+    return write_config(plugin.name, Wasm(config=config))
 
 
 def build_fallback_config(filter_name: str, *, allow_requests: bool) -> Resource:
     """Build the extension config of a plugin without a module. It allows requests or responds with 503."""
-    return _extension_config(filter_name, _allow_or_503_config(allow_requests=allow_requests))
+    return write_config(filter_name, _allow_or_503_config(allow_requests=allow_requests))
 
 
 @lru_cache(maxsize=4)
@@ -147,9 +147,3 @@ def revert_module_config(rejected_config: Resource, last_acked: Resource | None)
 def _module_of(resource: Resource) -> Wasm | None:
     module = Wasm()
     return module if TypedExtensionConfig.FromString(resource.body).typed_config.Unpack(module) else None
-
-
-def _extension_config(filter_name: str, config: Message) -> Resource:
-    return make_resource(
-        EXTENSION_CONFIG, filter_name, TypedExtensionConfig(name=filter_name, typed_config=pack(config))
-    )
