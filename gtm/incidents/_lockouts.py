@@ -19,9 +19,9 @@ def lockout_incidents(world: World, *, observe_by_default: bool) -> Iterator[Inc
             id=f"port-closed/{subject}",
             kind="port-closed",
             severity=IncidentSeverity.CRITICAL,
-            summary=lockouts[0].describe(abbreviate_names([str(lockout.port) for lockout in lockouts])),
+            summary=lockouts[0].describe(abbreviate_names([lockout.location for lockout in lockouts])),
             services=tuple(sorted({str(lockout.port.service.service) for lockout in lockouts})),
-            effect="Gateways reject every workload's connections, including those of permitted callers.",
-            reaction="gtm moves no traffic, because the policy applies in every cluster.",
+            effect="Connections through the gateways fail, including those of permitted callers.",
+            reaction="gtm moves no traffic because of a policy.",
             next_step=f"{as_sentence(lockouts[0].cause.fix)} `gtm analyze --live` lists every closed port.",
         )

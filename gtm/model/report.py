@@ -147,6 +147,8 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the cluster is open, if the service has `routing.singleActive`."""
     unsupported_check: str | msgspec.UnsetType = msgspec.UNSET
     """For a TCP service, the kind of check that rules out `singleActive: leader`, if any."""
+    sidecar_ports: tuple[PortNumber, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The service ports that an injected sidecar intercepts at any endpoint that would get traffic."""
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from gtm.model.recovery_run import RecoveryState
 from gtm.model.report import ServiceReport
 from gtm.model.single_active import ActiveRecord, GateReport
 from gtm.model.world import World
+from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.routing.inputs.service import ServiceInputs, overrides_by_cluster, service_inputs_of
 from gtm.routing.single_active.commands import plans_by_database
 from gtm.routing.single_active.following import passing_clusters, single_active_groups
@@ -44,6 +45,7 @@ class ClusterState:
     is_known_to_pass: bool = False
     is_forced_down: bool = False
     is_drained: bool = False
+    sidecar_lockout: str = ""
 
     @property
     def is_usable(self) -> bool:
@@ -207,8 +209,10 @@ def _cluster_state(
     unconfirmed = {gateway for gate in gates for gateway in gate.unconfirmed}
     disconnected = {node for node, status in world.gateways.get(name, {}).items() if not status.connected}
     unhealthy = [service for service in present if not _is_healthy(service, name)]
+    lockouts = served_lockouts(world, [str(service.key) for service in present])
     return ClusterState(
         gates=gates,
+        sidecar_lockout=next((each.describe() for each in lockouts if name in (each.clusters or ())), ""),
         has_direct_clients=any(service.targets_of(name) is not None for service in present)
         or bool(external and reports),
         cannot_confirm=f"the agent of {name} is silent" if gates and _is_silent(world, name) else "",

@@ -5,6 +5,7 @@ Each runs in a new process, because gRPC's threads and the fork server must star
 """
 
 import asyncio
+import json
 import sys
 import time
 from functools import partial
@@ -150,7 +151,28 @@ async def _lose_agents(directory):
         assert table == guide.identity_faults(), table
 
 
+async def _turn_enforcement_off(directory):
+    async with injected_lab(directory) as lab:
+        applications = await _start_applications(lab)
+        await lab.apply(lab.workload_identity(enforce=False))
+
+        async def is_closed():
+            return not any([await pod.can_connect() for pod in applications.values()])
+
+        await until_answered(is_closed, pause_s=0.5)
+        status = json.loads((await lab.command("status", "-o", "json")).out)
+        (row,) = status["single_active"]
+        assert row["state"].startswith("shop/db:5432 closed by PeerAuthentication/shop/"), row
+        assert "port-closed" in [incident["kind"] for incident in status["incidents"]]
+        print((await lab.command("status")).out)
+        await lab.apply(lab.workload_identity(enforce=True))
+        for pod in applications.values():
+            await pod.open_session()
+        await lab.run_until_success("gtm status")
+
+
 _SCENARIOS = {
+    "not-enforced": _turn_enforcement_off,
     "intercepted-port": partial(_move_and_return, is_port_excluded=False),
     "excluded-port": partial(_move_and_return, is_port_excluded=True),
     "lost-agents": _lose_agents,

@@ -150,10 +150,13 @@ class InjectedLab(TwoSiteLab):
             await pod.sidecar.wait_listening("outbound-capture")
         return pod
 
-    async def follow_guide(self):
+    def workload_identity(self, *, enforce):
         mesh = {"trustDomain": "workloads.test", "trustBundle": self._workload_ca.bundle().pem().decode()}
         identity = {"apiVersion": API_VERSION, "kind": "WorkloadIdentity", "metadata": {"name": "default"}}
-        await self.apply(identity | {"spec": {"enforce": True, "meshes": [mesh]}}, guide.SERVICE)
+        return identity | {"spec": {"enforce": enforce, "meshes": [mesh]}}
+
+    async def follow_guide(self):
+        await self.apply(self.workload_identity(enforce=True), guide.SERVICE)
         await self.apply(*guide.POLICIES)
         await self.apply(*guide.replication_manifests())
         labels = {INJECTED_LABEL: "true"} | (

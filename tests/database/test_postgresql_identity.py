@@ -30,3 +30,7 @@ def test_replication_through_gateways_loses_no_write_and_rejects_the_application
 
 def test_new_pods_and_expired_certificates_match_the_fault_table(tmp_path):
     run_scenario("lost-agents", tmp_path)
+
+
+def test_status_reports_a_port_that_the_servers_sidecar_closes(tmp_path):
+    run_scenario("not-enforced", tmp_path)

@@ -70,7 +70,7 @@ doctor_reports() {
 
 stage_tcp_identity() {
     local GTM_WAIT_SECONDS=${GTM_WAIT_SECONDS:-180}
-    run_stages tcp-identity-{remove,install,switchover,new-caller,doctor,remove}
+    run_stages tcp-identity-{remove,install,switchover,new-caller,doctor,lockout,remove}
 }
 
 stage_tcp_identity_install() {
@@ -133,13 +133,27 @@ stage_tcp_identity_doctor() {
     wait_for_writes orders eu
 }
 
+# Plaintext still reaches the primary in eu, but the standby's sidecar rejects it.
+stage_tcp_identity_lockout() {
+    local index
+    fleet 0 apply -f "$identity_files/plaintext.yaml" --reason test
+    wait_for "status to name us" prints 'closes payments/db:6379 in us,' fleet 0 status -o json
+    wait_for_writes orders eu
+    if move_payments 0 1; then fail "the switchover moved the database to a closed port"; fi
+    fleet 0 switchover payments/db --to us --force --yes --reason test
+    for index in 0 1; do require_rejected "$index" orders gtm-db; done
+    wait_for "status to call the port closed" prints 'payments/db:6379 closed by' fleet 0 status -o json
+    fleet 0 delete DestinationRule payments/db --reason test
+    wait_for "orders to reach us" prints '^-READONLY' write_from 0 orders gtm-db
+}
+
 stage_tcp_identity_remove() {
     local index resource
     for index in 0 1; do on "$index" delete namespace payments --ignore-not-found --wait=false; done
     for index in 0 1; do
         wait_for "${sites[index]} to delete the namespace" prints NotFound on "$index" get namespace payments
     done
-    for resource in GlobalService:db AuthorizationPolicy:db PeerAuthentication:default; do
+    for resource in DestinationRule:db GlobalService:db AuthorizationPolicy:db PeerAuthentication:default; do
         if prints 'namespace: payments' fleet 0 get "${resource%:*}" -o yaml >/dev/null; then
             fleet 0 delete "${resource%:*}" "payments/${resource#*:}" --force --reason test
         fi

@@ -3,6 +3,9 @@
 
 import json
 
+from msgspec.structs import replace
+
+from gtm.model.report import ServicePort
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.support.gateway_world import policy_document
@@ -38,3 +41,19 @@ metadata: {{name: default}}, spec: {json.dumps(spec)}}}"""
 
 def with_manifests(world, *manifests):
     return restore_world(world, {keys.document(each.key): each for each in map(policy_document, manifests)})
+
+
+def tls_mode(mode, host="db"):
+    return f"""{{apiVersion: networking.istio.io/v1, kind: DestinationRule,
+metadata: {{namespace: shop, name: db}}, spec: {{host: {host}, trafficPolicy: {{tls: {{mode: {mode}}}}}}}}}"""
+
+
+def with_sidecars(world, service, clusters, *, ports=(5432,), intercepted=(5432,)):
+    """Let these clusters report that the service's pods have an injected sidecar."""
+    reported = tuple(ServicePort(name=f"port-{port}", port=port, protocol="TCP") for port in ports)
+    reports = {
+        keys.service_report(name, service): replace(report, ports=reported, sidecar_ports=intercepted)
+        for name, report in world.services[service].items()
+        if name in clusters
+    }
+    return restore_world(world, reports)

@@ -26,6 +26,7 @@ from types import MappingProxyType
 
 import msgspec
 
+from gtm.model.interception import is_port_intercepted
 from gtm.model.locality import Locality, topology_labels
 from gtm.model.report import (
     EndpointAddress,
@@ -148,6 +149,7 @@ def summarize(
     return ServiceReport(
         localities=tuple(localities),
         ports=service.ports,
+        sidecar_ports=_sidecar_ports(service, evaluated_endpoints) or msgspec.UNSET,
         served=served,
         failing=tuple(
             FailingEndpoint(address=address, port=port, reason=reason)
@@ -165,6 +167,18 @@ def summarize(
             msgspec.UNSET,
         ),
     )
+
+
+def _sidecar_ports(service: DiscoveredService, endpoints: Sequence[EvaluatedEndpoint]) -> tuple[int, ...]:
+    """Unhealthy endpoints count if there are no others, because a standby can fail its check."""
+    healthy = [evaluated for evaluated in endpoints if evaluated.condition is EndpointHealthState.HEALTHY]
+    ports = {
+        number
+        for evaluated in healthy or endpoints
+        for number, target in service.target_ports(evaluated.endpoint).items()
+        if is_port_intercepted(evaluated.endpoint.labels, target)
+    }
+    return tuple(sorted(ports))
 
 
 def _least_healthy_backing_service(

@@ -3,8 +3,10 @@ from dataclasses import replace
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import UNSET
 
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INJECTED_LABEL
 from gtm.model.locality import Locality
 from gtm.model.report import Served, ServicePort
 from gtm_agent.health.summary import (
@@ -160,3 +162,17 @@ def test_subsets_are_told_beside_the_whole_even_where_nothing_is_of_them() -> No
         *(("", "a", 2, 2), ("", "b", 1, 0), ("all", "a", 2, 2), ("all", "b", 1, 0)),
         *(("v1", "a", 1, 1), ("v1", "b", 1, 0), ("v2", "", 0, 0)),
     ]
+
+
+def test_the_report_lists_the_service_ports_that_a_sidecar_intercepts():
+    def sidecar_ports(*endpoints):
+        ports = ServicePort(name="http", port=80), ServicePort(name="db", port=5432)
+        web = replace(service(*endpoints), ports=ports)
+        return summarize(web, evaluate_endpoints(web, lambda _: None), Served()).sidecar_ports
+
+    injected = replace(endpoint(1), labels={INJECTED_LABEL: "true"}, additional_ports_by_name={"db": 6432})
+    assert sidecar_ports(endpoint(2)) is UNSET
+    assert sidecar_ports(injected, endpoint(2)) == (80, 5432)
+    assert sidecar_ports(replace(injected, labels=injected.labels | {EXCLUDE_INBOUND_PORTS: "6432"})) == (80,)
+    assert sidecar_ports(replace(injected, ready=False)) == (80, 5432)
+    assert sidecar_ports(replace(injected, ready=False), endpoint(2)) is UNSET

@@ -69,6 +69,7 @@ def single_active_rows(manager: Manager) -> list[SingleActiveRow]:
         lockouts = served_lockouts(
             manager.world, group.services, observe_by_default=facts.observes_by_default
         )
+        lockouts = [lockout for lockout in lockouts if lockout.affects(group.record.cluster)]
         rows.append(replace(row, state=_with_lockouts(state or row.state, lockouts), switchover=switchover))
     return rows
 

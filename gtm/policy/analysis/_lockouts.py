@@ -18,11 +18,14 @@ from gtm.model.connection_access import (
 from gtm.model.document import (
     AuthorizationPolicy,
     Cluster,
+    DestinationRule,
     Document,
     GlobalService,
     PeerAuthentication,
+    Sidecar,
     WorkloadIdentity,
 )
+from gtm.model.document.istio.destination_rule import index_rules_by_host, merge_traffic_policies
 from gtm.model.document.istio.security import AccessRulePart
 from gtm.model.ids import ServiceName
 from gtm.model.security import ServiceSecurity
@@ -32,6 +35,7 @@ from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.document_set import DocumentSet, build_document_set
 from gtm.policy.translate.peer_authentication import effective_mtls
+from gtm.policy.translate.sidecar_ingress import inbound_ports
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +64,14 @@ _NO_MESH = _Cause(
     "callers need an injected sidecar, and the WorkloadIdentity lists no mesh for their clusters",
     "turn on sidecar injection and list its CA in spec.meshes, or exempt the port from the policy",
 )
+_NOT_ENFORCED = _Cause(
+    "the server's sidecar requires an identity, which connections carry only with enforce: true",
+    "set enforce: true in the WorkloadIdentity, or exempt the port from the policy",
+)
+_NO_MUTUAL_TLS = _Cause(
+    "the server's sidecar requires mutual TLS, which the gateways do not use on this port",
+    "set the TLS mode ISTIO_MUTUAL in a DestinationRule (TCP only), or exclude the port from the sidecar",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +84,7 @@ class ProtectedPort:
     security: ServiceSecurity
     access: ConnectionAccess | None
     """The callers under `enforce`, even if that is still off."""
+    is_first: bool
 
     def __str__(self) -> str:
         return f"{self.service.service}:{self.service.spec.ports[0].port}"
@@ -96,11 +109,19 @@ class Lockout:
     policy: Document
     field_path: str
     cause: _Cause
+    clusters: tuple[str, ...] | None = None
+    """The clusters in which injected sidecars close the port. None means that it is closed everywhere."""
+
+    @property
+    def location(self) -> str:
+        return f"{self.port} in {' and '.join(self.clusters)}" if self.clusters else str(self.port)
+
+    def affects(self, cluster: str) -> bool:
+        return self.clusters is None or cluster in self.clusters
 
     def describe(self, ports: str = "") -> str:
-        return (
-            f"{self.policy.key} ({self.field_path}) closes {ports or self.port}, because {self.cause.reason}"
-        )
+        subject = f"{self.policy.key} ({self.field_path})"
+        return f"{subject} closes {ports or self.location}, because {self.cause.reason}"
 
 
 class PortPolicies:
@@ -117,13 +138,16 @@ class PortPolicies:
             if cluster.spec.trust_domain
         }
         self._gateways = tuple(gateways.values())
-        self._mesh_gateways = tuple(
-            gateways[name] for name in gateways if any(mesh.covers(name) for mesh in self._meshes)
+        self._mesh_clusters = tuple(
+            name for name in gateways if any(mesh.covers(name) for mesh in self._meshes)
         )
+        self._mesh_gateways = tuple(gateways[name] for name in self._mesh_clusters)
+        self._sidecars = resources.sidecars
+        self._rules = index_rules_by_host(resources.destination_rules if self._trust else ())
 
     def ports(self, services: Iterable[GlobalService]) -> Iterator[ProtectedPort]:
         for service in services:
-            for single_port in service.by_port():
+            for index, single_port in enumerate(service.by_port()):
                 if (port := single_port.spec.ports[0]).is_http:
                     continue
                 policies = self._policies.of(service)
@@ -132,7 +156,7 @@ class PortPolicies:
                 if policies or strict:
                     security = replace(connection_security(single_port, policies), strict_mtls=bool(strict))
                     access = connection_access(security, self._trust)
-                    yield ProtectedPort(single_port, policies, strict, security, access)
+                    yield ProtectedPort(single_port, policies, strict, security, access, index == 0)
 
     def lockouts(self, port: ProtectedPort) -> list[Lockout]:
         """Include the lockouts that begin only with `enforce`."""
@@ -147,9 +171,55 @@ class PortPolicies:
             if caller != OTHER_WORKLOADS and not is_possible:
                 yield caller
 
-    def active_lockouts(self, service: GlobalService) -> list[Lockout]:
-        found = (lockout for port in self.ports([service]) for lockout in self.lockouts(port))
-        return [lockout for lockout in found if self._is_enforced or not lockout.cause.needs_enforcement]
+    def active_lockouts(self, service: GlobalService) -> Iterator[Lockout]:
+        for port in self.ports([service]):
+            found = [
+                each for each in self.lockouts(port) if self._is_enforced or not each.cause.needs_enforcement
+            ]
+            yield from found or self.sidecar_lockouts(port)
+
+    def sidecar_lockouts(self, port: ProtectedPort) -> Iterator[Lockout]:
+        """Yield the lockout that a server's sidecar would cause by rejecting the gateways."""
+        if self._trust is None or _is_closed(port.security):
+            return
+        is_mutual = self._uses_mutual_tls(port)
+        if is_mutual and self._is_enforced:
+            return
+        policy = _policy_against_gateways(port, is_mutual=is_mutual)
+        cause = _NOT_ENFORCED if port.access and not self._is_enforced else _NO_MUTUAL_TLS
+        # A sidecar that is added by hand has no label, but needs mutual TLS and a Sidecar resource.
+        if policy and is_mutual and inbound_ports([port.service], self._sidecars, (), (), ()):
+            yield Lockout(port, policy, "spec", cause)
+        elif policy and self._meshes:
+            yield Lockout(port, policy, "spec", cause, self._mesh_clusters)
+
+    def _uses_mutual_tls(self, port: ProtectedPort) -> bool:
+        """Return whether the gateways present their certificate to the sidecars of any subset."""
+        spec = port.service.spec
+        by_default = self._is_enforced and port.access is not None and not spec.passthrough
+        rules = self._rules.of(port.service) if spec.ports[0].protocol == "TCP" else ()
+        merged = merge_traffic_policies(port.service, rules)
+        settings = [merged.policy.tls, *(subset.policy.tls for subset in merged.subsets)]
+        # A STRICT sidecar terminates MUTUAL too, and gtm cannot tell whether it trusts that certificate.
+        modes = ("ISTIO_MUTUAL", "MUTUAL") if port.strict_policy else ("ISTIO_MUTUAL",)
+        return any(tls.mode in modes if tls else by_default for tls in settings)
+
+
+def _policy_against_gateways(port: ProtectedPort, *, is_mutual: bool) -> Document | None:
+    """Return the policy by which a sidecar rejects a gateway that names no caller, if it does."""
+
+    def rejects(*policies: AuthorizationPolicy) -> bool:
+        security = connection_security(port.service, policies)
+        needs_caller = connection_access(security, WorkloadTrust(enforce=True)) is not None
+        return not _is_closed(security) and (
+            needs_caller if is_mutual else denies_everyone(security.for_clients())
+        )
+
+    if port.strict_policy and not is_mutual:
+        return port.strict_policy
+    if not rejects(*port.policies):
+        return None
+    return max(port.policies, key=lambda policy: (rejects(policy), policy.action == "DENY"))
 
 
 def _port_lockouts(
@@ -239,14 +309,16 @@ class _ResourcesKey:
 @lru_cache(maxsize=2)
 def _lockout_finder(key: _ResourcesKey) -> Callable[[ServiceName | None], list[Lockout]]:
     world = key.world
-    documents = world.documents_of(AuthorizationPolicy, PeerAuthentication, WorkloadIdentity, Cluster)
+    documents = world.documents_of(
+        AuthorizationPolicy, PeerAuthentication, WorkloadIdentity, Cluster, DestinationRule, Sidecar
+    )
     by_age = sorted(documents, key=lambda name: (world.created.get(name, 0), name))
     policies = PortPolicies(build_document_set([documents[name] for name in by_age]))
     services = {str(name): service for name, service in world.global_services().items()}
 
     @cache
     def of_service(name: ServiceName) -> list[Lockout]:
-        return policies.active_lockouts(services[name]) if name in services else []
+        return list(policies.active_lockouts(services[name])) if name in services else []
 
     of_fleet = cache(lambda: [lockout for name in services for lockout in of_service(name)])
     return lambda name: of_fleet() if name is None else of_service(name)
@@ -259,10 +331,26 @@ def served_lockouts(
     find = _lockout_finder(_ResourcesKey(id(world.documents), world))
     lockouts = find(None) if services is None else [lockout for name in services for lockout in find(name)]
     modes = ("serve",) if observe_by_default else ("serve", None)
-    return [lockout for lockout in lockouts if lockout.port.service.spec.mode in modes]
+    served = (
+        _where_injected(lockout, world) for lockout in lockouts if lockout.port.service.spec.mode in modes
+    )
+    return [lockout for lockout in served if lockout.clusters != ()]
+
+
+def _where_injected(lockout: Lockout, world: World) -> Lockout:
+    """Keep only the clusters that report a sidecar on the port."""
+    if lockout.clusters is None:
+        return lockout
+    service, clusters = lockout.port.service, []
+    for name, report in (world.services.get(service.service) or {}).items():
+        number, reported = service.spec.ports[0].port, [port.port for port in report.ports]
+        if lockout.port.is_first and reported and number not in reported:
+            number = reported[0]  # The first ports correspond even if their numbers differ.
+        if name in lockout.clusters and number in (report.sidecar_ports or ()):
+            clusters.append(name)
+    return replace(lockout, clusters=tuple(sorted(clusters)))
 
 
 def lockout_warnings(world: World, services: Iterable[ServiceName]) -> list[str]:
-    """A move neither causes nor ends a lockout, so a lockout never blocks one."""
-    suffix = "A move does not open that port; `gtm status` names the fix."
+    suffix = "A move does not change that; `gtm status` names the fix."
     return [f"{lockout.describe()}. {suffix}" for lockout in served_lockouts(world, services)]

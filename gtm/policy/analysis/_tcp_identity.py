@@ -36,6 +36,10 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             cause = lockout.cause
             message = f"{prefix if cause.needs_enforcement else ''}closes {port}, because {cause.reason}"
             yield finding_on(Severity.WARNING, lockout.policy, lockout.field_path, message, cause.fix)
+        for lockout in policies.sidecar_lockouts(port):
+            message = f"closes {port} at any server with a sidecar, because {lockout.cause.reason}"
+            severity = Severity.WARNING if port.access else Severity.INFO
+            yield finding_on(severity, lockout.policy, lockout.field_path, message, lockout.cause.fix)
         if port.access and port.access.callers and not lockouts:
             yield from _check_callers(port, port.access, prefix)
             yield from _check_conditions(port, policies, prefix)

@@ -8,7 +8,6 @@ from gtm.model.document import (
     Document,
     GlobalService,
     PeerAuthentication,
-    ServicePortPart,
     WorkloadIdentity,
 )
 from gtm.model.syntax._humanize import join_names
@@ -21,15 +20,14 @@ from gtm.policy.translate.peer_authentication import effective_mtls
 
 _MAX_LISTED = 5
 _ENFORCE_HINT = "issue workload certificates, then set enforce: true in a WorkloadIdentity resource"
-_PolicyOnPort = tuple[Document, GlobalService, ServicePortPart]
 
 
 def _identity_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
     peer_authentications: Sequence[PeerAuthentication],
-) -> Iterator[_PolicyOnPort]:
-    """Yield each policy with every port on which it needs the caller's identity.
+) -> Iterator[Document]:
+    """Yield each policy once for every port on which it needs the caller's identity.
 
     `peer_authentications` must be sorted oldest first.
     """
@@ -49,11 +47,10 @@ def _identity_policies(
                     else connection_security(single_port, [policy])
                 )
                 if needs_workload_identity(security):
-                    yield policy, service, port
-            if (
-                mtls := effective_mtls(service, port.port, peer_policies)
-            ) is not None and mtls.mode == "STRICT":
-                yield mtls.document, service, port
+                    yield policy
+            mtls = effective_mtls(service, port.port, peer_policies)
+            if mtls and mtls.mode == "STRICT":
+                yield mtls.document
 
 
 def unenforced_policy_alerts(world: World) -> list[str]:
@@ -68,24 +65,15 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     policies = [document for document in ordered if isinstance(document, AuthorizationPolicy)]
     peers = [document for document in ordered if isinstance(document, PeerAuthentication)]
     services = [service for service in world.global_services().values() if service.spec.ports]
-    found = list(_identity_policies(services, policies, peers))
-    keys = sorted({str(document.key) for document, _, _ in found})
+    keys = sorted({str(policy.key) for policy in _identity_policies(services, policies, peers)})
     if not keys:
         return []
     listed = join_names(keys, _MAX_LISTED)
     alert = (
         f"workload identity is not enforced for {listed}. Any caller in the same cluster passes their "
-        f"identity checks{_sidecar_effect(settings, found)}. To fix this, {_ENFORCE_HINT}"
+        f"identity checks. To fix this, {_ENFORCE_HINT}"
     )
     return [alert]
-
-
-def _sidecar_effect(settings: WorkloadIdentity | None, found: Sequence[_PolicyOnPort]) -> str:
-    """A mesh's sidecars check policies without `enforce` too, when TCP connections carry no identity."""
-    ports = sorted({f"{service.service}:{port.port}" for _, service, port in found if not port.is_http})
-    if not (ports and settings and settings.spec.meshes):
-        return ""
-    return f", but if the servers of {join_names(ports)} have sidecars, those can reject every caller"
 
 
 def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
@@ -96,16 +84,10 @@ def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, 
     for extra in extras:
         yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
     yield from _check_meshes(settings, resources.clusters)
-    if settings.spec.enforce:
-        return
-    by_policy: dict[str, list[_PolicyOnPort]] = {}
-    for policy, service, port in _identity_policies(
-        resources.proxied, resources.policies, resources.peer_authentications
-    ):
-        by_policy.setdefault(str(policy.key), []).append((policy, service, port))
-    for found in by_policy.values():
-        message = f"is not enforced for callers in the same cluster{_sidecar_effect(settings, found)}"
-        yield found[0][0], "spec", message, _ENFORCE_HINT
+    if not settings.spec.enforce:
+        found = _identity_policies(resources.proxied, resources.policies, resources.peer_authentications)
+        for policy in {policy.key: policy for policy in found}.values():
+            yield policy, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT
 
 
 def _check_meshes(

@@ -232,8 +232,8 @@ class _Evaluation:
             elif not self._standby:
                 cluster = group.record.cluster or "no cluster"
                 yield f"the plan has no single active cluster: {name} is active in {cluster}"
-            elif (state := group.cluster(self._standby)).cannot_open:
-                yield state.cannot_open
+            elif (state := group.cluster(self._standby)).cannot_open or state.sidecar_lockout:
+                yield state.cannot_open or state.sidecar_lockout
             elif not state.is_reachable:
                 yield f"no endpoint of {name} responds in {self._standby}"
 

@@ -25,15 +25,15 @@ def describe_active(service: ServiceInputs, world: World | None = None) -> Itera
             yield key, "gateways use no endpoint that fails the check, even where a route below fails open"
     if service.spec.targets or service.spec.headless:
         yield key, "DNS cannot fence: open connections and cached answers can still reach a passive cluster"
-    opened = "its gateways are open"
-    if world and served_lockouts(world, [key]):
-        opened = "its gateways are active, but a policy closes a port"
+    lockouts = served_lockouts(world, [key]) if world else []
     for name, report in service.report_by_cluster.items():
         for endpoint in report.failing:
             yield name, f"{endpoint.address} port {endpoint.port} is unhealthy: {endpoint.reason}"
         if not (gate := report.gate):
             yield name, "its agent has not reported whether its gateways are open"
             continue
+        is_locked_out = any(lockout.affects(name) for lockout in lockouts)
+        opened = "its gateways are " + ("active, but a policy closes a port" if is_locked_out else "open")
         closed = "its gateways use no local endpoint" if mode == "leader" else "its gateways are closed"
         facts = [opened if gate.is_open else closed, gate.reason]
         if gate.unconfirmed:

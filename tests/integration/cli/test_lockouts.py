@@ -24,7 +24,10 @@ async def test_a_lockout_is_reported_from_the_apply_until_the_fix(tmp_path):
         records[keys.active(DB)] = ActiveRecord(cluster="eu", change_id="1")
         for name in ADDRESSES:
             gate = GateReport(change_id="1", is_open=name == "eu")
-            records[keys.service_report(name, DB)] = replace(report(name), gate=gate)
+            sidecar_ports = (5432,) if name == "us" else ()
+            records[keys.service_report(name, DB)] = replace(
+                report(name), gate=gate, ports=(), sidecar_ports=sidecar_ports
+            )
         await stage.store.commit((), [Put(key, codec.encode(record)) for key, record in records.items()])
         node = stage.node("m1", dns=None)
         gtm = Command(
@@ -54,3 +57,13 @@ async def test_a_lockout_is_reported_from_the_apply_until_the_fix(tmp_path):
             await apply(policy(ORDERS))
             status = await gtm("status", "-o", "json")
             assert (status.code, status.json()["single_active"][0]["state"]) == (0, "open")
+
+            # Only the standby has a sidecar.
+            assert "at any server with a sidecar" in await apply(identity(stage.pki, enforce=False))
+            status = await gtm("status", "-o", "json")
+            assert (status.code, status.json()["single_active"][0]["state"]) == (1, "open")
+            assert "closes shop/db:5432 in us" in status.out
+            assert "are open" in (await gtm("explain", "shop/db")).out
+            move = await gtm("switchover", "shop/db", "--to", "us", "--yes", "--reason", "test")
+            assert move.code != 0
+            assert "--force to move anyway" in move.out + move.err

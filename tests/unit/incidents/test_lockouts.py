@@ -10,7 +10,6 @@ from gtm.model.readiness import Readiness
 from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.policy.analysis.rules import analyze
-from gtm.policy.analysis.workload_identity import unenforced_policy_alerts
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
 from gtm.recovery_plans.run.safety_checks import check_run
 from gtm.recovery_plans.run.transition import Evidence
@@ -112,19 +111,6 @@ def test_only_http_fields_close_a_port_before_enforcement(pki):
     assert "with enforce: true, closes shop/db:5432" in findings(policy(NAMESPACE), off)
 
 
-@pytest.mark.parametrize("manifest", [STRICT, policy(ORDERS)])
-def test_without_enforcement_status_and_analysis_say_that_a_servers_sidecar_can_close_the_port(pki, manifest):
-    def reports(*manifests):
-        world = state(manifest, *manifests)
-        texts = unenforced_policy_alerts(world), map(str, analyze(list(world.documents.values())))
-        return ["shop/db:5432 have sidecars" in "".join(text) for text in texts]
-
-    off = identity(pki, enforce=False)
-    assert reports(off) == [True, True]
-    for manifests in ([], [identity(pki)], [identity(enforce=False)], [off, database(protocol="HTTP")]):
-        assert reports(*manifests) == [False, False]
-
-
 @pytest.mark.parametrize("rule", [ORDERS, principal("cluster.local"), principal("mesh.test"), "{}"])
 def test_a_correct_setup_gets_only_a_note(pki, rule):
     assert not incidents(identity(pki), STRICT, policy(rule))
@@ -177,17 +163,6 @@ def test_a_lockout_that_older_managers_omit_stops_no_upgrade(reported_before):
     (incident,) = incidents(policy(GET))
     after = FleetIncidentStatus(plan_time=2, alarms=(), incidents=(incident,))
     assert not new_incident_summaries(after, baseline)
-
-
-def test_a_reworded_alert_about_enforcement_stops_no_upgrade(pki):
-    def status(settings):
-        world, result = settle_and_plan(None, state(STRICT, settings))
-        found = tuple(compute_incidents(world, result.plan, LocalProcessHealth()))
-        return FleetIncidentStatus(plan_time=1, alarms=(), incidents=found)
-
-    before, after = status(identity(enforce=False)), status(identity(pki, enforce=False))
-    assert incident_baseline(before) != incident_baseline(after)
-    assert not new_incident_summaries(after, incident_baseline(before))
 
 
 def test_a_recovery_plan_warns_and_stays_ready():

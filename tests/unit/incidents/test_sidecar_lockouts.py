@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A port that its server's sidecar closes is reported, but only in the clusters that have such a sidecar."""
+
+import pytest
+
+from gtm.incidents.compute import compute_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.model.readiness import Readiness
+from gtm.policy.analysis._lockouts import served_lockouts
+from gtm.policy.analysis.rules import analyze
+from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.routing.simulation.scenarios import settle_and_plan
+from gtm.switchover.messages import SwitchoverRequest
+from gtm.switchover.observation import observe_groups
+from gtm.switchover.preview import preview
+from tests.support import standby_fleet
+from tests.support.lockouts import (
+    ORDERS,
+    STRICT,
+    database,
+    identity,
+    policy,
+    tls_mode,
+    with_manifests,
+    with_sidecars,
+)
+from tests.support.pki import make_pki
+from tests.support.single_active_fleet import DB
+
+MANUAL = "group: data, routing: {singleActive: manual}"
+SIDECAR = """{apiVersion: networking.istio.io/v1, kind: Sidecar, metadata: {namespace: shop, name: db},
+spec: {ingress: [{port: {number: 5432, name: main, protocol: TCP}, defaultEndpoint: '127.0.0.1:15432'}]}}"""
+
+
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory):
+    return make_pki(tmp_path_factory.mktemp("pki"), ["eu"])
+
+
+@pytest.fixture
+def state(pki):
+    def build(*manifests, injected=("eu", "us"), **ports):
+        settings = identity(pki, enforce=False)
+        world = with_manifests(standby_fleet.fleet(), database(MANUAL), settings, *manifests)
+        return with_sidecars(world, DB, injected, **ports)
+
+    return build
+
+
+def summaries(world):
+    world, result = settle_and_plan(None, world)
+    found = compute_incidents(world, result.plan, LocalProcessHealth())
+    return [incident.summary for incident in found if incident.kind == "port-closed"]
+
+
+@pytest.mark.parametrize(
+    ("manifests", "culprit"),
+    [
+        ([STRICT], "PeerAuthentication/shop/default"),
+        ([policy(name="a"), policy(ORDERS), policy(name="z")], "AuthorizationPolicy/shop/db"),
+        ([STRICT, policy(ORDERS), tls_mode("ISTIO_MUTUAL")], "AuthorizationPolicy/shop/db"),
+        ([STRICT, tls_mode("ISTIO_MUTUAL"), database(MANUAL, protocol="TLS")], "PeerAuthentication/"),
+    ],
+)
+def test_the_incident_and_analysis_name_the_policy(state, manifests, culprit):
+    world = state(*manifests, injected=["us"])
+    (summary,) = summaries(world)
+    assert summary.startswith(culprit)
+    assert "closes shop/db:5432 in us, because" in summary
+    assert "enforce: true" in summary
+    (finding,) = [each for each in analyze(list(world.documents.values())) if "closes" in each.message]
+    assert (finding.severity, finding.document.startswith(culprit)) == ("warning", True)
+    assert not summaries(state(*manifests, injected=[]))
+
+
+def test_an_intended_state_is_no_incident(state, pki):
+    for manifest in (policy(), identity(pki), identity(enforce=False), database("mode: observe")):
+        assert not summaries(state(STRICT, manifest))
+
+
+def test_sidecars_without_a_mesh_enforce_nothing(state, pki):
+    (lockout,) = served_lockouts(state(STRICT, identity(pki, enforce=False, clusters=["us"])))
+    assert lockout.clusters == ("us",)
+
+
+def test_only_the_intercepted_port_is_closed(state):
+    assert not summaries(state(STRICT, ports=(80, 5432), intercepted=(80,)))
+    assert summaries(state(STRICT, ports=(80, 5432), intercepted=(5432,)))
+    assert summaries(state(STRICT, ports=(6432,), intercepted=(6432,)))
+    second = database(MANUAL).replace("ports: [", "ports: [{name: web, port: 80, protocol: HTTP}, ")
+    assert not summaries(state(STRICT, second, ports=(80,), intercepted=(80,)))
+
+
+def test_a_subset_with_mutual_tls_keeps_the_port_open(state):
+    subset = "subsets: [{name: a, labels: {a: b}, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}], host:"
+    assert not summaries(state(STRICT, tls_mode("DISABLE").replace("host:", subset)))
+
+
+def test_a_sidecar_resource_with_mutual_tls_declares_a_sidecar_in_every_cluster(state, pki):
+    declared = SIDECAR, tls_mode("ISTIO_MUTUAL"), policy(ORDERS)
+    (summary,) = summaries(state(*declared, injected=[]))
+    assert "closes shop/db:5432, because" in summary
+    assert not summaries(state(*declared, identity(pki), injected=[]))
+    assert not summaries(state(SIDECAR, policy(ORDERS), injected=[]))
+
+
+@pytest.mark.parametrize(
+    ("injected", "force", "is_rejected"),
+    [(["us"], False, True), (["us"], True, False), (["eu"], False, False), (["eu", "us"], False, False)],
+)
+def test_a_switchover_is_rejected_only_if_it_would_cause_the_lockout(state, injected, force, is_rejected):
+    (group,) = observe_groups(state(STRICT, injected=injected), DB)
+    request = SwitchoverRequest(run_id="1", to="us", has_command=True, force=force, reason="test")
+    assert ["closes shop/db:5432" in text for text in preview(group, request).refused] == [True] * is_rejected
+
+
+@pytest.mark.parametrize(("injected", "expected"), [("us", Readiness.NOT_READY), ("eu", Readiness.READY)])
+def test_a_standby_that_rejects_the_gateways_is_not_ready(state, injected, expected):
+    (plan,) = fleet_readiness(standby_fleet.checked(state(STRICT, injected=[injected]))).values()
+    assert plan.state is expected
