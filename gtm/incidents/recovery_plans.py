@@ -9,6 +9,7 @@ from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord
 from gtm.model.recovery_run import RecoveryState
 from gtm.model.world import World
+from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
 from gtm.recovery_plans.readiness.evidence import Observer, max_age_s
 from gtm.recovery_plans.readiness.sites import describe
@@ -27,6 +28,9 @@ def recovery_incidents(world: World, observer: Observer) -> Iterator[Incident]:
         if wrong_roles := list(role_incidents(world, plans[key], readiness, observer)):
             yield from wrong_roles
             continue
+        lockouts = {lockout.describe() for lockout in served_lockouts(world, readiness.services)}
+        if lockouts.issuperset(readiness.reasons):
+            continue  # `port-closed` reports them, and unlike this incident, it stops no upgrade.
         since = _unready_since(world, plans[key])
         grace_s = min(max(plans[key].spec.check_interval, _MIN_GRACE_S), _MAX_GRACE_S)
         if world.clock - since >= grace_s:

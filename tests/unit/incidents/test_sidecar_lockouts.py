@@ -2,9 +2,11 @@
 """A port that its server's sidecar closes is reported, but only in the clusters that have such a sidecar."""
 
 import pytest
+from msgspec.structs import replace
 
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.installer.incident_baseline import FleetIncidentStatus, incident_baseline, new_incident_summaries
 from gtm.model.readiness import Readiness
 from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.policy.analysis.rules import analyze
@@ -118,3 +120,19 @@ def test_a_switchover_is_rejected_only_if_it_would_cause_the_lockout(state, inje
 def test_a_standby_that_rejects_the_gateways_is_not_ready(state, injected, expected):
     (plan,) = fleet_readiness(standby_fleet.checked(state(STRICT, injected=[injected]))).values()
     assert plan.state is expected
+
+
+def test_a_standby_that_was_already_closed_stops_no_upgrade(state):
+    def status(world):
+        ((key, record),) = world.readiness.items()
+        long_unready = replace(record, unready_since=world.clock - 600)
+        world = world.evolve(readiness=world.readiness.set(key, long_unready))
+        found = compute_incidents(world, settle_and_plan(None, world)[1].plan, LocalProcessHealth())
+        return FleetIncidentStatus(plan_time=1, alarms=(), incidents=tuple(found))
+
+    # Older agents report no sidecars.
+    baseline = incident_baseline(status(standby_fleet.checked(state(STRICT, injected=[]))))
+    upgraded = standby_fleet.checked(state(STRICT))
+    assert not new_incident_summaries(status(upgraded), baseline)
+    without_hooks = upgraded.evolve(hook_inventories=upgraded.hook_inventories.delete("us"))
+    assert new_incident_summaries(status(without_hooks), baseline)
