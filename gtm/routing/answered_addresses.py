@@ -53,14 +53,7 @@ def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> 
         cluster = service.clusters[cluster_name]
         if cluster.cnames:
             return {"IPv4", "IPv6"}
-        gateways = (
-            gateway
-            for gateway in plan.clusters[cluster_name].gateways
-            if gateway.name in cluster.public_gateways
-        )
-        return _families(
-            cluster.addresses or (address for gateway in gateways for address in gateway.addresses)
-        )
+        return _families(cluster.addresses or _gateway_addresses(plan, service, cluster_name))
 
     direct_families = {family for name in route.weights for family in families_of(name)}
     failed_families = _families(
@@ -78,3 +71,8 @@ def answered_families(plan: RoutingPlan, service: ServicePlan, route: Route) -> 
 
 def _families(addresses: Iterable[str]) -> set[str]:
     return {"IPv6" if ":" in address else "IPv4" for address in addresses if is_address(address)}
+
+
+def _gateway_addresses(plan: RoutingPlan, service: ServicePlan, cluster: str) -> tuple[str, ...]:
+    gateways, public = plan.clusters[cluster].gateways, service.clusters[cluster].public_gateways
+    return tuple(address for gateway in gateways if gateway.name in public for address in gateway.addresses)

@@ -14,6 +14,7 @@ from immutables import Map
 
 from gtm.model.document import Document, GlobalService, ServiceEntry, Sidecar
 from gtm.model.ids import ClusterName
+from gtm.model.syntax._humanize import join_names
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity
 from gtm.routing.compute import compute_plan
@@ -179,7 +180,8 @@ def _warning(service: str, chains_by_path: Mapping[str, list[FilterChain]]) -> F
 def _describe_sources(chains: list[FilterChain]) -> str:
     callers = [match for chain in chains if (match := re.search(r" from /ns/(\S+)/sa/(\S+)", chain.name))]
     if len(callers) == len(chains):
-        return _list_sources(sorted({f"{match[1]}/{match[2]}" for match in callers}))
+        accounts = sorted({f"{match[1]}/{match[2]}" for match in callers})
+        return f" (from {join_names(accounts, _LISTED_SOURCES)})"
     matches = [chain.filter_chain_match.source_prefix_ranges for chain in chains]
     cidrs = {f"{cidr.address_prefix}/{cidr.prefix_len.value}" for ranges in matches for cidr in ranges}
     if not all(matches) or {"0.0.0.0/0", "::/0"} <= cidrs:
@@ -190,9 +192,4 @@ def _describe_sources(chains: list[FilterChain]) -> str:
         str, collapse_addresses(IPv4Network(cidr, strict=False) for cidr in cidrs if ":" not in cidr)
     )
     ranges += map(str, collapse_addresses(IPv6Network(cidr, strict=False) for cidr in cidrs if ":" in cidr))
-    return _list_sources(ranges)
-
-
-def _list_sources(sources: list[str]) -> str:
-    more = f" and {len(sources) - _LISTED_SOURCES} more" if len(sources) > _LISTED_SOURCES else ""
-    return f" (from {', '.join(sources[:_LISTED_SOURCES])}{more})"
+    return f" (from {join_names(ranges, _LISTED_SOURCES)})"

@@ -50,13 +50,7 @@ class InProcessDrills:
     async def start(self, spec: DrillPlanSpec, actor: Actor, plan_name: str) -> State:
         """Start a drill and return once it holds the lock. Raises GuardRefused if it cannot start."""
         control = InProcessDrillControl(self._manager, spec, actor, plan_name)
-        runner = Runner(
-            control,
-            NoLabFaultInjector(),
-            None,
-            lambda text: _log.info("drill", what=text),
-            is_in_manager=True,
-        )
+        runner = _build_runner(control)
         task = asyncio.create_task(runner.run(spec))
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -190,3 +184,9 @@ class InProcessDrillControl:
             if service_plan is not None
             else ["all sources"]
         )
+
+
+def _build_runner(control: InProcessDrillControl) -> Runner:
+    return Runner(
+        control, NoLabFaultInjector(), None, lambda text: _log.info("drill", what=text), is_in_manager=True
+    )

@@ -14,13 +14,11 @@ from contextlib import suppress
 import structlog
 
 from gtm.control.drills.kill_switch import decode_entry
-from gtm.control.drills.local_runner import InProcessDrillControl
+from gtm.control.drills.local_runner import InProcessDrillControl, _build_runner
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.writes.transactions import Actor
-from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import State
-from gtm.drill.runner import Runner
 from gtm.drill.schedule import is_due
 from gtm.model.document import DrillPlan
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
@@ -107,13 +105,7 @@ class DrillSchedule:
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
             control = InProcessDrillControl(self._manager, plan.spec, actor, name, is_scheduled=True)
-            runner = Runner(
-                control,
-                NoLabFaultInjector(),
-                None,
-                lambda text: _log.info("drill", what=text),
-                is_in_manager=True,
-            )
+            runner = _build_runner(control)
             # The runner absorbs its cancellation, which must still end this task.
             drill = asyncio.create_task(runner.run(plan.spec))
             try:
