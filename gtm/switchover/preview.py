@@ -51,10 +51,10 @@ def _failed_checks(group: Group, request: SwitchoverRequest, target: str) -> Ite
             yield f"{state.unhealthy}, and none responds. Repair it, or use --force to start anyway"
         elif not request.has_command and _is_serving(group):
             yield f"{state.unhealthy}. Promote it with --run, or use --force to close and wait for it"
-    is_open = (
-        unfinished is None and _is_serving(group) and not group.cluster(group.record.cluster).sidecar_lockout
-    )
-    if state.sidecar_lockout and is_open and not request.force:
+    active = group.record.cluster
+    is_planned = unfinished is None and active not in request.fenced and not request.force
+    is_working = _is_serving(group) and not group.cluster(active).sidecar_lockout
+    if is_planned and is_working and state.sidecar_lockout:
         yield f"{state.sidecar_lockout}. `gtm status` names the fix; or use --force to move anyway"
     for name in machine.clusters_to_fence(group, target):
         if name not in request.fenced:

@@ -3,14 +3,13 @@
 
 from typing import TypeVar
 
-import msgspec
-
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import LOCK, STOP, DrillKillSwitch, DrillLock
 from gtm.model.errors import GuardRefused, StoreUnavailable
 from gtm.model.rollout import RolloutRecord
 from gtm.store import keys
+from gtm.store.codec import _decode_or_none
 from gtm.store.protocol import Compare, Entry, Store
 
 T = TypeVar("T")
@@ -77,7 +76,4 @@ def decode_entry(entry: Entry | None, record_type: type[T]) -> T | None:
     """Decode an entry. Return None if it is missing or unreadable."""
     if entry is None:
         return None
-    try:
-        return msgspec.json.decode(entry.value, type=record_type)
-    except msgspec.DecodeError:
-        return None
+    return _decode_or_none(entry.value, record_type)

@@ -17,13 +17,10 @@ from gtm.model.connection_access import (
 )
 from gtm.model.document import (
     AuthorizationPolicy,
-    Cluster,
     DestinationRule,
     Document,
     GlobalService,
     PeerAuthentication,
-    Sidecar,
-    WorkloadIdentity,
 )
 from gtm.model.document.istio.destination_rule import index_rules_by_host, merge_traffic_policies
 from gtm.model.document.istio.security import AccessRulePart
@@ -31,11 +28,13 @@ from gtm.model.ids import ServiceName
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust, needs_workload_identity
 from gtm.model.world import World
+from gtm.policy.analysis.virtual_service import build_analysis_host_index
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.document_set import DocumentSet, build_document_set
 from gtm.policy.translate.peer_authentication import effective_mtls
 from gtm.policy.translate.sidecar_ingress import inbound_ports
+from gtm.policy.translate.virtual_service_tcp import connection_rules
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +65,11 @@ _NO_MESH = _Cause(
 )
 _NOT_ENFORCED = _Cause(
     "the server's sidecar requires an identity, which connections carry only with enforce: true",
-    "set enforce: true in the WorkloadIdentity, or exempt the port from the policy",
+    "check `gtm analyze` and set enforce: true in the WorkloadIdentity, or exempt the port from the policy",
 )
 _NO_MUTUAL_TLS = _Cause(
     "the server's sidecar requires mutual TLS, which the gateways do not use on this port",
-    "set the TLS mode ISTIO_MUTUAL in a DestinationRule (TCP only), or exclude the port from the sidecar",
+    "name workloads instead of gateways and avoid passthrough, or exclude the port from the sidecar",
 )
 
 
@@ -142,7 +141,7 @@ class PortPolicies:
             name for name in gateways if any(mesh.covers(name) for mesh in self._meshes)
         )
         self._mesh_gateways = tuple(gateways[name] for name in self._mesh_clusters)
-        self._sidecars = resources.sidecars
+        self._resources = resources
         self._rules = index_rules_by_host(resources.destination_rules if self._trust else ())
 
     def ports(self, services: Iterable[GlobalService]) -> Iterator[ProtectedPort]:
@@ -182,27 +181,39 @@ class PortPolicies:
         """Yield the lockout that a server's sidecar would cause by rejecting the gateways."""
         if self._trust is None or _is_closed(port.security):
             return
-        is_mutual = self._uses_mutual_tls(port)
+        spec = port.service.spec
+        rules = self._rules.of(port.service) if spec.ports[0].protocol == "TCP" else ()
+        by_default = self._is_enforced and port.access is not None and not spec.passthrough
+        # A STRICT sidecar terminates MUTUAL too, and gtm cannot tell whether it trusts that certificate.
+        mutual_modes = ("ISTIO_MUTUAL", "MUTUAL") if port.strict_policy else ("ISTIO_MUTUAL",)
+        is_mutual = all(mode in mutual_modes if mode else by_default for mode in self._tls_modes(port, rules))
         if is_mutual and self._is_enforced:
             return
         policy = _policy_against_gateways(port, is_mutual=is_mutual)
         cause = _NOT_ENFORCED if port.access and not self._is_enforced else _NO_MUTUAL_TLS
+        if by_default:  # Any other change of the mode could cut off the servers without a sidecar.
+            names = " and ".join(str(rule.key) for rule in rules)
+            fix = f"remove the TLS mode from {names} if it is DISABLE; else exclude the port from the sidecar"
+            cause = replace(cause, fix=fix)
         # A sidecar that is added by hand has no label, but needs mutual TLS and a Sidecar resource.
-        if policy and is_mutual and inbound_ports([port.service], self._sidecars, (), (), ()):
+        if policy and is_mutual and inbound_ports([port.service], self._resources.sidecars, (), (), ()):
             yield Lockout(port, policy, "spec", cause)
         elif policy and self._meshes:
             yield Lockout(port, policy, "spec", cause, self._mesh_clusters)
 
-    def _uses_mutual_tls(self, port: ProtectedPort) -> bool:
-        """Return whether the gateways present their certificate to the sidecars of any subset."""
-        spec = port.service.spec
-        by_default = self._is_enforced and port.access is not None and not spec.passthrough
-        rules = self._rules.of(port.service) if spec.ports[0].protocol == "TCP" else ()
-        merged = merge_traffic_policies(port.service, rules)
-        settings = [merged.policy.tls, *(subset.policy.tls for subset in merged.subsets)]
-        # A STRICT sidecar terminates MUTUAL too, and gtm cannot tell whether it trusts that certificate.
-        modes = ("ISTIO_MUTUAL", "MUTUAL") if port.strict_policy else ("ISTIO_MUTUAL",)
-        return any(tls.mode in modes if tls else by_default for tls in settings)
+    def _tls_modes(self, port: ProtectedPort, rules: Sequence[DestinationRule]) -> Iterator[str]:
+        """Yield the TLS mode of each subset that the port routes to, or '' if no rule sets one."""
+        service, key = port.service, port.service.service
+        merged = merge_traffic_policies(service, rules)
+        tls_by_subset = {subset.name: subset.policy.tls for subset in merged.subsets}
+        used = []
+        if any(tls != merged.policy.tls for tls in tls_by_subset.values()):
+            hosts = build_analysis_host_index([service], rules, (), (), ())
+            for routes in connection_rules(self._resources.virtual_services, hosts, {key: service}).values():
+                used += [to.subset for route in routes for to in route.destinations if to.weight]
+        for subset in used or [""]:
+            tls = tls_by_subset.get(subset, merged.policy.tls)
+            yield tls.mode if tls else ""
 
 
 def _policy_against_gateways(port: ProtectedPort, *, is_mutual: bool) -> Document | None:
@@ -309,9 +320,8 @@ class _ResourcesKey:
 @lru_cache(maxsize=2)
 def _lockout_finder(key: _ResourcesKey) -> Callable[[ServiceName | None], list[Lockout]]:
     world = key.world
-    documents = world.documents_of(
-        AuthorizationPolicy, PeerAuthentication, WorkloadIdentity, Cluster, DestinationRule, Sidecar
-    )
+    # Without a WorkloadIdentity, only HTTP fields can close a port.
+    documents = world.documents if world.workload_identity() else world.documents_of(AuthorizationPolicy)
     by_age = sorted(documents, key=lambda name: (world.created.get(name, 0), name))
     policies = PortPolicies(build_document_set([documents[name] for name in by_age]))
     services = {str(name): service for name, service in world.global_services().items()}
@@ -352,5 +362,4 @@ def _where_injected(lockout: Lockout, world: World) -> Lockout:
 
 
 def lockout_warnings(world: World, services: Iterable[ServiceName]) -> list[str]:
-    suffix = "A move does not change that; `gtm status` names the fix."
-    return [f"{lockout.describe()}. {suffix}" for lockout in served_lockouts(world, services)]
+    return [f"{lockout.describe()}; see `gtm status`" for lockout in served_lockouts(world, services)]

@@ -105,6 +105,9 @@ def _check_conditions(port: ProtectedPort, policies: PortPolicies, prefix: str) 
 def _check_callers(port: ProtectedPort, access: ConnectionAccess, prefix: str) -> Iterator[Finding]:
     message = f"{prefix}only pods with an injected sidecar can connect to {port} from inside the fleet"
     yield finding_on(Severity.INFO, port.identity_policy, "spec", message)
+    if prefix and OTHER_WORKLOADS not in dict(access.callers):
+        message = f"without enforce: true, the named callers cannot reach {port} from other clusters"
+        yield finding_on(Severity.WARNING, port.identity_policy, "spec", message)
     spec = port.service.spec
     # A TLS port has separate chains for external clients, to which STRICT does not apply.
     if spec.hosts and (spec.ports[0].protocol == "TCP" or OTHER_WORKLOADS not in dict(access.callers)):

@@ -93,11 +93,6 @@ def test_only_the_intercepted_port_is_closed(state):
     assert not summaries(state(STRICT, second, ports=(80,), intercepted=(80,)))
 
 
-def test_a_subset_with_mutual_tls_keeps_the_port_open(state):
-    subset = "subsets: [{name: a, labels: {a: b}, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}], host:"
-    assert not summaries(state(STRICT, tls_mode("DISABLE").replace("host:", subset)))
-
-
 def test_a_sidecar_resource_with_mutual_tls_declares_a_sidecar_in_every_cluster(state, pki):
     declared = SIDECAR, tls_mode("ISTIO_MUTUAL"), policy(ORDERS)
     (summary,) = summaries(state(*declared, injected=[]))
@@ -136,3 +131,33 @@ def test_a_standby_that_was_already_closed_stops_no_upgrade(state):
     assert not new_incident_summaries(status(upgraded), baseline)
     without_hooks = upgraded.evolve(hook_inventories=upgraded.hook_inventories.delete("us"))
     assert new_incident_summaries(status(without_hooks), baseline)
+
+
+@pytest.mark.parametrize("is_routed", [False, True])
+@pytest.mark.parametrize("modes", [("DISABLE", "ISTIO_MUTUAL"), ("ISTIO_MUTUAL", "DISABLE")])
+def test_a_subsets_tls_mode_counts_only_if_a_route_uses_it(state, pki, modes, is_routed):
+    subset = f"subsets: [{{name: a, labels: {{a: b}}, trafficPolicy: {{tls: {{mode: {modes[1]}}}}}}}], host:"
+    route = """{apiVersion: networking.istio.io/v1, kind: VirtualService,
+    metadata: {namespace: shop, name: r},
+    spec: {hosts: [db], tcp: [{route: [{destination: {host: db, subset: a}}]}]}}"""
+    world = state(identity(pki), STRICT, tls_mode(modes[0]).replace("host:", subset), *[route] * is_routed)
+    assert bool(summaries(world)) == (modes[is_routed] == "DISABLE")
+
+
+def test_the_fix_names_the_rule_and_is_safe_for_servers_without_a_sidecar(state, pki):
+    (lockout,) = served_lockouts(state(identity(pki), STRICT, tls_mode("DISABLE"), injected=["us"]))
+    assert lockout.cause.fix.startswith("remove the TLS mode from DestinationRule/shop/db if it is DISABLE;")
+
+
+def test_a_lockout_never_blocks_a_move_from_a_fenced_cluster(state):
+    (group,) = observe_groups(state(STRICT, injected=["us"]), DB)
+    request = SwitchoverRequest(run_id="1", to="us", has_command=True, fenced=("eu",), reason="test")
+    assert not preview(group, request).refused
+
+
+def test_without_enforcement_analysis_warns_that_remote_callers_are_rejected(state, pki):
+    def warns(*manifests):
+        return "from other clusters" in "".join(map(str, analyze(list(state(*manifests).documents.values()))))
+
+    assert warns(policy(ORDERS))
+    assert not any([warns(STRICT), warns(policy(ORDERS, "{}")), warns(policy(ORDERS), identity(pki))])
