@@ -23,5 +23,5 @@ def lockout_incidents(world: World, *, observe_by_default: bool) -> Iterator[Inc
             services=tuple(sorted({str(lockout.port.service.service) for lockout in lockouts})),
             effect="Connections through the gateways fail, including those of permitted callers.",
             reaction="gtm moves no traffic because of a policy.",
-            next_step=f"{as_sentence(lockouts[0].cause.fix)} `gtm explain SERVICE` lists its closed ports.",
+            next_step=f"{as_sentence(lockouts[0].cause.fix)} `gtm analyze --live` has the details.",
         )

@@ -355,8 +355,7 @@ class WitnessLoop:
             await self.heartbeat_lease.beat()
             self._stored_by_etcd_key = await self._read_stored()
             self._restore_votes(self._stored_by_etcd_key)
-        pending = self._pending_vote_writes()[:_MAX_OPERATIONS]
-        operations = pending[: _count_fitting(pending, _MAX_WRITE_BYTES)]
+        operations = _first_transaction(self._pending_vote_writes())
         self.heartbeat_lease.check_error = self.check_error
         await self.heartbeat_lease.write(operations, with_heartbeat=True)
         for operation in operations:
@@ -413,3 +412,7 @@ def _by_cluster(
 
 def _best_result_first(outcome: WitnessProbeResult) -> tuple[bool, float]:
     return not outcome.ok, outcome.round_trip_ms or 0.0
+
+
+def _first_transaction(operations: list[WriteOperation]) -> list[WriteOperation]:
+    return operations[: _count_fitting(operations[:_MAX_OPERATIONS], _MAX_WRITE_BYTES)]

@@ -149,7 +149,8 @@ def summarize(
     return ServiceReport(
         localities=tuple(localities),
         ports=service.ports,
-        sidecar_ports=_sidecar_ports(service, evaluated_endpoints) or msgspec.UNSET,
+        sidecar_ports=(_sidecar_ports(service, evaluated_endpoints) if service.ports else ())
+        or msgspec.UNSET,
         served=served,
         failing=tuple(
             FailingEndpoint(address=address, port=port, reason=reason)
