@@ -35,6 +35,7 @@ from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import check_leaf
 from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError
+from gtm.model.expiry import _date
 
 ROOT_LIFETIME_S = 10 * 365 * 86400
 INTERMEDIATE_LIFETIME_S = 365 * 86400
@@ -270,11 +271,9 @@ class Authority:
 
 def describe_root_rotation(rotation: RootRotation) -> str:
     """Describe a root rotation in progress, in one clause."""
-    signs_at = f"{datetime.fromtimestamp(rotation.signs_at, UTC):%Y-%m-%d %H:%M} UTC"
     if rotation.retires_at is None:
-        return f"a new root is published and starts signing at {signs_at}"
-    retires_at = f"{datetime.fromtimestamp(rotation.retires_at, UTC):%Y-%m-%d %H:%M} UTC"
-    return f"a new root is signing, and the old root will be removed at {retires_at}"
+        return f"a new root is published and starts signing at {_date(rotation.signs_at)}"
+    return f"a new root is signing, and the old root will be removed at {_date(rotation.retires_at)}"
 
 
 class IdentityPem(Protocol):
