@@ -132,6 +132,7 @@ _ENVOY_1_37 = Job(
         *("-k", "not unadapted"),
         *_files("integration/gateways", "caller_metrics istio_metrics tcp_handshakes tcp_identity_routes"),
         *_files("integration/gateways", "injected_tcp_identity"),
+        *_files("integration/xds_engine", "load_reports"),
     ],
     {"TEST_ENVOY": str(_CACHE / "envoy-1.37/envoy/_bin/envoy")},
 )

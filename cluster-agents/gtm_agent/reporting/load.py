@@ -17,7 +17,7 @@ from gtm.model.plan import Source, SourceKind
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.store import keys
 from gtm.store.codec import decode, encode
-from gtm.xds.server.load_reports import GatewayLoad
+from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import gateway_of
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 
@@ -186,10 +186,14 @@ class LoadTracker:
 
     def record(self, node_id: str, load: GatewayLoad, now_s: float) -> None:
         """Record one Envoy's load report at the monotonic time `now_s`."""
-        sample = rates_by_source(load, self._cluster_source)
-        self._rates_by_node[node_id] = update_rates(self._rates_by_node.get(node_id), sample, load.interval_s)
+        previous_rates = self._rates_by_node.get(node_id)
+        # Envoy omits idle counters, so a missing row counts as zero until its rate is too small to report.
+        sample = {row: 0.0 for row, rate in (previous_rates or {}).items() if rate >= 10**-_DIGITS}
+        sample.update(rates_by_source(load, self._cluster_source))
+        interval_s = load.interval_s or INTERVAL_S
+        self._rates_by_node[node_id] = update_rates(previous_rates, sample, interval_s)
         self._recent_rates_by_node[node_id] = _update_recent_rates(
-            self._recent_rates_by_node.get(node_id), sample, load.interval_s
+            self._recent_rates_by_node.get(node_id), sample, interval_s
         )
         if self._all_gateways_reported():
             self._previous_run_rates = {}

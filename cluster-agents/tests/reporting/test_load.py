@@ -259,3 +259,24 @@ def test_the_noise_of_a_quiet_rate_rarely_causes_an_early_write():
         requests = sum(rng.random() < 0.01 for _ in range(1000))
         tracker.record("gw", public_load(requests / 5), now_s)
     assert stored.writes < 1.2 * 3000 / REPORT_INTERVAL_S
+
+
+def test_an_omitted_counter_gives_the_same_demand_as_a_zero():
+    with_zeros, without_zeros = Stored(), Stored()
+    for stored, idle in ((with_zeros, public_load(0.0)), (without_zeros, load(0.0))):
+        tracker = LoadTracker("eu", ["gw"])
+        tracker.open(stored, 0.0)
+        for now_s in range(0, 600, 5):
+            tracker.record("gw", public_load(100.0) if now_s % 60 < 10 else idle, now_s)
+    assert with_zeros.row.requests_per_second > 50
+    assert without_zeros == with_zeros
+
+
+def test_a_deleted_service_is_forgotten_once_its_demand_has_decayed():
+    stored, tracker = Stored(), LoadTracker("eu", ["gw"])
+    tracker.open(stored, 0.0)
+    tracker.record("gw", public_load(100.0), 0.0)
+    for now_s in range(5, 3600, 5):
+        tracker.record("gw", load(0.0), now_s)
+    assert not stored
+    assert tracker._rates_by_node == tracker._recent_rates_by_node == {"gw": {}}

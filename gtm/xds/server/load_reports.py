@@ -26,7 +26,6 @@ from itertools import zip_longest
 from typing import Any, NamedTuple
 
 import grpc
-import msgspec
 import structlog
 from opentelemetry.proto.collector.metrics.v1 import metrics_service_pb2
 from opentelemetry.proto.metrics.v1 import metrics_pb2
@@ -134,7 +133,7 @@ class LocalAttemptCounts(NamedTuple):
 class GatewayLoad:
     """One load report: the offered requests per second over `interval_s`, for each service.
 
-    Every service that has ever had a request is listed, even at rate 0. If there is none, `interval_s` is 0.
+    Envoy 1.37 lists an idle service at rate 0, but 1.40 omits it. If none is listed, `interval_s` is 0.
     `public_rps_by_locality` is the public listener's part, by service and client locality. It and the traffic
     of each listener are empty if the gateway's configuration lacks those statistics. The ejected hosts of a
     service include both endpoints and peer gateways.
@@ -226,6 +225,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         if interval_s < _MIN_INTERVAL_S:
             continue
+        longest_s = max(longest_s, interval_s)
         rate = max(0, point.as_int) / interval_s
         if metric == _CLIENTS:
             client_key = _service_and_locality(tags)
@@ -234,7 +234,6 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
             continue
         service = names.egress_service(tags.get(_CLUSTER_TAG, ""))
         if service is not None and not names.is_service_entry_host(service):
-            longest_s = max(longest_s, interval_s)
             # Requests to a subset count towards its service.
             rates[service] = rates.get(service, 0.0) + rate
     attempts, attempts_s = _read_attempts(export_request, waiting)
@@ -242,9 +241,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         interval_s=longest_s,
         total_rps_by_service=rates,
         public_rps_by_locality=public_rps,
-        listener_traffic=_read_listener_traffic(
-            export_request, sum(public_rps.values()) if public_rps else None
-        ),
+        listener_traffic=_read_listener_traffic(export_request),
         ejected_by_service=_read_ejected(export_request),
         attempts=attempts,
         attempts_interval_s=attempts_s,
@@ -394,13 +391,10 @@ def _read_ejected(export_request: _Export) -> dict[str, int]:
     return ejected
 
 
-def _read_listener_traffic(
-    export_request: _Export, routed_public_rps: float | None
-) -> dict[str, SideTraffic]:
-    """Return the traffic of each listener.
+def _read_listener_traffic(export_request: _Export) -> dict[str, SideTraffic]:
+    """Return the traffic of each listener, including requests for unknown hosts.
 
-    If `routed_public_rps` is known, it replaces the public request rate, which includes stray internet
-    traffic.
+    The counters by client locality cannot show that the public listener is idle: attached hosts have none.
     """
     values_by_listener: dict[str, dict[str, float]] = {}
     for metric, point in _data_points(export_request, _LISTENER_STATS):
@@ -408,7 +402,7 @@ def _read_listener_traffic(
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         scale = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _MIN_INTERVAL_S)
         values_by_listener.setdefault(listener, {})[metric] = max(0, point.as_int) * scale
-    traffic = {
+    return {
         listener: SideTraffic(
             connections=round(values.get("gtm.side.connections", 0)),
             streams=round(values.get("gtm.side.streams", 0)),
@@ -417,11 +411,6 @@ def _read_listener_traffic(
         for listener, values in sorted(values_by_listener.items())
         if listener in set(ListenerName)
     }
-    public = traffic.get(ListenerName.PUBLIC)
-    if public is not None and routed_public_rps is not None:
-        rate = round(routed_public_rps, 2)
-        traffic[ListenerName.PUBLIC] = msgspec.structs.replace(public, requests_per_second=rate)
-    return traffic
 
 
 def _service_and_locality(stat_tags: Mapping[str, str]) -> tuple[ServiceKey, str] | None:

@@ -27,6 +27,7 @@ from gtm.xds.resources.route import client_locality
 from gtm.xds.server.grpc_server import NodeInfo, PeerIdentity, XdsServer
 from gtm.xds.server.load_reports import GatewayLoad, LoadReportService, render_stats_sink
 from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm_agent.reporting.load import LoadTracker
 from tests.support.envoy import Backend, Envoy, eventually
 from tests.support.mmdb import write_mmdb
 from tests.support.ports import free_port
@@ -47,11 +48,13 @@ class Counted:
     clients: Counter[tuple[str, str]] = field(default_factory=Counter)
     reports: int = 0
     sides: Mapping[str, SideTraffic] = field(default_factory=dict)
+    loads: list[GatewayLoad] = field(default_factory=list)
 
     def take(self, gateway: str, load: GatewayLoad) -> None:
         assert gateway == "gw-1"
         assert load.interval_s < 20 * INTERVAL_S
         self.reports += 1
+        self.loads.append(load)
         self.sides = load.listener_traffic
         for service, rate in load.total_rps_by_service.items():
             # Rates are over Envoy's own measured interval, which differs by microseconds between services.
@@ -249,6 +252,53 @@ async def test_offered_load_counts_each_request_once(tmp_path: Path) -> None:
     assert set(completed.values()) == {whole}
     near, far = ({(name, where): count for name in (*asked, "inner")} for where, count in CLIENTS)
     assert counted.clients == Counter(near | far)
+
+
+@asynccontextmanager
+async def _reporting_gateway(directory, cluster_name):
+    """Yield a real Envoy's reports, and a function that sends a burst and waits for its reports."""
+    counted = Counted()
+    async with agent(counted) as port, AsyncExitStack() as stack:
+        backend = await Backend("good").start()
+        stack.push_async_callback(backend.close)
+        admin, ports = free_port(), {"egress": free_port(), "public": free_port()}
+        clusters = [_cluster(cluster_name, [backend.port])]
+        bootstrap = _bootstrap(port, admin, ports, clusters, ())
+        envoy = await Envoy.start(directory, bootstrap, f"127.0.0.1:{admin}")
+        stack.push_async_callback(envoy.kill)
+        await envoy.wait_listening("egress", "public")
+        await eventually(lambda: counted.reports > 0, "a first report")
+
+        async def send(name):
+            await _ask("127.0.0.1", ports["public"], [{"name": name}], REQUESTS)
+            seen = counted.reports
+            await eventually(lambda: counted.reports >= seen + 4, "reports without traffic")
+
+        yield counted, send
+
+
+async def test_a_report_with_only_client_counters_has_an_interval(tmp_path):
+    async with _reporting_gateway(tmp_path, "shop/inner|local") as (counted, send):
+        await send("shop/inner")
+    assert counted.clients == {("inner", "rest"): REQUESTS}
+
+
+async def test_demand_falls_slowly_after_a_burst(tmp_path):
+    async with _reporting_gateway(tmp_path, "shop/web|egress") as (counted, send):
+        await send("shop/web")
+    tracker, demand = LoadTracker("eu", ["gw-1"]), []
+    for number, load in enumerate(counted.loads):
+        tracker.record("gw-1", load, number * INTERVAL_S)
+        demand.append(sum(tracker.rates().values()))
+    assert max(demand) / 2 < demand[-1] < max(demand)
+
+
+async def test_requests_without_a_client_counter_keep_the_public_listener_busy(tmp_path):
+    async with _reporting_gateway(tmp_path, "shop/web|egress") as (counted, send):
+        await send("shop/web")
+        counted.loads.clear()
+        await send("shop/uncounted")
+    assert any(load.listener_traffic["public"].requests_per_second for load in counted.loads)
 
 
 async def _see_what_is_open(counted: Counted, port: int) -> None:
