@@ -37,11 +37,10 @@ RatesByServiceAndSource = Mapping[DemandKey, float]
 
 
 def smooth_rate(previous_rate: float | None, sampled_rate: float, elapsed_s: float) -> float:
-    """Smooth a rate exponentially, over 30 s when rising and 300 s when falling. The first sample is
-    unchanged.
+    """Smooth a rate exponentially, with a time constant of 30 s when rising and 300 s when falling.
 
-    The result does not depend on how a constant sample's interval is split. A noisy rate stays near its
-    peaks.
+    The first sample is unchanged, and a noisy rate stays near its peaks. The result does not depend on how a
+    constant sample's interval is split.
     """
     if previous_rate is None:
         return sampled_rate
@@ -188,7 +187,7 @@ class LoadTracker:
         """Record one Envoy's load report at the monotonic time `now_s`."""
         previous_rates = self._rates_by_node.get(node_id)
         # Envoy omits idle counters, so a missing row counts as zero until its rate is too small to report.
-        sample = {row: 0.0 for row, rate in (previous_rates or {}).items() if rate >= 10**-_DIGITS}
+        sample = {row: 0.0 for row, rate in (previous_rates or {}).items() if round(rate, _DIGITS)}
         sample.update(rates_by_source(load, self._cluster_source))
         interval_s = load.interval_s or INTERVAL_S
         self._rates_by_node[node_id] = update_rates(previous_rates, sample, interval_s)

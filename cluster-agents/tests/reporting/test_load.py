@@ -276,7 +276,7 @@ def test_a_deleted_service_is_forgotten_once_its_demand_has_decayed():
     stored, tracker = Stored(), LoadTracker("eu", ["gw"])
     tracker.open(stored, 0.0)
     tracker.record("gw", public_load(100.0), 0.0)
-    for now_s in range(5, 3600, 5):
+    for now_s in range(5, 4000, 5):
         tracker.record("gw", load(0.0), now_s)
     assert not stored
     assert tracker._rates_by_node == tracker._recent_rates_by_node == {"gw": {}}

@@ -23,6 +23,7 @@ from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import SourceKind
 from gtm.model.report import MAX_REQUEST_RATE, LoadReport
 from gtm.model.world import World
+from gtm.routing.inputs.distance import DEFAULT_CLIENTS
 
 MIN_REQUEST_RATE = 0.001
 """Rates below this count as 0. Agents do not report more digits."""
@@ -48,6 +49,8 @@ class ClusterLoadReports(NamedTuple):
     """The demand of clients, by service and source."""
     recent_client_demand: RpsByServiceAndSource = MappingProxyType({})
     """The same rates, averaged over about 30 s."""
+    client_localities: frozenset[str] = frozenset()
+    """The localities that count. Agents still report a removed one while its rate decays."""
 
 
 DemandByCluster = Mapping[str, ClusterLoadReports]
@@ -57,14 +60,22 @@ DemandByCluster = Mapping[str, ClusterLoadReports]
 def demand_of(world: World, previous: DemandByCluster | None = None) -> DemandByCluster:
     """Return all known demand, reusing the entries of `previous` whose reports are unchanged."""
     previous_demand = previous or {}
+    localities = frozenset({DEFAULT_CLIENTS})
+    if client_map := world.client_map():
+        localities = frozenset(part.name for part in client_map.spec.all_localities)
     demand = {}
     for cluster, reports in sorted(world.loads.items()):
         is_demand_dropped = _is_demand_dropped(world, cluster)
         old = previous_demand.get(cluster)
-        if old is not None and old.report_by_shard is reports and old.is_demand_dropped == is_demand_dropped:
+        if (
+            old is not None
+            and old.report_by_shard is reports
+            and old.is_demand_dropped == is_demand_dropped
+            and old.client_localities == localities
+        ):
             demand[cluster] = old
         elif reports:
-            demand[cluster] = _sum_load_reports(cluster, reports, is_demand_dropped)
+            demand[cluster] = _sum_load_reports(cluster, reports, is_demand_dropped, localities)
     if (
         previous is not None
         and len(demand) == len(previous)
@@ -159,17 +170,14 @@ def _is_demand_dropped(world: World, cluster: str) -> bool:
 
 
 def _sum_load_reports(
-    cluster: str, report_by_shard: Map[str, LoadReport], is_demand_dropped: bool
+    cluster: str, report_by_shard: Map[str, LoadReport], is_demand_dropped: bool, localities: frozenset[str]
 ) -> ClusterLoadReports:
     local_source = CLUSTER + cluster
     local_rps_by_service: dict[str, float] = {}
     client_demand: dict[str, dict[str, float]] = {}
     recent_client_demand: dict[str, dict[str, float]] = {}
-    if is_demand_dropped:
-        return ClusterLoadReports(
-            local_source, report_by_shard, is_demand_dropped, local_rps_by_service, client_demand
-        )
-    for _, report in sorted(report_by_shard.items()):
+    counted_shards = [] if is_demand_dropped else sorted(report_by_shard.items())
+    for _, report in counted_shards:
         for load in report.loads:
             rate = load.requests_per_second
             if not math.isfinite(rate):
@@ -177,7 +185,7 @@ def _sum_load_reports(
             rate = rate if rate >= MIN_REQUEST_RATE else 0.0
             if load.source == local_source:
                 _add_rate(local_rps_by_service, load.service, rate)
-            elif load.source.startswith(CLIENTS):
+            elif load.source.startswith(CLIENTS) and load.source.removeprefix(CLIENTS) in localities:
                 recent_rate = load.recent_requests_per_second
                 if recent_rate is None or not 0 <= recent_rate < rate:
                     recent_rate = rate
@@ -190,6 +198,7 @@ def _sum_load_reports(
         local_rps_by_service,
         client_demand,
         recent_client_demand,
+        localities,
     )
 
 

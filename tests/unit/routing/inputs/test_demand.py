@@ -257,3 +257,12 @@ def test_a_cluster_whose_demand_was_dropped_may_stop_reporting():
     )
     removed = lost.evolve(loads=lost.loads.delete("eu"))
     assert changed_services(demand_of(lost), demand_of(removed)) == {str(WEB)}
+
+
+def test_the_decaying_demand_of_a_removed_locality_does_not_count():
+    before = shop(loads=reports(eu={"eu": 40.0, "default": 30.0}))
+    after = before.evolve(documents=before.documents.delete(before.client_map().key))
+    assert offered_load(demand_of(before), str(WEB)) == {"cluster:eu": 0.0, "clients:eu": 40.0}
+    demand = demand_of(after, demand_of(before))
+    assert offered_load(demand, str(WEB)) == {"cluster:eu": 0.0, "clients:default": 30.0}
+    assert replan(replan(None, before).plan_cache, after).plan == compute_plan(after)[0]
