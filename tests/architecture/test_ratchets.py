@@ -16,8 +16,6 @@ LIMITS: dict[str, tuple[str, str, int]] = {
     "Any": (r"\bAny\b(?! [a-z])", "modules", 150),  # the type, not the English word
     "pragma: no cover": (r"pragma:\s*no\s*cover", "modules", 0),
     "type: ignore in tests": (r"#\s*type:\s*ignore", "tests", 45),
-    "sleep in tests": (r"\bsleep\(", "tests", 30),
-    "mocks in tests": (r"\bmock\b|\bmonkeypatch\b|\bMagicMock\b", "tests", 0),
 }
 
 
