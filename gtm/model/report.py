@@ -119,6 +119,16 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
     """For clients."""
 
 
+class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A host that an Ingress or HTTPRoute serves at one external load balancer."""
+
+    host: str
+    gateway: GatewayName
+    """The load balancer's name in the cluster's profile, which has its addresses and port."""
+    tls: bool = False
+    """Whether the object says that this port expects TLS."""
+
+
 class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How clients reach a service at the cluster's own ingress controllers."""
 
@@ -126,6 +136,8 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Creation time of the oldest object that exposes the service, in Kubernetes format."""
     hosts: tuple[str, ...] = ()
     """Hosts that the controllers serve, sorted. A wildcard matches one or more labels."""
+    ready_http_hosts: tuple[HttpHost, ...] = ()
+    """The hosts whose backends all have a ready pod, sorted. Witnesses request some of them."""
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
