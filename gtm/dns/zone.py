@@ -124,6 +124,19 @@ def zone_from_document(resource: DnsZone) -> Zone:
     )
 
 
+def static_record_types(resource: DnsZone) -> dict[str, set[str]]:
+    """Return the types of a zone's records by name, including those of its zone file."""
+    try:
+        records = zone_from_document(resource).records
+    except ZoneError:
+        return {}
+    names = {int(rtype): rtype.name for rtype in RRType}
+    return {
+        name_to_text(owner).removesuffix("."): {names[rtype] for rtype in types if rtype in names}
+        for owner, types in records.items()
+    }
+
+
 def _record_warnings(resource: DnsZone, zone: Zone) -> Iterator[str]:
     for index, record in enumerate(resource.spec.records):
         for value in record.values:

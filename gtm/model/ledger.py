@@ -7,6 +7,7 @@ from gtm.model.ids import (
     ClusterName,
     PlanTime,
     ProbeRound,
+    ServiceName,
     SideName,
     SourceName,
     StoreKey,
@@ -119,6 +120,18 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
 
 
+class HostOwner(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """`ledger/_/hosts/<host>`: the namespace that a host belongs to."""
+
+    namespace: str
+    clusters: tuple[ClusterName, ...] = ()
+    """The clusters that report the namespace's claim. A silent one stays listed, even without a report."""
+    released_at: PlanTime | None = None
+    """When the namespace's last claim ended, or None while it has one."""
+    outranked: tuple[ServiceName, ...] = ()
+    """The services in which an administrator had listed the host in vain before it had an owner."""
+
+
 class LedgerWrite(msgspec.Struct, frozen=True, kw_only=True):
     """A proposed ledger update. `key` is relative to the prefix, and a `record` of None deletes the key.
 
@@ -127,6 +140,6 @@ class LedgerWrite(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     key: StoreKey
-    record: ClusterLedger | ServiceLedger | None
+    record: ClusterLedger | ServiceLedger | HostOwner | None
     compares: tuple[KeyAndModRevision, ...]
     reason: str

@@ -32,6 +32,7 @@ from gtm.model.document.target import ServiceTargetPart
 from gtm.model.hook import HookInventory
 from gtm.model.ids import (
     ClusterName,
+    DnsName,
     DocumentKey,
     ErrorText,
     HostPortText,
@@ -45,7 +46,7 @@ from gtm.model.ids import (
     TrustDomainName,
     WitnessName,
 )
-from gtm.model.ledger import ClusterLedger, ServiceLedger
+from gtm.model.ledger import ClusterLedger, HostOwner, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.readiness import ReadinessRecord
@@ -138,6 +139,7 @@ class World:
     """When each cluster's overrides last ended."""
     cluster_ledgers: Map[WitnessName, ClusterLedger] = field(default_factory=Map)
     service_ledgers: Map[ServiceKey, ServiceLedger] = field(default_factory=Map)
+    host_owners: Map[DnsName, HostOwner] = field(default_factory=Map)
     rollouts: Map[ServiceKey, RolloutRecord] = field(default_factory=Map)
     active: Map[ServiceKey, ActiveRecord] = field(default_factory=Map)
     """The active cluster of each single-active service."""

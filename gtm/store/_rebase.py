@@ -12,7 +12,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from gtm.model.impairment import Impairment
-from gtm.model.ledger import ClusterLedger, ServiceLedger
+from gtm.model.ledger import ClusterLedger, HostOwner, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.world import World
 from gtm.store import keys
@@ -42,6 +42,7 @@ def _rebase(world: World, old_plan_time: float, plan_time: float) -> World:
         cleared=shifted(world.cleared, keys.cleared, _shift_cleared),
         cluster_ledgers=shifted(world.cluster_ledgers, keys.cluster_ledger, _shift_cluster_ledger),
         service_ledgers=shifted(world.service_ledgers, keys.service_ledger, _shift_service_ledger),
+        host_owners=shifted(world.host_owners, keys.host_owner, _shift_host_owner),
     )
 
 
@@ -52,6 +53,10 @@ def _shift(record: _Record, by_s: float, *fields: str) -> _Record:
 
 def _shift_override(override: Override, by_s: float) -> Override:
     return _shift(override, by_s, "created_at", "expires_at")
+
+
+def _shift_host_owner(owner: HostOwner, by_s: float) -> HostOwner:
+    return _shift(owner, by_s, "released_at")
 
 
 def _shift_cleared(cleared: ClearedOverrides, by_s: float) -> ClearedOverrides:

@@ -22,7 +22,7 @@ from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
 from gtm.model.hook import HookInventory
 from gtm.model.ids import ProcessInstanceId, Sentence, ServiceKey, StoreRevision
-from gtm.model.ledger import ClusterLedger, ServiceLedger
+from gtm.model.ledger import ClusterLedger, HostOwner, ServiceLedger
 from gtm.model.lineage import Lineage
 from gtm.model.override import ClearedOverrides, Override
 from gtm.model.readiness import ReadinessRecord
@@ -82,6 +82,7 @@ StoreRecord = (
     | ClearedOverrides
     | ClusterLedger
     | ServiceLedger
+    | HostOwner
     | RolloutRecord
     | ActiveRecord
     | RecoveryRun
@@ -113,6 +114,7 @@ class StoreKeyKind(StrEnum):
     CLEARED = "cleared"
     CLUSTER_LEDGER = "cluster-ledger"
     SERVICE_LEDGER = "service-ledger"
+    HOST_OWNER = "host-owner"
     ROLLOUT = "rollout"
     ACTIVE = "active"
     RECOVERY = "recovery"
@@ -152,6 +154,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("cleared/*", StoreKeyKind.CLEARED, ClearedOverrides),
     ("ledger/*", StoreKeyKind.CLUSTER_LEDGER, ClusterLedger),
     ("ledger/*/*", StoreKeyKind.SERVICE_LEDGER, ServiceLedger),
+    ("ledger/_/hosts/*", StoreKeyKind.HOST_OWNER, HostOwner),
     ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
     ("active/*/*", StoreKeyKind.ACTIVE, ActiveRecord),
     ("recoveries/*/*", StoreKeyKind.RECOVERY, RecoveryRun),

@@ -11,6 +11,7 @@ DEFAULT_PREFIX = "/gtm/v1/"
 CLOCK = "clock"
 CALENDAR = "ledger/_/clock/calendar"
 """Every planner may write under `ledger/`, and older releases ignore a key of this depth."""
+HOST_OWNERS = "ledger/_/hosts/"
 EPOCH = "epoch"
 CONFIRM = "confirm"
 ACCEPTED_RISKS = "accepted-risks"
@@ -109,6 +110,10 @@ def cluster_ledger(witness: str) -> str:
 
 def service_ledger(service: ServiceKey) -> str:
     return f"ledger/{service.namespace}/{service.name}"
+
+
+def host_owner(host: str) -> str:
+    return HOST_OWNERS + host
 
 
 def rollout(service: ServiceKey) -> str:

@@ -26,6 +26,7 @@ _MAGIC = "gtm-world"
 _VERSION = 1
 _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
+_OPTIONAL_FIELDS = ("recovery_runs", "readiness", "hook_inventories", "host_owners")
 
 EncodedRecordText = str
 """A record in the encoding that the store uses."""
@@ -112,15 +113,11 @@ class WorldEncoder:
 
 
 def _split_optional(world: World) -> tuple[World, World]:
-    """Return the state without the records of recovery plans, and a state with only those."""
-    optional = World(
-        recovery_runs=world.recovery_runs, readiness=world.readiness, hook_inventories=world.hook_inventories
-    )
+    """Return the state without the records of recovery plans and host owners, and a state with only those."""
+    optional = World(**{name: getattr(world, name) for name in _OPTIONAL_FIELDS})
     revisions = world.revisions.mutate()
     moved = {key: revisions.pop(key) for key, _ in records_of(optional) if key in revisions}
-    rest = world.evolve(
-        recovery_runs=Map(), readiness=Map(), hook_inventories=Map(), revisions=revisions.finish()
-    )
+    rest = world.evolve(**dict.fromkeys(_OPTIONAL_FIELDS, Map()), revisions=revisions.finish())
     return rest, optional.evolve(revisions=Map(moved))
 
 
@@ -212,6 +209,7 @@ def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     yield from ((keys.cleared(cluster), record) for cluster, record in world.cleared.items())
     yield from ((keys.cluster_ledger(name), record) for name, record in world.cluster_ledgers.items())
     yield from ((keys.service_ledger(key), record) for key, record in world.service_ledgers.items())
+    yield from ((keys.host_owner(host), record) for host, record in world.host_owners.items())
     yield from ((keys.rollout(key), record) for key, record in world.rollouts.items())
     yield from ((keys.active(key), record) for key, record in world.active.items())
     yield from ((keys.recovery_run(key), record) for key, record in world.recovery_runs.items())

@@ -30,6 +30,7 @@ _FIELDS: dict[StoreKeyKind, str] = {
     StoreKeyKind.CLEARED: "cleared",
     StoreKeyKind.CLUSTER_LEDGER: "cluster_ledgers",
     StoreKeyKind.SERVICE_LEDGER: "service_ledgers",
+    StoreKeyKind.HOST_OWNER: "host_owners",
     StoreKeyKind.ROLLOUT: "rollouts",
     StoreKeyKind.ACTIVE: "active",
     StoreKeyKind.RECOVERY: "recovery_runs",

@@ -20,6 +20,7 @@ from gtm.model import single_active
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
 from gtm.model.geography import areas
+from gtm.model.hosts import ownership
 from gtm.model.vote import DroppedDnsAddresses, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
@@ -184,6 +185,7 @@ class HeartbeatLease:
                 single_active.FEATURE,
                 single_active.LEADER_FEATURE,
                 areas.FEATURE,
+                ownership.FEATURE,
             ),
             roles=self.roles or UNSET,
             identity_from_s=since_s,

@@ -7,7 +7,7 @@ so gtm and the external server agree on who owns a host.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
 
 import msgspec
@@ -176,6 +176,11 @@ def publication_table(
     origin = name_from_text(spec.zone + ".").lower()
     own_zone = inputs.zones.get(origin)
     zone = own_zone if spec.static_records and own_zone is not None else _empty_zone(origin, own_zone)
+    zone = replace(
+        zone,
+        namespaces=spec.namespaces or zone.namespaces,
+        cluster_hosts=zone.cluster_hosts if spec.cluster_hosts is None else spec.cluster_hosts,
+    )
     service_plans = {name: _only_clusters(plan, spec.clusters) for name, plan in inputs.plan.services.items()
              if any(_is_below(host, spec.zone) for host in plan.hosts)}  # fmt: skip
     client_map, findings = _one_locality(spec, inputs.client_map)

@@ -224,6 +224,7 @@ _CONTENT_FIELDS = (
     "cleared",
     "cluster_ledgers",
     "service_ledgers",
+    "host_owners",
     "rollouts",
     "active",
     "recovery_runs",

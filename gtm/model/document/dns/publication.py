@@ -5,6 +5,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, StringConstraints, ValidationInfo, model_validator
 
+from gtm.model.document.dns.zone import _DefaultRouting
 from gtm.model.document_base import (
     APPLY_CONTEXT,
     ClusterWideBase,
@@ -156,6 +157,18 @@ class DnsPublicationSpec(Part):
     """Publish weighted records to Amazon Route 53. Needs the `route53` extra."""
     cloudflare: CloudflarePart | None = None
     """Publish to Cloudflare. Needs the `cloudflare` extra."""
+    cluster_hosts: bool | None = None
+    """Publish the hosts of exported Ingresses and routes, without listing them in a GlobalService. The
+    default is the setting of the DnsZone with this origin, or else false."""
+    namespaces: tuple[Label, ...] | None = Field(default=None, min_length=1)
+    """Namespaces whose hosts are published. The default is the setting of the DnsZone with this origin, or
+    else all namespaces."""
+    service_per_host: bool | None = None
+    """Whether the exported Ingresses and routes of a namespace form one service for each host, whatever their
+    names. The default is false."""
+    default_routing: _DefaultRouting | None = None
+    """Routing of the exported Ingresses and routes in this zone that have no GlobalService. The
+    `defaultRouting` of a DnsZone with the same or a longer origin takes precedence."""
     client_locality: Label | None = None
     """The client locality whose DNS answers are published. The default is the ClientMap's `default`, or
     else `unlocated`, which gets all healthy sites."""

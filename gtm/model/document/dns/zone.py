@@ -7,6 +7,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
+from gtm.model.document.service_routing import Routing
 from gtm.model.document_base import HOST, ClusterWideBase, Host, Label, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration, Seconds
 
@@ -35,6 +36,15 @@ def _mailbox(text: str) -> str:
 
 DomainName = Annotated[Host, BeforeValidator(_canonical_name)]
 """An absolute name. It is stored in lower case and without a final dot."""
+
+
+def _reject_single_active(routing: Routing) -> Routing:
+    if routing.single_active is not None:
+        raise ValueError("singleActive: cannot be a default; set it in the service's GlobalService")
+    return routing
+
+
+_DefaultRouting = Annotated[Routing, AfterValidator(_reject_single_active)]
 
 
 class SoaPart(Part):
@@ -162,6 +172,12 @@ class DnsZoneSpec(Part):
     cluster_hosts: bool | None = None
     """Let clusters claim unused names by exporting Ingresses and routes, without listing the names in a
     GlobalService. The default is false."""
+    service_per_host: bool | None = None
+    """Whether the exported Ingresses and routes of a namespace form one service for each host, whatever their
+    names. The default is false."""
+    default_routing: _DefaultRouting | None = None
+    """Routing of the exported Ingresses and routes in this zone that have no GlobalService. By default their
+    clients go to the nearest cluster."""
     transfer: TransferPart | None = None
     """Zone transfer settings. By default transfers are rejected."""
     catalog: bool = False

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides which namespace owns a host, from its record and the current claims. Pure. See ADR 0054."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gtm.model.document import GlobalService
+from gtm.model.hosts.zones import ZoneIndex, parent_names
+from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
+from gtm.model.ledger import HostOwner
+from gtm.model.report import ServiceReport
+from gtm.model.world import World
+
+FEATURE = "host-owners"
+RELEASE_AFTER_S = 600.0
+SYNC_SOURCE = "gtm.internal/source"
+"""The annotation of a resource that `gtm sync` wrote."""
+
+
+class Claim(NamedTuple):
+    """A service's request for a host. Claims sort by precedence: listed hosts first, then by age."""
+
+    is_discovered: bool
+    age: int
+    service: ServiceKey
+    is_by_administrator: bool
+    clusters: tuple[ClusterName, ...]
+    """The clusters that report a discovered host."""
+
+
+def is_synced(service: GlobalService) -> bool:
+    return SYNC_SOURCE in service.metadata.annotations
+
+
+def global_service_of(world: World, key: ServiceKey) -> GlobalService | None:
+    document = world.documents.get(DocumentKey("GlobalService", *key))
+    return document if isinstance(document, GlobalService) else None
+
+
+def claims_of(world: World, key: ServiceKey) -> dict[str, Claim]:
+    """Return a service's claims by host: the hosts that it lists, or else those that its clusters report."""
+    document = global_service_of(world, key)
+    reports: Mapping[str, ServiceReport] = world.services.get(key, {})
+    age = world.created.get(document.key, 0) if document else 0
+    if document is not None and document.spec.hosts:
+        return dict.fromkeys(document.spec.hosts, Claim(False, age, key, not is_synced(document), ()))
+    clusters_by_host: dict[str, list[str]] = {}
+    for cluster, report in sorted(reports.items()):
+        if report.hosts and _is_declared(world, cluster):
+            for host in report.hosts:
+                clusters_by_host.setdefault(host, []).append(cluster)
+    return {host: Claim(True, age, key, False, tuple(names)) for host, names in clusters_by_host.items()}
+
+
+def _is_declared(world: World, cluster: str) -> bool:
+    return DocumentKey("Cluster", "", cluster) in world.documents
+
+
+def is_observed(world: World, key: ServiceKey) -> bool:
+    """Return whether a service is kept out of DNS by its `mode`."""
+    document = global_service_of(world, key)
+    return document is not None and document.spec.mode == "observe"
+
+
+def valid_claims(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim]) -> list[Claim]:
+    """Return the claims that a zone or publication admits, by precedence."""
+    containing = zones.containing(host)
+    return sorted(
+        claim
+        for claim in claims
+        if any(
+            rules.admits(claim.service.namespace, is_listed=not claim.is_discovered) for rules in containing
+        )
+        and not is_observed(world, claim.service)
+    )
+
+
+def covering_wildcard(world: World, zones: ZoneIndex, host: str) -> str | None:
+    """Return the owned wildcard that DNS would answer for this host if it had no records (RFC 4592)."""
+    origins = {rules.origin for rules in zones.containing(host)}
+    for parent in () if host in origins else parent_names(host):
+        if (wildcard := f"*.{parent}") != host and wildcard in world.host_owners:
+            return wildcard
+        if parent in origins or parent in world.host_owners:
+            break
+    return None
+
+
+def next_owner(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim]) -> HostOwner | None:
+    """Return the record that a host should have, given its `valid_claims`, or None if it has no owner."""
+    recorded = world.host_owners.get(host)
+    by_administrator = [claim.service for claim in claims if claim.is_by_administrator]
+    outranked = tuple(str(key) for key in by_administrator if recorded and str(key) in recorded.outranked)
+    listing = next((key for key in by_administrator if str(key) not in outranked), None)
+    if recorded is not None and listing is not None:
+        return _owner(listing.namespace, claims)
+    if recorded is not None and (kept := _kept_owner(world, zones, host, recorded, claims)):
+        return replace(kept, outranked=outranked)
+    if wildcard := covering_wildcard(world, zones, host):
+        namespace = world.host_owners[wildcard].namespace
+        claims = [each for each in claims if each.is_by_administrator or each.service.namespace == namespace]
+    if not claims:
+        return None
+    owner = _owner(claims[0].service.namespace, claims)
+    if claims[0].is_by_administrator:
+        return owner
+    # Releases without owners served the oldest listing, and an upgrade must not move the host.
+    return replace(owner, outranked=tuple(str(key) for key in by_administrator))
+
+
+def _owner(namespace: str, claims: Sequence[Claim], silent_clusters: Sequence[str] = ()) -> HostOwner:
+    reporting = {name for claim in claims if claim.service.namespace == namespace for name in claim.clusters}
+    return HostOwner(namespace=namespace, clusters=tuple(sorted(reporting.union(silent_clusters))))
+
+
+def _kept_owner(
+    world: World, zones: ZoneIndex, host: str, recorded: HostOwner, claims: Sequence[Claim]
+) -> HostOwner | None:
+    """Return the updated record of the current owner, or None if it has lost the host."""
+    containing = zones.containing(host)
+    if containing and not any(rules.allows(recorded.namespace) for rules in containing):
+        return None
+    # A restored store has no reports until the agents return.
+    silent = [
+        name for name in recorded.clusters if name not in world.heartbeats and _is_declared(world, name)
+    ]
+    if silent or any(claim.service.namespace == recorded.namespace for claim in claims):
+        return _owner(recorded.namespace, claims, silent)
+    # A record from another store's history may be ahead of this store's plan time.
+    released_at = world.clock if recorded.released_at is None else min(recorded.released_at, world.clock)
+    if world.clock >= released_at + RELEASE_AFTER_S:
+        return None
+    return HostOwner(namespace=recorded.namespace, released_at=released_at)
