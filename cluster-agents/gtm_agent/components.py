@@ -66,7 +66,9 @@ def open_source(
         raise ConfigError(["sources: only one source is supported; put all services in it"])
     if kubernetes:
         source = settings.sources[0].kubernetes or KubernetesSourceSettings()
-        return KubernetesSource(kubernetes, registry, source.hosts, source.external_name_domains)
+        return KubernetesSource(
+            kubernetes, registry, source.hosts, source.external_name_domains, settings.state_dir
+        )
     assert settings.sources[0].static
     return StaticSource(settings.sources[0].static.path, registry, defer_initially_empty_file=True)
 

@@ -78,6 +78,17 @@ class LoadBalancerAddress(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class HostRoute:
+    """How one Ingress or route serves one host."""
+
+    host: str
+    load_balancers: tuple[LoadBalancerAddress, ...]
+    backing_services: tuple[str, ...]
+    tls_load_balancers: tuple[LoadBalancerAddress, ...] = ()
+    allows_http_checks: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DiscoveredEndpoint:
     """One backend. A `draining` endpoint finishes its requests but gets no new ones. `ready` comes from the
     source. `hostname` is its name in a headless service, derived from the address if empty.
@@ -98,6 +109,8 @@ class DiscoveredEndpoint:
     backing_service: str = ""
     dns_name: str = ""
     """The host name that the source gave instead of an IP address. The observer resolves it to `address`."""
+    is_starting: bool = False
+    """Whether this is a new pod that has not been ready yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +138,14 @@ class DiscoveredService:
     signal_queries: SignalQueries | None = None
     has_invalid_probe: bool = False
     """Whether `probe` is None only because the source's probe is invalid."""
+    host_routes: tuple[HostRoute, ...] = ()
+    other_backend_endpoints: tuple[DiscoveredEndpoint, ...] = ()
+    """For an exported Service with hosts, the endpoints of the hosts' other backends. They are not probed."""
+
+    @property
+    def has_only_hosts(self) -> bool:
+        """Whether the service consists of Ingresses and routes, so that gateways cannot reach it."""
+        return bool(self.backing_services or (self.host_routes and self.export is None))
 
     def target_ports(self, endpoint: DiscoveredEndpoint) -> dict[int, int]:
         """Map each service port number to the endpoint's port."""

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The records in which an agent reports its cluster's gateways, endpoint health and load."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from gtm.model.ids import (
@@ -129,6 +131,23 @@ class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Whether the object says that this port expects TLS."""
 
 
+class BackendHealth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The pods of a Service that an Ingress or route sends requests to."""
+
+    name: ServiceName
+    localities: tuple[LocalityHealth, ...] = ()
+    """Empty if the Service has no pods, apart from starting and terminating ones."""
+
+
+class HostGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Hosts that have the same load balancers and backends."""
+
+    hosts: tuple[str, ...]
+    gateways: tuple[GatewayName, ...] = ()
+    backends: tuple[ServiceName, ...] = ()
+    """Empty if no pods serve the hosts, as with a redirect. They are up while a load balancer is."""
+
+
 class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How clients reach a service at the cluster's own ingress controllers."""
 
@@ -138,6 +157,9 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Hosts that the controllers serve, sorted. A wildcard matches one or more labels."""
     ready_http_hosts: tuple[HttpHost, ...] = ()
     """The hosts whose backends all have a ready pod, sorted. Witnesses request some of them."""
+    host_groups: tuple[HostGroup, ...] = ()
+    """The load balancers and backends of each host. Older agents omit this field and `backends`."""
+    backends: tuple[BackendHealth, ...] = ()
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -187,6 +209,25 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     def degraded(self) -> int:
         """Number of degraded endpoints, which are used only when no healthy one is left."""
         return sum(health.degraded for health in self.service_wide_counts)
+
+
+def least_healthy(backends: Iterable[BackendHealth], region: str) -> tuple[LocalityHealth, ...]:
+    """Return the counts of the backend with the lowest healthy fraction.
+
+    An empty backend counts as one unhealthy endpoint, so that the cluster remains usable as a last resort.
+    Without backends, the load balancer counts as one healthy endpoint.
+    """
+    counts = [
+        backend.localities or (LocalityHealth(locality=Locality(region), total=1, healthy=0),)
+        for backend in backends
+    ]
+    load_balancer = (LocalityHealth(locality=Locality(region), total=1, healthy=1),)
+    return min(counts, key=_health_sort_key, default=load_balancer)
+
+
+def _health_sort_key(localities: tuple[LocalityHealth, ...]) -> tuple[float, int]:
+    healthy = sum(count.healthy for count in localities)
+    return healthy / max(1, sum(count.total for count in localities)), healthy
 
 
 class EndpointAddress(msgspec.Struct, frozen=True, gc=False, kw_only=True):

@@ -13,7 +13,8 @@ Gateways and reports use the same result, so they always agree. This module does
 | ready     | up, or no probe    | healthy                        |
 
 If all endpoints of a service are unknown, its last report stays in effect. A service backed by several
-Services is as healthy as the least healthy of them.
+Services is as healthy as the least healthy of them. Behind an external load balancer, starting and
+terminating pods are not counted, so that deploying and scaling move no traffic.
 """
 
 from collections import Counter
@@ -29,15 +30,18 @@ import msgspec
 from gtm.model.interception import is_port_intercepted
 from gtm.model.locality import Locality, topology_labels
 from gtm.model.report import (
+    BackendHealth,
     EndpointAddress,
     FailingEndpoint,
     HeadlessEndpointShard,
     LocalityHealth,
     Served,
     ServiceReport,
+    least_healthy,
 )
 from gtm.store.codec import MAX_ENDPOINTS_PER_SHARD
 from gtm.xds.gateway.localize import has_labels
+from gtm_agent.health._exposure import describe_exposure
 from gtm_agent.probes.scheduler import can_probe
 from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, EndpointProbeStatus, ServiceEndpointKey
 
@@ -128,9 +132,14 @@ def summarize(
     `default_region` is the default for endpoints. Each of the `labels_by_subset` is also counted, even if it
     is empty.
     """
-    if service.backing_services:
-        localities = list(_least_healthy_backing_service(service, evaluated_endpoints, default_region))
+    backends = _backend_health(service, evaluated_endpoints, default_region)
+    if service.has_only_hosts:
+        evaluated_endpoints = _lasting_endpoints(evaluated_endpoints)
+        localities = list(least_healthy(backends, default_region))
     else:
+        if service.export and service.load_balancers:
+            # With no endpoints at all, the cluster would not even be a last resort.
+            evaluated_endpoints = _lasting_endpoints(evaluated_endpoints) or evaluated_endpoints
         localities = _count_by_locality(evaluated_endpoints, default_region)
     for name, labels in sorted(labels_by_subset.items()):
         members = [
@@ -158,7 +167,7 @@ def summarize(
         ),
         generation=service.static_source_generation,
         export=service.export or msgspec.UNSET,
-        exposure=service.exposed_hosts or msgspec.UNSET,
+        exposure=describe_exposure(service, backends, served.public) or msgspec.UNSET,
         doubt=next(
             (
                 evaluated.inconclusive_reason[:_MAX_REASON]
@@ -182,26 +191,34 @@ def _sidecar_ports(service: DiscoveredService, endpoints: Sequence[EvaluatedEndp
     return tuple(sorted(ports))
 
 
-def _least_healthy_backing_service(
-    service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
-) -> Sequence[LocalityHealth]:
-    """Return the counts of the backing Service with the lowest healthy fraction. An empty Service counts as
-    one unhealthy endpoint, so that the cluster remains usable as a last resort.
-    """
-    counts = [
-        _count_by_locality(
-            [evaluated for evaluated in evaluated_endpoints if evaluated.endpoint.backing_service == name],
-            default_region,
-        )
-        or [LocalityHealth(locality=Locality(default_region), total=1, healthy=0)]
-        for name in service.backing_services
+def _lasting_endpoints(endpoints: Sequence[EvaluatedEndpoint]) -> Sequence[EvaluatedEndpoint]:
+    return [
+        evaluated
+        for evaluated in endpoints
+        if not (evaluated.endpoint.is_starting or evaluated.endpoint.draining)
     ]
-    return min(counts, key=_health_sort_key)
 
 
-def _health_sort_key(locality_health: Sequence[LocalityHealth]) -> tuple[float, int]:
-    healthy = sum(count.healthy for count in locality_health)
-    return healthy / sum(count.total for count in locality_health), healthy
+def _backend_health(
+    service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
+) -> tuple[BackendHealth, ...]:
+    """Count the pods of each Service behind the service's hosts."""
+    names = {
+        *service.backing_services,
+        *(name for route in service.host_routes for name in route.backing_services),
+    }
+    if not names:
+        return ()
+    others = filter(None, (_evaluate_endpoint(other, None) for other in service.other_backend_endpoints))
+    by_backend: dict[str, list[EvaluatedEndpoint]] = {}
+    for evaluated in _lasting_endpoints([*evaluated_endpoints, *others]):
+        by_backend.setdefault(evaluated.endpoint.backing_service or str(service.key), []).append(evaluated)
+    return tuple(
+        BackendHealth(
+            name=name, localities=tuple(_count_by_locality(by_backend.get(name, ()), default_region))
+        )
+        for name in sorted(names)
+    )
 
 
 def _count_by_locality(

@@ -143,10 +143,23 @@ class BackendRef(msgspec.Struct, frozen=True, gc=False):
     weight: int = 1
 
 
+class _RequestRedirect(msgspec.Struct, frozen=True, gc=False):
+    """`requestRedirect`. An unset hostname means the request's host."""
+
+    hostname: str | None = None
+
+
+class _RouteFilter(msgspec.Struct, frozen=True, rename="camel", gc=False):
+    """An entry of `filters`."""
+
+    request_redirect: _RequestRedirect | None = None
+
+
 class KubeRouteRule(msgspec.Struct, frozen=True, rename="camel"):
     """An entry of `rules`."""
 
     backend_refs: tuple[BackendRef, ...] | None = None
+    filters: tuple[_RouteFilter, ...] | None = None
 
 
 class RouteSpec(msgspec.Struct, frozen=True, rename="camel"):

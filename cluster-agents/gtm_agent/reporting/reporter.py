@@ -231,10 +231,8 @@ class ClusterReporter:
         )
         if observed_service.service.load_balancers is not None:
             # An Ingress without an address does not displace the local gateways.
-            public = self._balancers.names(key) or (
-                () if observed_service.service.backing_services else public
-            )
-        return Served(ingress=() if observed_service.service.backing_services else ingress, public=public)
+            public = self._balancers.names(key) or (() if observed_service.service.has_only_hosts else public)
+        return Served(ingress=() if observed_service.service.has_only_hosts else ingress, public=public)
 
     def _healthy_gateways(self) -> "_GatewayServicesByListener":
         # External gateways report nothing. By contract they serve every exported service.

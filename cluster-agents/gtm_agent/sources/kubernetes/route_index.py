@@ -4,10 +4,13 @@
 An object is exported by the label `gtm.internal/export: "true"` on itself or its parent Gateway, or by a
 ServiceExport named after its GlobalService. The label `"false"` on the object overrides both. The
 GlobalService has the object's namespace and name. An annotation can set another name, to combine objects.
+
+A route never uses a Gateway that is labelled `"false"`. A route that only a Gateway exports uses only its
+exported Gateways.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 import msgspec
@@ -18,7 +21,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.report import Exposure, ServicePort
 from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
-from gtm_agent.services import LoadBalancerAddress, ProbeSpec
+from gtm_agent.services import HostRoute, LoadBalancerAddress, ProbeSpec
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
@@ -35,6 +38,7 @@ from gtm_agent.sources.kubernetes.route_parser import (
     parents_of,
     read_ingress,
     read_route,
+    redirect_hosts,
 )
 
 EXPORT = "gtm.internal/export"
@@ -80,12 +84,24 @@ class GlobalServiceHosts:
     port: ServicePort
     probe: ProbeSpec | None
     signal_queries: SignalQueries | None = None
+    host_routes: tuple[HostRoute, ...] = ()
 
 
 class RouteIndex:
-    """An index of Ingresses, Gateways and routes. The `update_…` methods apply changes."""
+    """An index of Ingresses, Gateways and routes. The `update_…` methods apply changes.
 
-    def __init__(self) -> None:
+    `service_exports` is a live view of the cluster's ServiceExports.
+    """
+
+    def __init__(
+        self,
+        service_exports: Container[ServiceKey] = (),
+        is_external_name: Callable[[ServiceKey], bool] = lambda _: False,
+    ) -> None:
+        self._service_exports = service_exports
+        self._is_external_name = is_external_name
+        self._entries_by_host: dict[tuple[str, str], dict[RouteObjectKey, _RouteIndexEntry]] = {}
+        """By namespace and host."""
         self._gateways: dict[ServiceKey, KubeGateway] = {}
         self._gateway_errors: dict[ServiceKey, tuple[ObjectError, ...]] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
@@ -136,33 +152,89 @@ class RouteIndex:
         """Return the GlobalServices that use a Service as a backend."""
         return self._services_by_backend.get(backend_kube_service, {}).values()
 
+    def services_sharing_hosts(self, key: ServiceKey) -> set[ServiceKey]:
+        """Return the GlobalServices of the same namespace that have one of this service's hosts."""
+        return {
+            other.global_service
+            for entry in self._entries_by_service.get(key, {}).values()
+            for host in entry.parsed_route.hosts
+            for other in self._entries_by_host[key.namespace, host].values()
+        }
+
+    def objects_serving(self, key: ServiceKey, host: str) -> list[KubeEventSubject]:
+        """Return the exported objects of a GlobalService that list a host."""
+        return [
+            KubeEventSubject(*object_key, entry.object_uid)
+            for object_key, entry in sorted(self._entries_by_host.get((key.namespace, host), {}).items())
+            if entry.global_service == key and entry.is_exported(key in self._service_exports)
+        ]
+
+    def backends_by_object(self, key: ServiceKey) -> dict[KubeEventSubject, tuple[BackendServiceRef, ...]]:
+        """Return the backends, apart from ExternalNames, of each exported object of a GlobalService."""
+        return {
+            KubeEventSubject(*object_key, entry.object_uid): self._pod_backends(entry.parsed_route.backends)
+            for object_key, entry in self._entries_by_service.get(key, {}).items()
+            if entry.parsed_route.hosts and entry.is_exported(key in self._service_exports)
+        }
+
     def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> GlobalServiceHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
-        entries = [
-            entry
-            for entry in self._entries_by_service.get(key, {}).values()
-            if entry.is_exported(has_service_export)
-            and entry.parsed_route.hosts
-            and entry.parsed_route.backends
+        served = [
+            (entry, routes)
+            for (kind, _), entry in sorted(self._entries_by_service.get(key, {}).items())
+            if entry.is_exported(has_service_export) and (routes := tuple(self._host_routes(kind, entry)))
         ]
-        if not entries:
+        if not served:
             return None
-        entries.sort(key=lambda entry: (entry.creation_timestamp, entry.parsed_route.hosts))
+        served.sort(key=lambda item: (item[0].creation_timestamp, item[0].parsed_route.hosts))
+        entries = [entry for entry, _ in served]
+        host_routes = tuple(route for _, routes in served for route in routes)
         has_tls = any(entry.parsed_route.has_tls for entry in entries)
         return GlobalServiceHosts(
             exposed_hosts=Exposure(
                 since=entries[0].creation_timestamp,
-                hosts=tuple(sorted({host for entry in entries for host in entry.parsed_route.hosts})),
+                hosts=tuple(sorted({route.host for route in host_routes})),
             ),
             load_balancers=tuple(
-                sorted({balancer for entry in entries for balancer in entry.parsed_route.load_balancers})
+                sorted({balancer for route in host_routes for balancer in route.load_balancers})
             ),
-            backends=tuple(
+            backends=self._pod_backends(
                 dict.fromkeys(backend for entry in entries for backend in entry.parsed_route.backends)
             ),
             port=ServicePort(name="https" if has_tls else "http", port=HTTPS if has_tls else HTTP),
             probe=next((entry.probe for entry in entries if entry.probe), None),
             signal_queries=next((entry.signal_queries for entry in entries if entry.signal_queries), None),
+            host_routes=host_routes,
+        )
+
+    def _host_routes(self, object_kind: str, entry: _RouteIndexEntry) -> Iterator[HostRoute]:
+        parsed = entry.parsed_route
+        if not (parsed.backends or parsed.needs_no_backend):
+            return
+        has_pods = bool(self._pod_backends(parsed.backends))
+        for host in parsed.hosts:
+            # An object without pods is always healthy, so it must not compete with one that can fail.
+            if not has_pods and self._is_served_by_pods(entry.global_service.namespace, host):
+                continue
+            backends = parsed.backends_by_host.get(host, parsed.backends)
+            pod_backends = self._pod_backends(backends)
+            yield HostRoute(
+                host=host,
+                load_balancers=parsed.load_balancers_by_host.get(host, parsed.load_balancers),
+                tls_load_balancers=parsed.tls_load_balancers,
+                backing_services=tuple(str(backend.service) for backend in pod_backends),
+                # A check through an ExternalName would keep an application from scaling to zero with KEDA.
+                allows_http_checks=object_kind in {"Ingress", "HTTPRoute"} and pod_backends == backends,
+            )
+
+    def _pod_backends(self, backends: Iterable[BackendServiceRef]) -> tuple[BackendServiceRef, ...]:
+        return tuple(backend for backend in backends if not self._is_external_name(backend.service))
+
+    def _is_served_by_pods(self, namespace: str, host: str) -> bool:
+        return any(
+            entry.is_exported(entry.global_service in self._service_exports)
+            and self._pod_backends(entry.parsed_route.backends)
+            for entry in self._entries_by_host[namespace, host].values()
         )
 
     def error_messages(self, key: ServiceKey, *, has_service_export: bool = False) -> tuple[str, ...]:
@@ -196,14 +268,25 @@ class RouteIndex:
         return next((KubeEventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
 
     def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
-        is_gateway_exported = any(_export_label(self._gateways.get(parent)) for parent in parents_of(route))
-        errors = [error for parent in parents_of(route) for error in self._gateway_errors.get(parent, ())]
+        labels = {parent: _export_label(self._gateways.get(parent)) for parent in parents_of(route)}
+        is_gateway_exported = any(labels.values())
+        needs_exported_parent = is_gateway_exported and _export_label(route) is None
+        gateways = {
+            parent: self._gateways[parent]
+            for parent, label in labels.items()
+            if parent in self._gateways and (label or (label is None and not needs_exported_parent))
+        }
+        parsed = read_route(route, gateways)
+        if not parsed.hosts and False in labels.values():
+            parsed = replace(parsed, errors=(*parsed.errors, f'its Gateway has the label {EXPORT}: "false"'))
+        if needs_exported_parent and redirect_hosts(route) == {""}:
+            # A shared redirect to HTTPS would otherwise claim the hosts that other namespaces serve.
+            parsed = replace(parsed, needs_no_backend=False)
+        errors = [error for parent in gateways for error in self._gateway_errors.get(parent, ())]
         if has_address_annotation(route):
             subject = KubeEventSubject(*object_key, route.metadata.uid)
             errors.append((subject, f"annotation {ADDRESS}: is ignored on a route; set it on the Gateway"))
-        self._put(
-            object_key, route, read_route(route, self._gateways), is_gateway_exported or None, tuple(errors)
-        )
+        self._put(object_key, route, parsed, is_gateway_exported or None, tuple(errors))
 
     def _put(
         self,
@@ -216,6 +299,12 @@ class RouteIndex:
         before = self._entries.pop(object_key, None)
         if before is not None:
             self._changed_services.add(before.global_service)
+            for host in before.parsed_route.hosts:
+                others = self._entries_by_host[before.global_service.namespace, host]
+                del others[object_key]
+                self._changed_services.update(other.global_service for other in others.values())
+                if not others:
+                    del self._entries_by_host[before.global_service.namespace, host]
             self._entries_by_service[before.global_service].pop(object_key)
             for backend in before.parsed_route.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
@@ -229,6 +318,8 @@ class RouteIndex:
         )
         self._entries_by_service.setdefault(after.global_service, {})[object_key] = after
         self._changed_services.add(after.global_service)
+        for host in after.parsed_route.hosts:
+            self._entries_by_host.setdefault((after.global_service.namespace, host), {})[object_key] = after
         for backend in parsed_route.backends:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.global_service
 
@@ -252,7 +343,7 @@ def _export_label(kube_object: KubernetesObject | None) -> bool | None:
 
 def _missing_host_or_backend(parsed_route: RouteHostsAndBackends) -> Iterator[str]:
     """Yield the reason why a valid object serves nothing."""
-    if not (parsed_route.hosts and parsed_route.backends):
+    if not (parsed_route.hosts and (parsed_route.backends or parsed_route.needs_no_backend)):
         yield f"has no {'backend Service' if parsed_route.hosts else 'host'}, so it isn't exported"
 
 
@@ -275,7 +366,13 @@ def _build_entry(
         else:
             parsed_route = replace(parsed_route, hosts=())
     if not parsed_route.load_balancers and previous_entry is not None:
-        parsed_route = replace(parsed_route, load_balancers=previous_entry.parsed_route.load_balancers)
+        previous = previous_entry.parsed_route
+        parsed_route = replace(
+            parsed_route,
+            load_balancers=previous.load_balancers,
+            load_balancers_by_host=previous.load_balancers_by_host,
+            tls_load_balancers=previous.tls_load_balancers,
+        )
     probe, error = read_probe(kube_object, previous_entry.probe if previous_entry else None)
     signals, signals_error = read_signals(
         kube_object, previous_entry.signal_queries if previous_entry else None

@@ -12,7 +12,8 @@ The address annotation of an Ingress or Gateway replaces the addresses in its st
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import chain
 
 from gtm.model.document.gateway_api.http_route import CONTROLLER_NAME
 from gtm.model.document_base import HOST
@@ -27,6 +28,7 @@ from gtm_agent.kubernetes.ingress_types import (
     ParentRef,
 )
 from gtm_agent.services import LoadBalancerAddress
+from gtm_agent.sources.kubernetes._alb_actions import services_behind
 from gtm_agent.sources.kubernetes.annotations import published_addresses
 
 HTTP, HTTPS = 80, 443
@@ -52,19 +54,29 @@ class RouteHostsAndBackends:
     backends: tuple[BackendServiceRef, ...]
     has_tls: bool
     errors: tuple[str, ...] = ()
+    backends_by_host: Mapping[str, tuple[BackendServiceRef, ...]] = field(default_factory=dict)
+    """The hosts that use only some of the `backends`."""
+    load_balancers_by_host: Mapping[str, tuple[LoadBalancerAddress, ...]] = field(default_factory=dict)
+    """The hosts that use only some of the `load_balancers`."""
+    tls_load_balancers: tuple[LoadBalancerAddress, ...] = ()
+    needs_no_backend: bool = False
+    """Whether the load balancer responds by itself, for example with a redirect."""
 
 
 def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
-    spec, namespace = ingress.spec, ingress.metadata.namespace
-    rules = spec.rules or ()
-    rule_backends = [path.backend for rule in rules if rule.http for path in rule.http.paths]
-    declared_hosts = [rule.host for rule in rules if rule.host]
-    tls_hosts = [host for tls in spec.tls or () for host in tls.hosts or ()]
-    backends = _backend_services(namespace, rule_backends)
+    spec = ingress.spec
+    paths_by_host: dict[str, list[IngressBackend]] = {}
+    for rule in spec.rules or ():
+        paths = paths_by_host.setdefault(_canonical_host(rule.host), [])
+        paths += [path.backend for path in (rule.http.paths if rule.http else ())]
+    all_paths = [path for paths in paths_by_host.values() for path in paths]
     if spec.default_backend:
-        declared_hosts += tls_hosts
-        backends = backends or _backend_services(namespace, [spec.default_backend])
-    hosts, errors = _valid_hosts(declared_hosts)
+        for host in (host for tls in spec.tls or () for host in tls.hosts or ()):
+            paths_by_host.setdefault(_canonical_host(host), [])
+        if not _backend_services(ingress, all_paths):
+            all_paths.append(spec.default_backend)
+            paths_by_host = {host: [*paths, spec.default_backend] for host, paths in paths_by_host.items()}
+    hosts, errors = _valid_hosts(filter(None, paths_by_host))
     has_tls = bool(spec.tls)
     balancers = {
         LoadBalancerAddress(address, _port(load_balancer, has_tls))
@@ -74,20 +86,23 @@ def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
     return RouteHostsAndBackends(
         hosts=hosts,
         load_balancers=tuple(sorted(balancers)),
-        backends=backends,
+        backends=_backend_services(ingress, all_paths),
         has_tls=has_tls,
         errors=errors,
+        backends_by_host={
+            host: _backend_services(ingress, paths_by_host[host]) for host in hosts if paths_by_host[host]
+        },
+        tls_load_balancers=tuple(sorted(balancers)) if has_tls else (),
+        needs_no_backend=any(path.service for path in all_paths),
     )
 
 
-def _backend_services(namespace: str, backends: Iterable[IngressBackend]) -> tuple[BackendServiceRef, ...]:
+def _backend_services(ingress: Ingress, backends: Iterable[IngressBackend]) -> tuple[BackendServiceRef, ...]:
     services = {
-        BackendServiceRef(
-            ServiceKey(namespace, backend.service.name),
-            backend.service.port.number or backend.service.port.name,
-        ): None
+        BackendServiceRef(ServiceKey(ingress.metadata.namespace, name), port): None
         for backend in backends
         if backend.service
+        for name, port in services_behind(ingress, backend.service)
     }
     return tuple(services)
 
@@ -104,38 +119,56 @@ def _port(load_balancer: IngressLoadBalancerAddress, has_tls: bool) -> int:
 def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> RouteHostsAndBackends:
     """Parse a route, ignoring the Gateways that rejected it."""
     spec, namespace = route.spec, route.metadata.namespace
-    declared_hosts: list[str] = []
-    balancers: set[LoadBalancerAddress] = set()
+    balancers_by_host: dict[str, set[LoadBalancerAddress]] = {}
+    tls_balancers: set[LoadBalancerAddress] = set()
     has_tls = False
     for parent in spec.parent_refs or ():
         gateway = gateways.get(ServiceKey(parent.namespace or namespace, parent.name))
         if parent.kind != "Gateway" or gateway is None or _is_rejected(route, parent):
             continue
-        matching: list[KubeGatewayListener] = []
-        for listener in _listeners(gateway, parent):
-            hosts = list(_intersect_hosts(spec.hostnames or (), listener.hostname or ""))
-            declared_hosts += hosts
-            if hosts:
-                matching.append(listener)
-        if matching:
-            best = max(matching, key=lambda listener: _USES_TLS[listener.protocol])
-            has_tls = has_tls or _USES_TLS[best.protocol]
-            addresses = published_addresses(gateway, _addresses(gateway))
-            balancers |= {LoadBalancerAddress(address, best.port) for address in addresses}
+        hosts_by_listener = {
+            listener: shared
+            for listener in _listeners(gateway, parent)
+            if (shared := list(_intersect_hosts(spec.hostnames or (), listener.hostname or "")))
+        }
+        if not hosts_by_listener:
+            continue
+        best = max(hosts_by_listener, key=lambda listener: _USES_TLS[listener.protocol])
+        addresses = published_addresses(gateway, _addresses(gateway))
+        balancers = {LoadBalancerAddress(address, best.port) for address in addresses}
+        for host in chain.from_iterable(hosts_by_listener.values()):
+            balancers_by_host.setdefault(_canonical_host(host), set()).update(balancers)
+        if _USES_TLS[best.protocol]:
+            has_tls = True
+            tls_balancers |= balancers
     backends = {
         BackendServiceRef(ServiceKey(ref.namespace or namespace, ref.name), ref.port or 0): None
         for rule in spec.rules or ()
         for ref in rule.backend_refs or ()
         if ref.kind == "Service" and ref.weight
     }
-    valid_hosts, errors = _valid_hosts(declared_hosts)
+    hosts, errors = _valid_hosts(balancers_by_host)
     return RouteHostsAndBackends(
-        hosts=valid_hosts,
-        load_balancers=tuple(sorted(balancers)),
+        hosts=hosts,
+        load_balancers=tuple(sorted({balancer for host in hosts for balancer in balancers_by_host[host]})),
         backends=tuple(backends),
         has_tls=has_tls,
         errors=errors,
+        load_balancers_by_host={
+            host: tuple(sorted(balancers_by_host[host])) for host in hosts if any(balancers_by_host.values())
+        },
+        tls_load_balancers=tuple(sorted(tls_balancers)),
+        needs_no_backend=bool(redirect_hosts(route)),
     )
+
+
+def redirect_hosts(route: KubeRoute) -> set[str]:
+    """Return the hosts that a route without backends redirects to. An empty string is the request's host."""
+    rules = route.spec.rules or ()
+    if any(rule.backend_refs for rule in rules):
+        return set()
+    redirects = (entry.request_redirect for rule in rules for entry in rule.filters or ())
+    return {redirect.hostname or "" for redirect in redirects if redirect}
 
 
 def parents_of(route: KubeRoute) -> Iterator[ServiceKey]:
@@ -198,9 +231,13 @@ def _matches_host(pattern: str, host: str) -> bool:
     return pattern == host or (pattern.startswith("*.") and host.endswith(pattern.removeprefix("*")))
 
 
+def _canonical_host(host: str) -> str:
+    return host.lower().removesuffix(".")
+
+
 def _valid_hosts(declared_hosts: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the valid DNS names, sorted, and an error for each invalid name."""
-    hosts = sorted({host.lower().removesuffix(".") for host in declared_hosts})
+    hosts = sorted(declared_hosts)
     invalid = [host for host in hosts if len(host) > 253 or not re.match(HOST, host.removeprefix("*."))]
     errors = tuple(f"{host[:70]!r} is not a valid DNS host name and is ignored" for host in invalid)
     return tuple(host for host in hosts if host not in invalid), errors

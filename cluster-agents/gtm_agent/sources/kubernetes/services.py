@@ -2,16 +2,9 @@
 """Converts Kubernetes objects to desired services, and recomputes only the services that a change affects.
 
 A Service is exported by a ServiceExport of its name, or by a label on itself or its namespace.
-
-| endpoint conditions (EndpointSlice, discovery.k8s.io/v1) | result |
-|---|---|
-| terminating, not serving | omitted |
-| terminating, serving | draining |
-| ready, or unset ("nil should be interpreted as true") | ready |
-| not ready | not ready |
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import TypeVar
@@ -22,7 +15,7 @@ from gtm.model.interception import EXCLUDE_INBOUND_PORTS, ExportedKubernetesServ
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import ExportConflict
 from gtm.model.report import ServicePort
-from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService, SliceEndpoint
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.service_export import (
     KubeStatusCondition,
@@ -31,12 +24,14 @@ from gtm_agent.kubernetes.service_export import (
     exported_metadata,
 )
 from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices
+from gtm_agent.sources.kubernetes._endpoints import pod_key, read_endpoints, slices_of_ip_family
 from gtm_agent.sources.kubernetes._service_spec import (
     HEADLESS,
     build_export,
     external_name_endpoint,
     load_balancers,
 )
+from gtm_agent.sources.kubernetes._starting_pods import StartingPods
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     ExportOptions,
@@ -54,8 +49,6 @@ SERVICE_NAME = "kubernetes.io/service-name"
 SOURCE_CLUSTER = "multicluster.kubernetes.io/source-cluster"
 _ZONE, _SUB_ZONE = "topology.kubernetes.io/zone", "topology.istio.io/subzone"
 _NO_LABELS: Mapping[str, str] = MappingProxyType({})
-_NO_PORTS: Mapping[str, int] = MappingProxyType({})
-_NO_LOCALITY = Locality()
 
 T = TypeVar("T")
 
@@ -67,8 +60,14 @@ class KubernetesInventory:
     """
 
     def __init__(
-        self, *, publish_load_balancers: bool = False, external_name_domains: Sequence[str] = ()
+        self,
+        *,
+        publish_load_balancers: bool = False,
+        external_name_domains: Sequence[str] = (),
+        starting_pods: StartingPods | None = None,
     ) -> None:
+        self._starting_pods = starting_pods or StartingPods(grace_period_s=0)
+        self._empty_backends: dict[ServiceKey, dict[KubeEventSubject, tuple[str, ...]]] = {}
         self._external_name_domains = external_name_domains
         self._publishes_addresses = publish_load_balancers
         self.errors: dict[ServiceKey, tuple[str, ...]] = {}
@@ -84,7 +83,7 @@ class KubernetesInventory:
         self._conflicts: Mapping[ServiceKey, Sequence[ExportConflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DiscoveredService] = {}
-        self.route_index = RouteIndex()
+        self.route_index = RouteIndex(self._exports, self._is_external_name)
         self._dirty_services: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()
         self._changed_pods: set[ServiceKey] = set()
@@ -120,6 +119,14 @@ class KubernetesInventory:
                 if subject := subjects.get(message) or self.event_subject(key):
                     by_subject.setdefault(subject, {})[message] = None
         return {subject: tuple(messages) for subject, messages in by_subject.items()}
+
+    def empty_backends_by_object(self) -> dict[KubeEventSubject, tuple[str, ...]]:
+        """Return a warning for each empty backend of an exported Ingress or route."""
+        return {
+            subject: warnings
+            for warnings_by_object in self._empty_backends.values()
+            for subject, warnings in warnings_by_object.items()
+        }
 
     def addresses(self, key: ServiceKey) -> tuple[str, ...]:
         """Return the sorted addresses of a Service's ready endpoints."""
@@ -177,19 +184,24 @@ class KubernetesInventory:
 
     def update_slices(self, changes: Iterable[ObjectChange[EndpointSlice]]) -> None:
         """Apply EndpointSlice changes, ignoring slices imported from other clusters."""
+        previous_slices: dict[ServiceKey, list[EndpointSlice]] = {}
         for change in changes:
             before = self._service_by_slice.pop(change.key, None)
             if before is not None:
+                previous_slices.setdefault(before, list(self.slices(before)))
                 self._slices[before].pop(change.key.name, None)
                 self._dirty_services.add(before)
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
             name = labels.get(SERVICE_NAME)
             if change.object and name and SOURCE_CLUSTER not in labels:
                 owner = self._service_by_slice[change.key] = ServiceKey(change.key.namespace, name)
+                previous_slices.setdefault(owner, list(self.slices(owner)))
                 self._slices.setdefault(owner, {})[change.key.name] = change.object
                 self._dirty_services.add(owner)
             if before is not None and not self._slices[before]:
                 del self._slices[before]
+        for key, slices in previous_slices.items():
+            self._starting_pods.update(key, slices, self.slices(key))
 
     def update_nodes(self, changes: Iterable[ObjectChange[KubernetesObject]]) -> None:
         """Record node localities. A deleted node keeps its locality, because its pods are removed later."""
@@ -222,8 +234,9 @@ class KubernetesInventory:
             self._dirty_services.update(key for key in self._desired if self._has_changed_node_or_pod(key))
             self._changed_nodes, self._changed_pods = set(), set()
         dirty = self._dirty_services  # cleared last, so that an error loses no change
-        dirty |= self.route_index.pop_changed_services()
+        dirty |= self.route_index.pop_changed_services() | self._starting_pods.pop_expired()
         dirty.update([user for key in dirty for user in self.route_index.services_using(key)])
+        dirty.update([other for key in dirty for other in self.route_index.services_sharing_hosts(key)])
         changed = False
         for key in dirty:
             before = self._desired.get(key)
@@ -236,11 +249,15 @@ class KubernetesInventory:
 
     def _has_changed_node_or_pod(self, key: ServiceKey) -> bool:
         """Return whether a changed node or pod backs an endpoint of the service."""
-        backing_services = [ServiceKey.parse(name) for name in self._desired[key].backing_services]
+        service = self._desired[key]
+        names = {
+            *service.backing_services,
+            *(other.backing_service for other in service.other_backend_endpoints),
+        }
         return any(
             endpoint.node_name in self._changed_nodes
-            or _pod_key(backing.namespace, endpoint) in self._changed_pods
-            for backing in backing_services or [key]
+            or pod_key(backing.namespace, endpoint) in self._changed_pods
+            for backing in (key, *map(ServiceKey.parse, names))
             for endpoint_slice in self._slices.get(backing, {}).values()
             for endpoint in endpoint_slice.endpoints or ()
         )
@@ -256,44 +273,57 @@ class KubernetesInventory:
             *self.route_index.error_messages(key, has_service_export=key in self._exports),
         )
         _set_or_remove(self.errors, key, errors or None)
+        _set_or_remove(self._empty_backends, key, self._empty_backend_warnings(key) or None)
         if exported_hosts is None:
             return service
         if service is not None:
-            signals = service.signal_queries or exported_hosts.signal_queries
             return replace(
                 service,
                 load_balancers=exported_hosts.load_balancers,
                 exposed_hosts=exported_hosts.exposed_hosts,
-                signal_queries=signals,
+                signal_queries=service.signal_queries or exported_hosts.signal_queries,
+                host_routes=exported_hosts.host_routes,
+                other_backend_endpoints=self._backend_endpoints(
+                    backend for backend in exported_hosts.backends if backend.service != key
+                ),
             )
         return self._service_from_hosts(key, exported_hosts)
 
-    def _service_from_hosts(
-        self, key: ServiceKey, exported_hosts: GlobalServiceHosts
-    ) -> DiscoveredService | None:
+    def _service_from_hosts(self, key: ServiceKey, exported_hosts: GlobalServiceHosts) -> DiscoveredService:
         """Build a client-only service from all the backend Services of its hosts."""
-        backends = {
-            str(backend.service): backend
-            for backend in exported_hosts.backends
-            if not self._is_external_name(backend.service)
-        }
-        if not backends:
-            error = "its hosts route only to ExternalName Services, whose health is unknown"
-            self.errors[key] = (*self.errors.get(key, ()), error)
-            return None
         return DiscoveredService(
             key=key,
             ports=(exported_hosts.port,),
-            endpoints=tuple(
-                replace(endpoint, backing_service=name)
-                for name, backend in backends.items()
-                for endpoint in self._endpoints(backend)
-            ),
+            endpoints=self._backend_endpoints(exported_hosts.backends),
             probe=exported_hosts.probe,
             signal_queries=exported_hosts.signal_queries,
             load_balancers=exported_hosts.load_balancers,
             exposed_hosts=exported_hosts.exposed_hosts,
-            backing_services=tuple(backends),
+            backing_services=tuple({str(backend.service): None for backend in exported_hosts.backends}),
+            host_routes=exported_hosts.host_routes,
+        )
+
+    def _backend_endpoints(self, backends: Iterable[BackendServiceRef]) -> tuple[DiscoveredEndpoint, ...]:
+        return tuple(
+            replace(endpoint, backing_service=name)
+            for name, backend in {str(backend.service): backend for backend in backends}.items()
+            for endpoint in self._endpoints(backend)
+        )
+
+    def _empty_backend_warnings(self, key: ServiceKey) -> dict[KubeEventSubject, tuple[str, ...]]:
+        return {
+            subject: warnings
+            for subject, backends in self.route_index.backends_by_object(key).items()
+            if (warnings := tuple(filter(None, map(self._empty_backend_warning, backends))))
+        }
+
+    def _empty_backend_warning(self, backend: BackendServiceRef) -> str | None:
+        if self._endpoints(backend):
+            return None
+        exists = backend.service in self._services
+        problem = f"has no pods for port {backend.port}" if exists else "does not exist"
+        return (
+            f"backend Service {backend.service} {problem}, so DNS prefers the clusters in which it has pods"
         )
 
     def _is_external_name(self, key: ServiceKey) -> bool:
@@ -308,11 +338,15 @@ class KubernetesInventory:
         port = next((port for port in service.spec.ports if backend.port in (port.port, port.name)), None)
         if port is None:
             return ()
-        slices = _slices_of_ip_family(
-            service, self._slices.get(backend.service, {}).values(), keep_all_ip_families=False
-        )
-        return _endpoints(
-            backend.service.namespace, [port.name], slices, self._locality_by_node, self._labels_by_pod
+        slices = slices_of_ip_family(service, self.slices(backend.service), keep_all_ip_families=False)
+        return self._read_endpoints(backend.service, [port.name], slices)
+
+    def _read_endpoints(
+        self, key: ServiceKey, port_names: Sequence[str], slices: Iterable[EndpointSlice]
+    ) -> tuple[DiscoveredEndpoint, ...]:
+        starting = self._starting_pods.addresses(key)
+        return read_endpoints(
+            key.namespace, port_names, slices, self._locality_by_node, self._labels_by_pod, starting
         )
 
     def _read_service(self, key: ServiceKey) -> DiscoveredService | None:
@@ -341,9 +375,7 @@ class KubernetesInventory:
         if options is None:
             return None
         headless = service.spec.cluster_ip == HEADLESS
-        slices = list(
-            _slices_of_ip_family(service, self._slices.get(key, {}).values(), keep_all_ip_families=headless)
-        )
+        slices = slices_of_ip_family(service, self.slices(key), keep_all_ip_families=headless)
         others = [
             port for port in service.spec.ports if port.protocol == "TCP" and port != options.primary_port
         ]
@@ -351,8 +383,7 @@ class KubernetesInventory:
         if self._is_external_name(key):
             endpoints: tuple[DiscoveredEndpoint, ...] = (external_name_endpoint(service, ports),)
         else:
-            names = [port.name for port in ports]
-            endpoints = _endpoints(key.namespace, names, slices, self._locality_by_node, self._labels_by_pod)
+            endpoints = self._read_endpoints(key, [port.name for port in ports], slices)
         return DiscoveredService(
             key=key,
             ports=tuple(
@@ -383,79 +414,3 @@ def _set_or_remove(mapping: dict[ServiceKey, T], key: ServiceKey, value: T | Non
         mapping.pop(key, None)
     else:
         mapping[key] = value
-
-
-def _slices_of_ip_family(
-    service: KubeService, slices: Iterable[EndpointSlice], *, keep_all_ip_families: bool
-) -> Iterator[EndpointSlice]:
-    """Select one IP family, because a dual-stack Service lists each pod twice. `keep_all_ip_families`
-    keeps both, for a headless Service.
-    """
-    listed = [
-        endpoint_slice
-        for endpoint_slice in slices
-        if endpoint_slice.endpoints and endpoint_slice.address_type in {"IPv4", "IPv6"}
-    ]
-    present = {endpoint_slice.address_type for endpoint_slice in listed}
-    primary_family = next(
-        (family for family in service.spec.ip_families if family in present), min(present, default="")
-    )
-    return (
-        endpoint_slice
-        for endpoint_slice in listed
-        if keep_all_ip_families or endpoint_slice.address_type == primary_family
-    )
-
-
-def _endpoints(
-    namespace: str,
-    port_names: Sequence[str],
-    slices: Iterable[EndpointSlice],
-    locality_by_node: Mapping[str, Locality],
-    labels_by_pod: Mapping[ServiceKey, Mapping[str, str]],
-) -> tuple[DiscoveredEndpoint, ...]:
-    """Return the endpoints sorted by address. An endpoint listed in two slices gets the healthier state."""
-    by_socket: dict[tuple[str, int], DiscoveredEndpoint] = {}
-    for endpoint_slice in slices:
-        numbers = {
-            slice_port.name or "": slice_port.port
-            for slice_port in endpoint_slice.ports or ()
-            if slice_port.port
-        }
-        port = numbers.get(port_names[0])
-        additional_ports = {name: numbers[name] for name in port_names[1:] if name in numbers} or _NO_PORTS
-        for endpoint in endpoint_slice.endpoints or ():
-            conditions = endpoint.conditions
-            terminating = bool(conditions and conditions.terminating)
-            ready = conditions is None or conditions.ready is not False
-            serving = ready if conditions is None or conditions.serving is None else conditions.serving
-            if port is None or not endpoint.addresses or (terminating and not serving):
-                continue
-            socket = (endpoint.addresses[0], port)
-            desired = DiscoveredEndpoint(
-                address=endpoint.addresses[0],
-                port=port,
-                additional_ports_by_name=additional_ports,
-                locality=_locality(endpoint, locality_by_node),
-                labels=labels_by_pod.get(_pod_key(namespace, endpoint), _NO_LABELS),
-                draining=terminating,
-                ready=ready or terminating,
-                hostname=endpoint.hostname or "",
-            )
-            if socket not in by_socket or _health_rank(desired) > _health_rank(by_socket[socket]):
-                by_socket[socket] = desired
-    return tuple(by_socket[socket] for socket in sorted(by_socket))
-
-
-def _health_rank(endpoint: DiscoveredEndpoint) -> tuple[bool, bool]:
-    return endpoint.ready, not endpoint.draining
-
-
-def _locality(endpoint: SliceEndpoint, locality_by_node: Mapping[str, Locality]) -> Locality:
-    node = locality_by_node.get(endpoint.node_name or "", _NO_LOCALITY)
-    return node if endpoint.zone in {None, node.zone} else Locality(zone=endpoint.zone or "")
-
-
-def _pod_key(namespace: str, endpoint: SliceEndpoint) -> ServiceKey:
-    target = endpoint.target_ref
-    return ServiceKey(namespace, target.name if target and target.kind == "Pod" else "")

@@ -8,6 +8,7 @@ while the API server is unavailable.
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -17,11 +18,14 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
+from gtm.waiting import wait_for_event
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
+from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
 from gtm_agent.kubernetes.service_import import IMPORTED_LABEL, derived_service_name
 from gtm_agent.services import DiscoveredServices
+from gtm_agent.sources.kubernetes._starting_pods import StartingPods
 from gtm_agent.sources.kubernetes.route_index import EXPORT
 from gtm_agent.sources.kubernetes.services import KubernetesInventory
 from gtm_agent.sources.kubernetes.status_writer import ExportStatusWriter
@@ -99,11 +103,18 @@ class KubernetesSource:
         registry: CollectorRegistry,
         kinds_to_publish_addresses_of: Collection[str] = (),
         external_name_domains: Sequence[str] = (),
+        state_dir: Path | None = None,
     ) -> None:
         self._api = api
+        self._starting_pods = (
+            StartingPods(state_dir and state_dir / "starting-pods.json")
+            if kinds_to_publish_addresses_of
+            else StartingPods(grace_period_s=0)
+        )
         self._inventory = inventory = KubernetesInventory(
             publish_load_balancers="service" in kinds_to_publish_addresses_of,
             external_name_domains=external_name_domains,
+            starting_pods=self._starting_pods,
         )
         self.metrics = InformerMetrics(registry)
         self._exports = self._informer(EXPORTS, inventory.update_exports)
@@ -130,6 +141,10 @@ class KubernetesSource:
     def addresses(self, key: ServiceKey) -> tuple[str, ...]:
         """Return the addresses of a Service's ready endpoints, whether or not it is exported."""
         return self._inventory.addresses(key)
+
+    def objects_serving(self, key: ServiceKey, host: str) -> list[KubeEventSubject]:
+        """Return the exported Ingresses and routes of a reported service that list a host."""
+        return self._inventory.route_index.objects_serving(key, host)
 
     def count_endpoints(self, key: ServiceKey) -> int:
         """Count a Service's pods, including those that are unready or terminating."""
@@ -200,9 +215,10 @@ class KubernetesSource:
             await self._namespaces.listed.wait()
             on_services(self._inventory.all_services())
             group.create_task(self._status_writer.run())
+            group.create_task(self._starting_pods.saved.run())
             while True:
                 self._status_writer.collect_errors()
-                await self._changed.wait()
+                await wait_for_event(self._changed, self._starting_pods.seconds_until_expiry())
                 await asyncio.sleep(BATCH_WINDOW_S)
                 self._changed.clear()
                 services = self._inventory.services()

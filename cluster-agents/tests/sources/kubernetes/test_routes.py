@@ -237,11 +237,6 @@ def test_what_can_t_be_exported_is_told() -> None:
     )
     assert told(made) is None
     assert "has no backend Service" in made.errors[SHOP][-1]
-    outside = {"type": "ExternalName", "externalName": "example.net"}
-    made.update_services([change({"metadata": meta("web"), "spec": outside}, KubeService)])
-    made.route_index.update_ingresses([ingress("web")])
-    assert told(made) is None
-    assert "only to ExternalName" in made.errors[SHOP][-1]
     dotted = ServiceKey("shop", "shop.v2")
     made.route_index.update_ingresses([ingress("web", name="shop.v2")])
     assert told(made, dotted) is None
