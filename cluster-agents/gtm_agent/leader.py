@@ -198,6 +198,8 @@ class Leader:
         reporter.restore()
         self._hooks.restore(publisher.stored())
         reporter.publish_profile()  # must precede reports that name its gateways
+        # The gateways' statuses belong in the profile's transaction: they show that the cluster has callers.
+        local.report_updates.start(reporter, local.merger.version)
         if self._drill_orders:
             self._drill_orders.restore()
         self._update_region()
@@ -205,7 +207,6 @@ class Leader:
         if self._identities.cluster in self._identities.in_use:
             reporter.publish_bundle(self._identities.cluster.current().bundle)
         reporter.publish_services(local.observer.observed_services)
-        local.report_updates.start(reporter, local.merger.version)
         local.gateway_server.load_tracker.open(publisher, asyncio.get_running_loop().time())
         publisher.open()
         _log.info("reporting", services=len(local.observer.observed_services), region=local.merger.region)

@@ -19,6 +19,7 @@ from gtm.model.plan import Fallback, Route, ServicePlan
 from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
 from gtm.routing.eligibility import CandidateClusters, RoutingCandidate
+from gtm.routing.inputs._callers import is_client_only
 from gtm.routing.inputs.capacity import endpoint_rates, endpoints_needed
 from gtm.routing.inputs.cluster_limits import CeilingQuantity, ClusterCeilingKey, ceiling_use_per_request
 from gtm.routing.inputs.demand import knows_clients, offered_load
@@ -122,7 +123,7 @@ def _plan_load_balanced(
     plan = ServicePlan(
         hosts=spec.hosts or reported_hosts(service.report_by_cluster),
         routes=client_routes(budgeted.routes)
-        if spec.targets and not (spec.ports and service.report_by_cluster)
+        if is_client_only(spec, service.report_by_cluster.values())
         else budgeted.routes,
         clusters=clusters | unreachable_last_resorts(service, clusters, budgeted.routes),
         ttl_s=ttl_s(service, candidates),

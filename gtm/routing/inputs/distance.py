@@ -21,6 +21,7 @@ from gtm.model.geography.cloud_regions import coordinates_of_region
 from gtm.model.locality import Coordinates, Locality, great_circle_km
 from gtm.model.plan import Source, SourceKind
 from gtm.model.world import World
+from gtm.routing.inputs._callers import clusters_without_callers
 
 DEFAULT_CLIENTS = "default"
 """The only client locality when there is no ClientMap. Its location is unknown."""
@@ -115,11 +116,12 @@ NO_REGIONS = RegionPairLookup(None)
 
 
 def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> tuple[TrafficSource, ...]:
-    """Return all sources, sorted: every client locality (or `default`) and every active agent."""
+    """Return all sources, sorted: every client locality (or `default`) and every cluster with callers."""
+    without_callers = clusters_without_callers(world)
     sources = [
         _cluster_traffic_source(world, view)
         for view in cluster_views.values()
-        if view.is_lifecycle_active and not view.is_agentless
+        if view.is_lifecycle_active and not view.is_agentless and view.name not in without_callers
     ]
     client_map = world.client_map()
     if client_map is None:

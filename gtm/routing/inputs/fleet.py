@@ -13,6 +13,7 @@ from gtm.model.document import ClientMapSpec, GlobalService
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.override import Override
 from gtm.model.world import World
+from gtm.routing.inputs._callers import clusters_without_callers
 from gtm.routing.inputs.cluster_limits import ClusterCeilings, ceilings_of
 from gtm.routing.inputs.cost_matrix import CostMatrix, build_cost_matrix
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
@@ -155,7 +156,15 @@ def _traffic_sources(
     same_locations = cluster_views is previous.cluster_views or _locations(cluster_views) == _locations(
         previous.cluster_views
     )
-    if same_locations and world.vantages is old.vantages and world.documents is old.documents:
+    same_callers = (world.profiles is old.profiles and world.gateways is old.gateways) or (
+        clusters_without_callers(world) == clusters_without_callers(old)
+    )
+    if (
+        same_locations
+        and same_callers
+        and world.vantages is old.vantages
+        and world.documents is old.documents
+    ):
         return previous.traffic_sources
     old_origins = {origin.source: origin for origin in previous.traffic_sources}
     origins = tuple(
