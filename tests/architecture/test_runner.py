@@ -120,6 +120,33 @@ def test_jobs_that_run_alone_start_one_by_one_after_the_others_have_finished(tmp
     assert events[4:] == [[f"{name}:", event] for name in names[:2] for event in ("started", "finished")]
 
 
+WAITS_IN_A_FIXTURE = """
+import pytest, time
+@pytest.fixture
+def server():
+    yield
+    time.sleep(0.25)
+def test_one(server): pass
+def test_two(server): pass
+"""
+COMPUTES_IN_A_CHILD = """
+import subprocess, sys
+def test_one():
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"])
+"""
+
+
+def test_the_slowest_files_are_listed_with_the_time_of_their_fixtures_and_child_processes(tmp_path):
+    _, lines = run(tmp_path, {"test_waits.py": WAITS_IN_A_FIXTURE, "test_computes.py": COMPUTES_IN_A_CHILD})
+    rows = [line.split() for line in lines[lines.index("  wall s   CPU s  slowest files") + 1 : -1]]
+    wall_s = {row[2]: float(row[0]) for row in rows}
+    cpu_s = {row[2]: float(row[1]) for row in rows}
+    assert wall_s["test_waits.py"] >= 0.5
+    assert cpu_s["test_computes.py"] >= 0.4
+    assert cpu_s["test_waits.py"] < wall_s["test_waits.py"]
+    assert rows == sorted(rows, key=lambda row: float(row[0]), reverse=True)
+
+
 def test_a_missing_tool_fails_in_ci(tmp_path):
     code, lines = run(tmp_path, SKIPS, ci="true")
     assert (code, lines[-1]) == (1, "0 passed, 4 failed, 1 skipped")
@@ -128,9 +155,9 @@ def test_a_missing_tool_fails_in_ci(tmp_path):
 
 def test_an_interrupted_run_fails_and_stops_its_tests(tmp_path):
     os.mkfifo(tmp_path / "pid")
-    waiting = "import os, pathlib, threading\ndef test_wait():\n"
+    waiting = "import os, pathlib, time\ndef test_wait():\n"
     waiting += "    pathlib.Path('pid').write_text(str(os.getpid()))\n"
-    waiting += "    for _ in range(3000): threading.Event().wait(0.1)"
+    waiting += "    for _ in range(3000): time.sleep(0.1)"
     with start(tmp_path, {"test_wait.py": waiting}) as runner:
         pid = int((tmp_path / "pid").read_text())
         runner.send_signal(signal.SIGTERM)

@@ -19,9 +19,11 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 PROGRESS_INTERVAL_S = 15.0
 COVERAGE_FILE = ".coverage"
+SLOWEST_FILES = 25
 
 
 @dataclass(frozen=True)
@@ -44,6 +46,12 @@ class Suite:
     parallel: int = 1
 
 
+class FileTime(NamedTuple):
+    name: str
+    wall_s: float
+    cpu_s: float
+
+
 class JobRun:
     """A job's process, output and results."""
 
@@ -56,6 +64,7 @@ class JobRun:
         self._log = directory / "log"
         self._outcomes = directory / "outcomes"
         self._outcomes.touch()
+        self._times = directory / "times"
 
     async def run(self, slots: asyncio.Semaphore, after: Sequence[asyncio.Task[None]]) -> None:
         """Run the job once `after` has ended and a slot is free.
@@ -94,19 +103,28 @@ class JobRun:
             results[f"{self.job.name}: pytest exited with code {self.exit_code}"] = "failed"
         return results
 
+    def file_times(self) -> list[FileTime]:
+        """The time that each file took. A pytest process that was killed reports none."""
+        if not self._times.exists():
+            return []
+        return [FileTime(*row) for row in json.loads(self._times.read_text())]
+
     def _command(self) -> list[str]:
         command = ["nice", "-n", str(self.job.niceness), sys.executable, "-m"]
         if self.job.coverage:
             command += ["coverage", "run", f"--data-file={self.coverage_file}", "-m"]
-        command += ["pytest", "-q", "-p", "no:cacheprovider", "-p", "tests.runner.outcomes"]
-        return [*command, f"--outcomes={self._outcomes}", *self.job.arguments]
+        command += ["pytest", "-q", "-p", "no:cacheprovider"]
+        command += ["-p", "tests.runner.outcomes", f"--outcomes={self._outcomes}"]
+        command += ["-p", "tests.runner.times", f"--times={self._times}"]
+        return [*command, *self.job.arguments]
 
     def _report(self, took_s: float) -> None:
         lines = self._log.read_text(errors="replace").splitlines()
         for line in lines:
             if self.exit_code or line.startswith("SKIPPED"):
                 _say(line)
-        _say(f"{self.job.name}: finished in {_minutes(took_s)} ({_summary([self])})")
+        cpu_s = sum(file.cpu_s for file in self.file_times())
+        _say(f"{self.job.name}: finished in {_minutes(took_s)}, CPU {_minutes(cpu_s)} ({_summary([self])})")
 
 
 def run_suites(suites: Sequence[Suite]) -> int:
@@ -119,6 +137,7 @@ def run_suites(suites: Sequence[Suite]) -> int:
             for job in sorted(suite.jobs, key=lambda job: job.alone):
                 runs.append(JobRun(job, Path(directory, str(len(runs)))))
         asyncio.run(_run_all(runs, slots))
+        _report_slowest_files(runs)
         passed = all(run.exit_code == 0 and "failed" not in run.results().values() for run in runs)
         if passed:
             _report_coverage([run for run in runs if run.job.coverage])
@@ -155,6 +174,14 @@ async def _run_all(runs: Sequence[JobRun], slots: Sequence[asyncio.Semaphore]) -
     for task in tasks:
         if not task.cancelled():
             task.result()
+
+
+def _report_slowest_files(runs: Sequence[JobRun]) -> None:
+    files = [(file, run.job.name) for run in runs for file in run.file_times()]
+    files.sort(key=lambda row: row[0].wall_s, reverse=True)
+    _say("  wall s   CPU s  slowest files")
+    for file, job in files[:SLOWEST_FILES]:
+        _say(f"{file.wall_s:8.1f}{file.cpu_s:8.1f}  {file.name} in {job}")
 
 
 def _report_coverage(runs: Sequence[JobRun]) -> None:
