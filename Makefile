@@ -32,13 +32,13 @@ demo: setup ## Run a three-minute tour of failover in a local lab; writes demo.j
 demo-full: setup ## Run every chapter of the demo (about ten minutes)
 	$(BIN)/gtm lab demo --json demo.json --html demo.html
 
-test: setup ## Run the unit tests, and real-process tests of each component; ARGS="-k name" selects tests
+test: setup ## Run the unit and golden tests, and a failover in the lab; ARGS="-k name" selects tests
 	@$(if $(ARGS),$(BIN)/python -m pytest $(ARGS),.ci/test)
 
-test-all: setup ## Run `make test` and the remaining integration and end-to-end tests
+test-all: setup ## Run `make test` and the simulation, property, integration and end-to-end tests
 	@.ci/test all
 
-test-quick: setup ## Run only the unit tests (about a minute)
+test-quick: setup ## Run only the unit and golden tests
 	@.ci/test quick
 
 coverage: setup ## Run the tests of `make test-all` and measure their coverage
@@ -99,7 +99,7 @@ kubernetes-tools: ## Install the Kubernetes API server and Helm for tests (needs
 	@.ci/setup platforms
 	@.ci/setup external-dns
 
-test-properties: setup ## Run the property tests with eight times as many examples as `make test`
+test-properties: setup ## Run the property tests with eight times as many examples as `make test-all`
 	@.ci/test properties
 
 simulate: setup ## Check routing decisions on generated incidents; ARGS="--seeds 0:1000" or "--seed 7 --shrink"

@@ -167,7 +167,9 @@ def test_an_interrupted_run_fails_and_stops_its_tests(tmp_path):
         os.kill(pid, 0)
 
 
-@pytest.mark.parametrize("suites", [["all"], ["default", "slow"], ["faults"]], ids="+".join)
+@pytest.mark.parametrize(
+    "suites", [["all"], ["default", "simulation-and-properties", "slow"], ["faults"]], ids="+".join
+)
 def test_every_test_file_belongs_to_exactly_one_job(suites):
     def covers(job, path):
         ignored = [word.removeprefix("--ignore=") for word in job.arguments if word.startswith("--ignore=")]
@@ -200,6 +202,7 @@ def write_script(path, body):
         "spire",
         "check",
         "test",
+        "simulation-and-properties",
         "slow",
         "faults-and-kubernetes",
         "bystander",

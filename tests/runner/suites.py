@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The test suites, and how each is split into pytest processes.
 
-A test file belongs to the job that names it most precisely. A new file in `tests/integration`, `tests/fault`
-or `tests/e2e` therefore runs in `make test-all`, unless it is added to `_FAST_JOBS`.
+A test file belongs to the job that names it most precisely. A new file therefore runs with the rest of
+its directory, unless a job lists it.
 """
 
 import os
@@ -39,46 +39,42 @@ def _select(job: Job, keywords: str) -> Job:
 # In each table, the longest jobs come first.
 _UNIT_JOBS = {
     # These tests mostly wait for timers, so they must start early or they leave both cores idle at the end.
-    "unit-agent-lab": ["cluster-agents/tests", "tests/unit/lab", "tests/unit/witness"],
+    "unit-agent-lab": ["cluster-agents/tests", "tests/unit/lab", "tests/unit/witness", "tests/unit/checks"],
     "unit": ["tests/unit"],
-    "unit-dns-xds": ["tests/unit/dns", "tests/unit/policy", "tests/unit/xds"],
-    "unit-manager": ["tests/unit/manager", "tests/unit/api", "tests/unit/federation", "tests/unit/checks"],
+    "unit-dns-xds": [*(f"tests/unit/{name}" for name in ("dns", "policy", "xds", "api")), "tests/golden"],
 }
-_FAST_JOBS = {
-    "failover": _files("e2e", "traffic"),
+_DEFAULT_JOBS = {"failover": _files("e2e", "traffic"), **_UNIT_JOBS}
+# These jobs never wait, so they do not run beside tests of real processes.
+_CPU_BOUND_JOBS = {
     "simulation": ["tests/simulation"],
-    "gateways": _files("integration/gateways", "traffic hosts rules changes failover_order ports")
-    + _files("integration/xds_engine", "server client envoy"),
-    "processes": _files("integration/agent", "publish_etcd gateway_reports")
-    + _files("integration/manager", "mutations failback observe glass")
-    + _files("integration/dns", "serve tcp alias")
-    + _files("integration/cli", "dns_verbs names"),
     # These files take about half of the simulator's time.
     "regressions": _files("simulation", "recovery_regressions shift_regressions overload_regressions")
     + _files("simulation", "low_rate_regressions incident_regressions"),
-    "unit-agent-lab": _UNIT_JOBS["unit-agent-lab"],
-    "unit": _UNIT_JOBS["unit"],
     "property": ["tests/property"],
-    **_UNIT_JOBS,
-    # This job takes every directory that no other job lists, so no new test is missed.
-    "scenario": ["tests"],
 }
 _SLOW_JOBS = {
     "manager": ["tests/integration/manager"],
-    "more-gateways": ["tests/integration/gateways"],
+    "gateways": ["tests/integration/gateways"],
     "applications": ["tests/applications"],
     "agent": ["tests/integration/agent"],
     "gateway-connections": _files(
         "integration/gateways", "signals public_sds balancers tcp protocols peer_pools connections_of_rules"
     ),
     "integration": ["tests/integration"],
-    "store-faults": ["tests/fault", "tests/integration/store"],
+    "store": ["tests/integration/store"],
     "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
-    "manager-processes": _files("integration/manager", "process drills soak"),
+    "gateway-routing": _files("integration/gateways", "traffic hosts rules changes failover_order ports")
+    + _files("integration/gateways", "link_loss")
+    + _files("integration/xds_engine", "server client envoy silent_peers"),
+    "manager-processes": _files(
+        "integration/manager", "process drills soak mutations failback observe glass"
+    ),
     "dns": ["tests/integration/dns", "tests/conformance", "tests/install"],
-    "e2e": ["tests/e2e", *_files("fault", "cut_off")],
+    # This job takes every directory that no other job lists, so no new test is missed.
+    "other": ["tests"],
+    "e2e": ["tests/e2e"],
 }
-_ORDINARY = _split(_FAST_JOBS | _SLOW_JOBS, "not kubernetes and not faults")
+_ORDINARY = _split(_DEFAULT_JOBS | _CPU_BOUND_JOBS | _SLOW_JOBS, "not kubernetes and not faults")
 # The lab's 30 processes take a core on a slow machine, and would starve other tests of real processes.
 # The cut-off test sends a fixed rate of requests, which a starved machine cannot serve.
 _ORDINARY["e2e"] = replace(_ORDINARY["e2e"], alone=True)
@@ -91,7 +87,7 @@ _FAULTS = _split(
         "lab-faults": ["tests/e2e"],
         "failovers": ["tests/disaster", "tests/database"],
         "vms": ["tests/vms"],
-        "lab-decisions": _files("fault", "gray_failure_lab decisions_lab"),
+        "lab-decisions": _files("e2e", "gray_failure_lab decisions_lab"),
         "faults": ["tests", "cluster-agents/tests"],
         "overload": _files("integration/gateways", "overload"),
     },
@@ -163,7 +159,8 @@ _RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integr
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
 SUITES = {
-    "default": Suite([_ORDINARY[name] for name in _FAST_JOBS], _PARALLEL),
+    "default": Suite([_ORDINARY[name] for name in _DEFAULT_JOBS], _PARALLEL),
+    "simulation-and-properties": Suite([_ORDINARY[name] for name in _CPU_BOUND_JOBS], _PARALLEL),
     "slow": Suite([_ORDINARY[name] for name in _SLOW_JOBS], _PARALLEL),
     "all": Suite(list(_ORDINARY.values()), _PARALLEL),
     "coverage": Suite([replace(job, coverage=True) for job in _ORDINARY.values()], parallel=2),

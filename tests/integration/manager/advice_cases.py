@@ -23,7 +23,7 @@ from gtm.policy.load import load_documents
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from tests.scenario.gray_loop import TWO, Loop, signal
+from tests.simulation.gray_loop import TWO, Loop, signal
 from tests.support import lockouts, standby_fleet, targets
 from tests.support import single_active_fleet as single
 from tests.support.fleet_records import WEB, report, service

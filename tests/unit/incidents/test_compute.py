@@ -28,7 +28,7 @@ from gtm.model.override import Action, Override
 from gtm.model.rollout import RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from tests.scenario.gray_loop import THREE, Loop, settle_and_plan
+from tests.simulation.gray_loop import THREE, Loop, settle_and_plan
 from tests.simulation.scripted import ScriptedFleet
 from tests.support import targets
 from tests.support.fleet_records import WEB, report

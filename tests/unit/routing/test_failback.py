@@ -5,7 +5,7 @@ import pytest
 
 from gtm.routing.failback import plan_failback
 from gtm.store import keys
-from tests.scenario.gray_loop import shifted
+from tests.simulation.gray_loop import shifted
 from tests.support.fleet_records import WEB
 from tests.unit.incidents.test_compute import ids, scripted
 from tests.unit.routing import worlds

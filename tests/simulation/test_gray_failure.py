@@ -22,7 +22,7 @@ from gtm.xds.translator.priorities import (
     resolve_service_peers,
     serialised_localities,
 )
-from tests.scenario.gray_loop import SHIFT, SIX, THREE, TWO, Loop, shifted, signal
+from tests.simulation.gray_loop import SHIFT, SIX, THREE, TWO, Loop, shifted, signal
 from tests.support.fleet_records import CLIENTS, WEB, report
 from tests.unit.api.test_reference import Nobody
 from tests.unit.routing import worlds

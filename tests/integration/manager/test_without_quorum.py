@@ -13,13 +13,11 @@ from gtm.model.ids import DocumentKey
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
-from tests.integration.manager.conftest import stage  # noqa: F401
 from tests.integration.manager.stage import ADDRESSES, HOST, WEB, Node, Stage, addresses, started
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until, until_answered
 
-# ruff: noqa: F811
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 
 EU, US = ADDRESSES["eu"], ADDRESSES["us"]

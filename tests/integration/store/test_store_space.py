@@ -27,7 +27,7 @@ pytestmark = pytest.mark.integration
 HOUR = 3600
 QUOTA = 4 * 2**20
 SMALL = [f"--quota-backend-bytes={QUOTA}"]
-GUIDE = Path(__file__).parents[2] / "docs/operations/etcd.md"
+GUIDE = Path(__file__).parents[3] / "docs/operations/etcd.md"
 
 
 class Clock:
