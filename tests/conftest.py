@@ -22,6 +22,12 @@ settings.register_profile(
 )
 settings.load_profile("gtm")
 
+if _ROUND_TRIP := os.environ.get("TEST_ROUND_TRIP"):  # Such as 160ms, for every lab that a test builds.
+    from gtm.lab.lab import Lab
+    from gtm.model.syntax.quantity import parse_duration
+
+    Lab.round_trip_s = parse_duration(_ROUND_TRIP)
+
 
 @pytest.fixture(autouse=True)
 def _isolate_saved_fleet(tmp_path_factory):

@@ -12,7 +12,12 @@ from gtm.model.errors import ConfigError, GtmError
 
 
 async def run_lab_until_signalled(
-    lab_dir: Path, progress_fd: int, *, add_sidecar_workloads: bool = False, site_count: int = 3
+    lab_dir: Path,
+    progress_fd: int,
+    *,
+    add_sidecar_workloads: bool = False,
+    site_count: int = 3,
+    round_trip_s: float = 0.0,
 ) -> int:
     """Start the lab, write `ready` to the pipe and run until SIGTERM or SIGINT.
 
@@ -31,13 +36,15 @@ async def run_lab_until_signalled(
                 print(text, file=pipe)
 
         try:
-            async with Lab(
+            lab = Lab(
                 lab_dir,
                 report,
                 declare_service_capacity=True,
                 add_sidecar_workloads=add_sidecar_workloads,
                 site_count=site_count,
-            ):
+            )
+            lab.round_trip_s = round_trip_s
+            async with lab:
                 cancel_during_start.cancel()
                 pipe.write("ready\n")
                 pipe.close()
@@ -54,15 +61,17 @@ async def _cancel_on(stop: asyncio.Event, task: asyncio.Task[None]) -> None:
 
 
 def main() -> None:
-    """Entry point: FOLDER PIPE [--sidecars] [--two-sites]."""
+    """Entry point: FOLDER PIPE [--sidecars] [--two-sites] [--round-trip=SECONDS]."""
+    options = dict(argument.partition("=")[::2] for argument in sys.argv[3:])
     try:
         sys.exit(
             asyncio.run(
                 run_lab_until_signalled(
                     Path(sys.argv[1]),
                     int(sys.argv[2]),
-                    add_sidecar_workloads="--sidecars" in sys.argv[3:],
-                    site_count=2 if "--two-sites" in sys.argv[3:] else 3,
+                    add_sidecar_workloads="--sidecars" in options,
+                    site_count=2 if "--two-sites" in options else 3,
+                    round_trip_s=float(options.get("--round-trip", 0)),
                 )
             )
         )

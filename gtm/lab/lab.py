@@ -8,6 +8,7 @@ import shutil
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -21,16 +22,18 @@ from gtm.api.schemas.fleet import Status
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.lab._long_link import LongLink, check_round_trip
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
 from gtm.lab.context import LabContext, UnexpectedExitRecord, process_start_time, record_exit
 from gtm.lab.control import ControlServer
 from gtm.lab.faults.injector import FaultServer
 from gtm.lab.faults.network_partition import NetworkPartitioner
 from gtm.lab.kept_logs import copy_logs
-from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable
+from gtm.lab.process import LabError, ProcessExit, ProcessSpec, ProcessTable, log_tail
 from gtm.lab.readiness import is_cluster_serving, unsteady_reasons
 from gtm.lab.reaper import LabCleanupProcess, data_dir, start_reaper
 from gtm.lab.recovery import describe_members, override_flags
+from gtm.lab.setup._gateway_bootstrap import write_gateway_bootstrap
 from gtm.lab.setup.config_files import FreePorts, LabPaths, etcd_command, replace_services, write_lab
 from gtm.lab.setup.manifests import CHECKOUT, WEB
 from gtm.lab.setup.sidecars import PAYMENTS_HOST
@@ -44,10 +47,8 @@ from gtm.lab.topology import (
     with_sidecars,
 )
 from gtm.model.errors import ConfigError, GtmError
-from gtm.model.locality import Locality
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd
-from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 
 StartupMessageCallback = Callable[[str], None]
 READY_TIMEOUT_S = 120.0
@@ -71,6 +72,8 @@ class Lab:
     """The limit for each gateway's overload manager. It equals the Helm chart's default."""
     ready_timeout_s = READY_TIMEOUT_S
     """How long each stage of the start may take."""
+    round_trip_s = 0.0
+    """The round trip between any two sites. Set it before the start. It needs root."""
     _process_table_type = ProcessTable
 
     def __init__(
@@ -97,6 +100,8 @@ class Lab:
         self.explanation: list[dict[str, str]] = []
         """The lines of `gtm explain shop/web` at the last successful call of `explain`."""
         self.links = NetworkPartitioner(self.topology, self._token)
+        self.long_link = LongLink(self.links.crossing_matches(), on_failure=self._report_link_exit)
+        """Runs if the lab has a round trip. Tests use it to add loss and blackouts."""
         self._on_progress = on_progress
         self._reaper: LabCleanupProcess | None = None
         self._faults = FaultServer(self)
@@ -104,6 +109,7 @@ class Lab:
 
     async def __aenter__(self) -> Self:
         check_binaries()
+        check_round_trip(self.round_trip_s)
         _create_lab_dir(self.paths.root)
         self._reaper = start_reaper(self._token, self.paths.root)
         try:
@@ -162,11 +168,20 @@ class Lab:
         with suppress(FileNotFoundError):  # `gtm lab down` removes a starting lab from outside.
             record_exit(self.paths.root, record)
 
+    def _report_link_exit(self, returncode: int) -> None:
+        log = self.paths.log("long-link")
+        process_exit = ProcessExit(name="long-link", returncode=returncode, log=log, last_lines=log_tail(log))
+        self.processes.unexpected_exits.append(process_exit)
+        self._report_exit(process_exit)
+
     def write_files(self) -> None:
         """Write the identities, settings and manifests, before any process starts."""
         write_lab(self.paths, self.topology, declare_service_capacity=self._with_capacity)
 
     async def _start(self) -> None:
+        if self.round_trip_s:
+            self.topology = replace(self.topology, round_trip_s=self.round_trip_s)
+            await self.long_link.start(self.round_trip_s, self.paths.log("long-link"))
         self._on_progress("writing identities, settings and manifests")
         await asyncio.to_thread(self.write_files)
         member_count = len(self.topology.etcd_members)
@@ -205,6 +220,7 @@ class Lab:
         members = self.names(role="etcd")
         await self.processes.stop(*(name for name in self.processes.specs if name not in members))
         await self.processes.kill(*members)  # A leader would spend seconds on looking for a successor.
+        await self.long_link.stop()
         if self._reaper is not None:
             await asyncio.to_thread(self._reaper.end)
             self._reaper = None
@@ -241,28 +257,7 @@ class Lab:
 
     async def start_gateway(self, cluster: ClusterLayout, gateway: GatewayLayout) -> None:
         """Start an Envoy; its configuration comes from the cluster's agent."""
-        identity = self.paths.identity(f"agent-{cluster.name}") / "gateway"
-        bootstrap = self.paths.config(gateway.name).with_suffix(".json")
-        secrets_dir = bootstrap.with_suffix(".secrets")
-        secrets_dir.mkdir(exist_ok=True)
-        files = render_file_secrets(
-            cluster=cluster.name, trust_domain=cluster.trust_domain, identity_directory=identity
-        )
-        for name, text in files.items():
-            (secrets_dir / name).write_text(text)
-        bootstrap.write_text(
-            render_bootstrap(
-                node_id=gateway.name,
-                cluster=cluster.name,
-                trust_domain=cluster.trust_domain,
-                locality=Locality(cluster.name, gateway.zone),
-                agent_address=cluster.agent_xds_address,
-                identity_source=identity,
-                admin_address=f"{gateway.address}:{gateway.admin_port}",
-                sds_files_directory=secrets_dir,
-                memory_limit_bytes=self.gateway_memory_bytes,
-            )
-        )
+        bootstrap = write_gateway_bootstrap(self.paths, cluster, gateway, self.gateway_memory_bytes)
         await self._launch_envoy(gateway.name, cluster.name, "gateway", bootstrap)
 
     async def _start_sidecars(self, cluster: ClusterLayout) -> None:

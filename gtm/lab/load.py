@@ -85,6 +85,7 @@ class LoadConfig(msgspec.Struct, frozen=True, kw_only=True):
     records: FilePath
     """The path of the request log."""
     max_pending: int = MAX_PENDING
+    first_attempt_timeout_s: float = FIRST_ATTEMPT_TIMEOUT_S
 
 
 class LoggedRequest(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -261,7 +262,7 @@ class LoadGenerator:
 
         Only the last hop gets the long timeout. If it is down, a hop that was merely slow gets that timeout.
         """
-        attempts = deque((hop, FIRST_ATTEMPT_TIMEOUT_S) for hop in gateway_urls[:-1])
+        attempts = deque((hop, self._config.first_attempt_timeout_s) for hop in gateway_urls[:-1])
         attempts.extend((hop, last_attempt_timeout_s) for hop in gateway_urls[-1:])
         slow_hops: list[str] = []
         while attempts:

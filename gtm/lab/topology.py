@@ -18,6 +18,8 @@ DNS_ORIGIN = "shop.example.com"
 LEASE_S = 6
 HEARTBEAT_S = 1.5
 PROBE_INTERVAL_S = 1.0
+_LONGEST_ROUND_TRIP_S = 0.16
+"""The lab's short timeouts suit round trips up to this one."""
 RAMP_STEP = 0.25
 RAMP_EVERY_S = 2.0
 VERSIONS = ("v1", "v2")
@@ -135,6 +137,8 @@ class Topology:
     dns_nodes: tuple[ManagerLayout, ...]
     witnesses: tuple[ManagerLayout, ...] = ()
     """The processes that only check other sites and vote."""
+    round_trip_s: float = 0.0
+    """The round trip between any two sites."""
 
     @property
     def nodes(self) -> tuple[ManagerLayout, ...]:
@@ -168,6 +172,11 @@ class Topology:
     def etcd_endpoints(self) -> list[str]:
         """host:port of every member."""
         return [f"{member.address}:{member.client_port}" for member in self.etcd_members]
+
+
+def timeout_factor(round_trip_s: float) -> float:
+    """Return the factor by which a round trip lengthens the lab's checks and etcd timeouts."""
+    return max(1.0, round_trip_s / _LONGEST_ROUND_TRIP_S)
 
 
 _SITES = (

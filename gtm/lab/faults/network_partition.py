@@ -6,20 +6,18 @@ Packets in flight may still arrive. The rules belong to the `nft` process, so th
 the lab exits. Other traffic is unaffected.
 """
 
-import asyncio
-import os
 import shutil
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 from pathlib import Path
 
-from gtm.lab.process import LabError
+from gtm.lab._nftables import FLOW, FLOW_TYPE, REVERSE_FLOW, kill, load_owned_tables
 from gtm.lab.topology import Topology
 
 _NET_ADMIN, _SETGID = 12, 6
 """Numbers of capabilities, from capabilities(7)."""
 _FIRST_GROUP_ID = 1 << 24
 """Far above the group IDs in ordinary use."""
-_NFT_TIMEOUT_S = 10.0
 
 
 def partition_unsupported_reason() -> str:
@@ -63,55 +61,30 @@ class NetworkPartitioner:
         """
         self._cut_count += 1
         table = f"gtm_lab_{self._lab_id}_{self._cut_count}"
-        process = await asyncio.create_subprocess_exec(
-            *("nft", "--interactive"),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-            env={**os.environ, "HOME": "/nonexistent"},  # it would write a history
-        )
+        return partial(kill, await load_owned_tables(self._rules(table, cluster, peer_clusters), table))
 
-        async def heal() -> None:
-            if process.returncode is None:
-                process.kill()
-            await process.wait()
-
-        try:
-            async with asyncio.timeout(_NFT_TIMEOUT_S):
-                await _load_rules(process, table, self._rules(table, cluster, peer_clusters))
-        except BaseException:
-            await heal()
-            raise
-        return heal
+    def crossing_matches(self) -> list[str]:
+        """Return nftables expressions for the packets that a site's processes address to another site."""
+        return [
+            f"meta skgid {group} ip daddr {subnet}"
+            for site, group in self._group_id_by_site.items()
+            for other_site, subnet in self._subnets.items()
+            if other_site != site
+        ]
 
     def _rules(self, nft_table: str, site: str, peer_clusters: Collection[str]) -> str:
         """Return the rules on one line. A set tracks flows, as a reply's address names no site."""
         nets = ", ".join(self._subnets[peer] for peer in peer_clusters)
         groups = ", ".join(str(self._group_id_by_site[peer]) for peer in peer_clusters)
         site_group = self._group_id_by_site[site]
-        drop_flow = "update @asked { ip saddr . th sport . ip daddr . th dport } drop"
-        flow_type = "type ipv4_addr . inet_service . ipv4_addr . inet_service"
+        drop_flow = f"update @asked {{ {FLOW} }} drop"
         return (
             f"table inet {nft_table} {{ flags owner; "
-            f"set asked {{ {flow_type}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
+            f"set asked {{ {FLOW_TYPE}; size 65535; flags dynamic,timeout; timeout 1m; }}; "
             "chain sent { type filter hook output priority 0; "
             f"meta l4proto != {{ tcp, udp }} accept; "
             f"meta skgid {site_group} ip daddr {{ {nets} }} {drop_flow}; "
             f"meta skgid {{ {groups} }} ip daddr {self._subnets[site]} {drop_flow}; "
             f"meta skgid {{ {site_group}, {groups} }} "
-            f"ip daddr . th dport . ip saddr . th sport @asked drop; }}; }}"
+            f"{REVERSE_FLOW} @asked drop; }}; }}"
         )
-
-
-async def _load_rules(nft_process: asyncio.subprocess.Process, nft_table: str, rules: str) -> None:
-    """Load the rules, then list the table to confirm it, because `nft` is silent on success."""
-    assert nft_process.stdin is not None
-    assert nft_process.stdout is not None
-    nft_process.stdin.write(f"{rules}\nlist table inet {nft_table}\n".encode())
-    await nft_process.stdin.drain()
-    while line := (await nft_process.stdout.readline()).decode(errors="replace"):
-        if "Error" in line:
-            raise LabError(f"nft rejected the partition rules: {line.strip()}")
-        if line.startswith("}"):
-            return
-    raise LabError("nft exited before it loaded the partition rules")

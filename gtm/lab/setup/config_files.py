@@ -16,7 +16,7 @@ from gtm.api.auth.tokens import new_token
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.spiffe_id import AGENT, DNS, ETCD, ETCD_MEMBER_NAME, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.files.atomic import replacing
-from gtm.lab.load import EgressCaller, ExternalClient, LoadConfig
+from gtm.lab.load import FIRST_ATTEMPT_TIMEOUT_S, EgressCaller, ExternalClient, LoadConfig
 from gtm.lab.setup import manifests, sidecars
 from gtm.lab.topology import (
     CONTROL_DOMAIN,
@@ -28,15 +28,11 @@ from gtm.lab.topology import (
     GatewayLayout,
     ManagerLayout,
     Topology,
+    timeout_factor,
 )
 from gtm.model.syntax.quantity import render_duration
 
 IDENTITY_TTL_S = 7 * 86400.0
-_WITNESS = {
-    "probe": {"interval": render_duration(PROBE_INTERVAL_S), "timeout": "800ms", "fall": 3, "rise": 5},
-    "lease": render_duration(float(LEASE_S)),
-    "heartbeat": render_duration(HEARTBEAT_S),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +194,7 @@ def etcd_command(paths: LabPaths, topology: Topology, member: EtcdMemberLayout) 
         "--initial-cluster-state=new",
         f"--initial-cluster-token={paths.root.name}",
         "--heartbeat-interval=100",
-        "--election-timeout=1000",
+        f"--election-timeout={1000 * timeout_factor(topology.round_trip_s):.0f}",
         # Before etcd 3.5, a partly partitioned member would otherwise force endless elections.
         "--pre-vote=true",
         "--unsafe-no-fsync",
@@ -273,12 +269,25 @@ def _write_yaml(path: Path, content: dict[str, object]) -> None:
     path.write_text(yaml.safe_dump(content, sort_keys=False))
 
 
+def _scaled(seconds: float, topology: Topology) -> str:
+    return render_duration(round(seconds * timeout_factor(topology.round_trip_s), 2))
+
+
+def _witness_settings(topology: Topology) -> dict[str, object]:
+    interval, timeout = _scaled(PROBE_INTERVAL_S, topology), _scaled(0.8, topology)
+    return {
+        "probe": {"interval": interval, "timeout": timeout, "fall": 3, "rise": 5},
+        "lease": render_duration(float(LEASE_S)),
+        "heartbeat": render_duration(HEARTBEAT_S),
+    }
+
+
 def _etcd_settings(topology: Topology, identity_dir: Path) -> dict[str, object]:
     files = {"ca": "bundle.pem", "certificate": "svid.pem", "key": "key.pem"}
     return {
         "endpoints": topology.etcd_endpoints,
         "tls": {name: str(identity_dir / file) for name, file in files.items()},
-        "request_timeout": "2s",
+        "request_timeout": _scaled(2.0, topology),
     }
 
 
@@ -295,7 +304,7 @@ def _manager_settings(paths: LabPaths, topology: Topology, node: ManagerLayout) 
         "health": {"listen": node.health_address},
         "state_dir": str(paths.state(node.name)),
         "identity": {"dir": str(identity)},
-        "witness": _WITNESS,
+        "witness": _witness_settings(topology),
     }
     if node.xds_address:
         settings["xds"] = {"listen": node.xds_address}
@@ -319,7 +328,7 @@ def _agent_settings(paths: LabPaths, topology: Topology, cluster: ClusterLayout)
         "identity": {"dir": str(identity)},
         "sources": [{"static": {"path": str(paths.services(cluster.name))}}],
         "gateways": [_gateway_settings(identity / "public", gateway) for gateway in cluster.gateways],
-        "witness": _WITNESS,
+        "witness": _witness_settings(topology),
         "wasm": {"modules_dir": str(paths.wasm_modules)},
         "hooks": {"process_dir": str(paths.hooks(cluster.name))},
         # The lab injects process faults itself.
@@ -399,4 +408,6 @@ def _load_generator_config(paths: LabPaths, topology: Topology) -> LoadConfig:
         ca_file=str(paths.root / "identities" / "public-anchors.pem"),
         records=str(paths.request_log),
         max_pending=_MAX_PENDING,
+        # A request to another site may first need a TCP and a TLS handshake.
+        first_attempt_timeout_s=FIRST_ATTEMPT_TIMEOUT_S + 3 * topology.round_trip_s,
     )

@@ -18,6 +18,7 @@ from gtm.cli.output import (
     Output,
     OutputOption,
     command,
+    duration_s,
     fail,
     make_table,
     show,
@@ -33,6 +34,12 @@ DirectoryOption = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="The lab's directory. The default is per user.")
 ]
 _SiteArgument = Annotated[str, typer.Argument(metavar="SITE", help="A site of the lab, such as eu.")]
+_RoundTripOption = Annotated[
+    str,
+    typer.Option(
+        "--round-trip", metavar="DURATION", help="Delay packets between the sites, such as 160ms. Needs root."
+    ),
+]
 _STOP_TIMEOUT_S = 120.0
 
 
@@ -51,6 +58,7 @@ async def demo(
     html_file: Annotated[
         Path | None, typer.Option("--html", metavar="FILE", help="Write a report with charts to this file.")
     ] = None,
+    round_trip: _RoundTripOption = "0s",
 ) -> None:
     """Demonstrate and measure failover under load, on three clusters with real etcd, Envoy, agents and DNS.
 
@@ -60,7 +68,8 @@ async def demo(
     """
     from gtm.cli.commands.install.lab_demo import run_demo
 
-    await run_demo(json_file, only, is_short_tour=tour, html_file=html_file)
+    round_trip_s = duration_s("--round-trip", round_trip)
+    await run_demo(json_file, only, is_short_tour=tour, html_file=html_file, round_trip_s=round_trip_s)
 
 
 @app.command()
@@ -73,11 +82,13 @@ def up(
     sites: Annotated[
         int, typer.Option("--sites", min=2, max=3, help="With 2, eu is the primary and us is its standby.")
     ] = 3,
+    round_trip: _RoundTripOption = "0s",
 ) -> None:
     """Start the lab in the background and wait until it is ready.
 
     Example: gtm lab up && gtm status
     """
+    round_trip_s = duration_s("--round-trip", round_trip)
     lab_dir = directory or default_lab_dir()
     if read_context(lab_dir):
         fail(2, f"{lab_dir}: a lab is already running; see `gtm lab status`, or stop it with `gtm lab down`")
@@ -92,6 +103,7 @@ def up(
             str(write_end),
             *(["--sidecars"] if sidecars else []),
             *(["--two-sites"] if sites == 2 else []),
+            f"--round-trip={round_trip_s}",
         ],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,

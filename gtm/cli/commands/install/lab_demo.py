@@ -19,6 +19,7 @@ from gtm import __version__
 from gtm.cli.commands.inspect.explain import print_explanation
 from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, is_writable_file, make_table, show
 from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
+from gtm.lab._long_link import check_round_trip
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report
 from gtm.lab.demo.observer import Observer
@@ -28,7 +29,7 @@ from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.demo.steps import CHAPTERS, TOUR, TOUR_SLACK, DemoStep
 from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.setup.manifests import WEB
-from gtm.lab.topology import HEARTBEAT_S, LEASE_S, PROBE_INTERVAL_S, RAMP_EVERY_S, RAMP_STEP
+from gtm.lab.topology import HEARTBEAT_S, LEASE_S, PROBE_INTERVAL_S, RAMP_EVERY_S, RAMP_STEP, timeout_factor
 from gtm.telemetry.log import configure_logging
 from gtm.waiting import cancel_and_wait
 
@@ -42,6 +43,7 @@ async def run_demo(
     *,
     is_short_tour: bool = False,
     html_file: Path | None = None,
+    round_trip_s: float = 0.0,
 ) -> None:
     """Play the chosen chapters in a new lab. Exits with 1 if a step fails."""
     chapters = _select_chapters(TOUR if is_short_tour else CHAPTERS, chapter_names)
@@ -49,9 +51,11 @@ async def run_demo(
         if path and not is_writable_file(path):
             fail(EXIT_USAGE, f"{flag} {path}: is not writable")
     configure_logging("error")
-    _print(_print_introduction)
+    check_round_trip(round_trip_s)
+    _print(partial(_print_introduction, round_trip_s))
     on_progress = partial(_print_progress, time.monotonic())
     lab = Lab(Path(tempfile.gettempdir()) / f"gtm-demo-{os.getpid()}", on_progress)
+    lab.round_trip_s = round_trip_s
     try:
         async with lab:
             steps, timeline = await _play_all(
@@ -98,7 +102,7 @@ def _select_chapters(chapters: tuple[DemoStep, ...], chapter_names: list[str] | 
     return tuple(chapter for chapter in chapters if not chapter_names or chapter.name in chapter_names)
 
 
-def _print_introduction(console: Console) -> None:
+def _print_introduction(round_trip_s: float, console: Console) -> None:
     console.print(
         Text.assemble(
             ("gtm lab demo", "bold"), ": failover between the clusters eu, us and ap, with real processes."
@@ -106,8 +110,11 @@ def _print_introduction(console: Console) -> None:
     )
     console.print(
         f"Timings are shorter than the defaults: lease {LEASE_S} s, heartbeat {HEARTBEAT_S} s, "
-        f"probe {PROBE_INTERVAL_S:g} s, ramp {RAMP_STEP:.0%} every {RAMP_EVERY_S:g} s."
+        f"probe {PROBE_INTERVAL_S * timeout_factor(round_trip_s):.2g} s, "
+        f"ramp {RAMP_STEP:.0%} every {RAMP_EVERY_S:g} s."
     )
+    if round_trip_s:
+        console.print(f"The round trip between the clusters is {round_trip_s * 1000:g} ms.")
     console.print("Load: 100 requests/s through the gateways, 50 DNS queries/s.\n")
 
 
