@@ -3,20 +3,19 @@
 
     python -m tests.benchmarks.long_link [--seconds 3] [--window-mib 8]
 
-A relay on loopback sits between the two Envoys of each pair. It adds 160 ms to each round trip, and carries
-25 MB/s each way, so that CPU time is not the limit. It ends TCP on both sides, so the figures include HTTP/2
-flow control, but not TCP's congestion control, the kernel's windows or packet loss.
+It needs root. The lab's long link delays the packets between the two Envoys of each pair, for a round trip
+of 160 ms. The figures therefore include HTTP/2 flow control, the kernel's windows and CUBIC.
 
 gtm runs with default settings, and with `streamWindowMib`. The control uses mutual TLS, HTTP/2 and Envoy's
-default windows. Uploads have no Content-Length. The receiver measures the rate after a second of warm-up.
+default windows. Uploads have no Content-Length. The receiver measures the rate after slow start.
 """
 
 import argparse
 import asyncio
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,34 +24,29 @@ from typing import Any, NamedTuple
 import aiohttp
 import grpc
 from aiohttp import web
-from msgspec.structs import replace
 
 from gtm.federation.ca.authority import Authority
 from gtm.federation.ca.operations import IdentityRequest
 from gtm.federation.identity.renewal import renew_due
 from gtm.federation.spiffe_id import SpiffeId
-from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
+from gtm.lab._long_link import LongLink
 from tests.benchmarks import mtls
+from tests.benchmarks.distance_lab import HTTP2_OPTIONS
 from tests.integration.gateways.mesh import running_mesh
 from tests.support.envoy import DEADLINE_S, Envoy
 from tests.support.gateway_world import route, service_document
+from tests.support.long_link import network_with
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
 
-ROUND_TRIP_S, LINK_BYTES_PER_S = 0.16, 25e6
+ROUND_TRIP_S = 0.16
 SECONDS, WINDOW_MIB = 3.0, 8
-_WARM_UP_S = 1.0
-_LINK_CAPACITY_BYTES = LINK_BYTES_PER_S * (ROUND_TRIP_S / 2 + 0.04)
-"""The data on its way in one direction, plus a queue of 40 ms. Above this, the relay stops reading."""
+_WARM_UP_S = 3.0
 _CHUNK = bytes(1 << 16)
 _MAX_CHUNKS = 1 << 14
 """Ends each transfer after 1 GiB."""
 _LOOPBACK = "127.0.0.1"
 _CONTROL, _DEFAULT, _WINDOW = "minimal pair", "gtm, default", "gtm, streamWindowMib"
-_HTTP2 = {
-    "@type": f"type.googleapis.com/{HTTP_OPTIONS}",
-    "explicit_http_config": {"http2_protocol_options": {}},
-}
 
 
 class _Entry(NamedTuple):
@@ -82,30 +76,6 @@ class _Meter:
             self._start_s = now_s
 
 
-async def _carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Carry one direction of a connection. A timer delivers each chunk when it has crossed the link."""
-    loop, free_at_s = asyncio.get_running_loop(), 0.0
-    in_flight, has_room = 0, asyncio.Event()
-
-    def deliver(data: bytes) -> None:
-        nonlocal in_flight
-        in_flight -= len(data)
-        has_room.set()
-        if not writer.is_closing():
-            writer.write(data)
-
-    with suppress(ConnectionError):
-        while data := await reader.read(len(_CHUNK)):
-            in_flight += len(data)
-            free_at_s = max(free_at_s, loop.time()) + len(data) / LINK_BYTES_PER_S
-            loop.call_at(free_at_s + ROUND_TRIP_S / 2, deliver, data)
-            await writer.drain()
-            while in_flight > _LINK_CAPACITY_BYTES:
-                has_room.clear()
-                await has_room.wait()
-    loop.call_at(max(free_at_s, loop.time()) + ROUND_TRIP_S, writer.close)
-
-
 async def _serve(stack: AsyncExitStack, address: str, handle: Callable[..., Awaitable[None]]) -> int:
     """Start a TCP server whose connections end with the stack, and return its port."""
     tasks: list[asyncio.Task] = []
@@ -125,15 +95,17 @@ async def _serve(stack: AsyncExitStack, address: str, handle: Callable[..., Awai
     return server.sockets[0].getsockname()[1]
 
 
-async def _relay(stack: AsyncExitStack, address: str, port: int) -> int:
-    """Return a port of the same address that leads to `port` over the link."""
+async def _add_link(stack: AsyncExitStack, directory: Path, ports: Iterable[int]) -> None:
+    """Send the connections to these ports over a long link, until the stack ends."""
+    exits: list[int] = []
+    link = LongLink([f"tcp dport {port}" for port in ports], on_failure=exits.append)
 
-    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        far_reader, far_writer = await asyncio.open_connection(address, port)
-        with closing(far_writer):
-            await asyncio.gather(_carry(reader, far_writer), _carry(far_reader, writer))
+    async def stop() -> None:
+        await link.stop()
+        assert not exits, f"a process of the link exited with {exits[0]}"
 
-    return await _serve(stack, address, handle)
+    stack.push_async_callback(stop)
+    await link.start(ROUND_TRIP_S, directory / "link.log")
 
 
 async def _chunks(*_: object) -> AsyncIterator[bytes]:
@@ -264,8 +236,8 @@ async def _gtm_pair(folder: Path, backends: Mapping[str, int], window_mib: int =
         for protocol, port in backends.items():
             backend = SimpleNamespace(name=protocol, address=_LOOPBACK, port=port)
             us.backends[f"shop/{protocol.lower()}"] = [backend]
-        ports = replace(us.gateway.ports, ingress=await _relay(stack, us.address, us.ports["ingress"]))
-        mesh.publish(gateways={**mesh.fleet.gateways, "us": (replace(us.gateway, ports=ports),)})
+        await _add_link(stack, folder, [us.ports["ingress"]])
+        mesh.publish()
         await mesh.settle()
         yield _Entry(eu.address, {"HTTP": eu.ports["egress"], "GRPC": eu.ports["egress"], "TCP": tcp_port})
 
@@ -286,7 +258,7 @@ def _minimal_hop(
         return listener, cluster
     filters[0]["typed_config"]["route_config"]["virtual_hosts"][0]["routes"][0]["route"]["timeout"] = "0s"
     if is_egress or protocol == "GRPC":
-        cluster["typed_extension_protocol_options"] = {HTTP_OPTIONS: _HTTP2}
+        cluster["typed_extension_protocol_options"] = HTTP2_OPTIONS
     return listener, cluster
 
 
@@ -297,8 +269,8 @@ async def _minimal_pair(folder: Path, backends: Mapping[str, int]) -> AsyncItera
     renew_due(folder / "ca", [IdentityRequest(output_directory=identity, spiffe_id=spiffe_id)])
     egress, ingress = ({protocol: free_port() for protocol in backends} for _ in range(2))
     async with AsyncExitStack() as stack:
-        relays = {protocol: await _relay(stack, _LOOPBACK, port) for protocol, port in ingress.items()}
-        for name, ports, next_ports in (("egress", egress, relays), ("ingress", ingress, backends)):
+        await _add_link(stack, folder, ingress.values())
+        for name, ports, next_ports in (("egress", egress, ingress), ("ingress", ingress, backends)):
             hops = [
                 _minimal_hop(protocol, port, next_ports[protocol], identity, is_egress=name == "egress")
                 for protocol, port in ports.items()
@@ -335,7 +307,8 @@ def _report(rates: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
 
 
 def ratios() -> dict[str, float]:
-    return _report(asyncio.run(_measure(SECONDS, WINDOW_MIB)))
+    with network_with("cubic"):
+        return _report(asyncio.run(_measure(SECONDS, WINDOW_MIB)))
 
 
 def main() -> None:
@@ -343,7 +316,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=SECONDS)
     parser.add_argument("--window-mib", type=int, default=WINDOW_MIB)
     given = parser.parse_args()
-    _report(asyncio.run(_measure(given.seconds, given.window_mib)))
+    with network_with("cubic"):
+        _report(asyncio.run(_measure(given.seconds, given.window_mib)))
 
 
 if __name__ == "__main__":

@@ -58,6 +58,20 @@ def _identity_row(mode: str, caller: str) -> Row:
     return Row("database_identity", f"{mode}_id_{caller}", title, "<=", 1.3)
 
 
+def _distance_rows() -> list[Row]:
+    ratios = [("failover", "first 3 s of a failover", "p50", 1.2)]
+    for row, load in (("1kb", "200/s of 1 kB"), ("20kb", "200/s of 20 kB"), ("100kb", "40/s of 100 kB")):
+        ratios += [(row, load, "p50", 1.1), (row, load, "p99", 1.6)]
+    ratios.append(("loss", "0.5 % loss", "p50", 2))
+    return [
+        *(
+            Row("distance", f"distance_{row}_{rank}", f"160 ms, {load}, {rank} / HTTP/1.1", "<=", limit)
+            for row, load, rank, limit in ratios
+        ),
+        Row("distance", "distance_loss_failed", "160 ms, 0.5 % loss, failed requests", "<=", 0),
+    ]
+
+
 ROWS = (
     Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.9),
     Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 1),
@@ -82,6 +96,7 @@ ROWS = (
     Row("long_link", "long_link_grpc", "gRPC download, likewise / minimal pair", ">=", 0.8),
     Row("long_link", "long_link_grpc_upload", "gRPC upload, likewise / minimal pair", ">=", 0.8),
     Row("long_link", "long_link_tcp", "TCP copy at 160 ms / minimal pair", ">=", 0.8),
+    *_distance_rows(),
     Row("latency", "reroute_p50", "Time to reroute, p50, 1,000 x 100 / small lab", "<=", 1.5),
     Row("latency", "reroute_p99", "Time to reroute, p99, 1,000 x 100 / small lab", "<=", 3),
     Row("latency", "reroute_path_cpu", "CPU along that path, p50, 1,000 x 100 / small lab", "<=", 1.5),
