@@ -29,7 +29,8 @@ REBALANCE_BATCH = 16
 class Cycle:
     """A state and the plan computed from it. `plan_digest` is the plan's digest, empty before the first plan.
 
-    `world` is `stored_world` plus the GlobalServices that its exports imply.
+    `world` is `stored_world` plus the GlobalServices that its exports imply, with the reports regrouped
+    by host.
     """
 
     world: World = field(default_factory=World)
@@ -191,10 +192,13 @@ def _destinations_of(plan: ServicePlan) -> tuple[object, ...]:
 
 
 def _with_implied_services(world: World, implicit_services: ImplicitServiceState, previous: World) -> World:
-    if implicit_services.all_documents is world.documents:
+    reports = implicit_services.reports_by_service
+    if implicit_services.all_documents is world.documents and reports is world.services:
         return world
     full_world = world.evolve(
-        documents=implicit_services.all_documents, created=implicit_services.create_revisions
+        documents=implicit_services.all_documents,
+        created=implicit_services.create_revisions,
+        services=reports,
     )
     previous.share_caches(full_world)
     return full_world

@@ -2,8 +2,9 @@
 """Creates implicit GlobalServices for exported Services and for Services behind a cluster's ingress. Pure.
 
 An implicit service has every port that gateways can proxy, prefers the nearest cluster, and has only the
-public hosts that agents report. An explicit GlobalService with the same name replaces it. In a conflict,
-explicit resources win, then the oldest export.
+public hosts that agents report. One that consists of Ingresses and routes takes its zone's default routing.
+An explicit GlobalService with the same name replaces it. In a conflict, explicit resources win, then the
+oldest export.
 """
 
 import re
@@ -16,7 +17,9 @@ from immutables import Map
 from pydantic import ValidationError
 
 from gtm.model.changes import changed_keys
-from gtm.model.document import Document, GlobalService
+from gtm.model.document import Document, GlobalService, Routing
+from gtm.model.hosts.host_services import HostServices, group_by_host
+from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey, StoreRevision
 from gtm.model.multicluster_service import Export
 from gtm.model.report import Exposure, ServicePort, ServiceReport
@@ -40,6 +43,8 @@ class _FleetExportedService:
     clusters: tuple[ClusterName, ...]
     headless: bool
     ports: tuple[ServicePort, ...]
+    hosts: frozenset[str] = frozenset()
+    """Empty for an exported Service, because a zone must not change the routing between clusters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,15 +66,22 @@ class ImplicitServiceState:
     implicit: Mapping[DocumentKey, _ImplicitService] = field(default_factory=dict)
     all_documents: Map[DocumentKey, Document] = field(default_factory=Map)
     create_revisions: Map[DocumentKey, StoreRevision] = field(default_factory=Map)
+    host_services: HostServices = field(default_factory=HostServices)
 
 
 def add_implicit_services(world: World, previous: ImplicitServiceState) -> ImplicitServiceState:
-    """Add implicit services to the resources of `world`. Unchanged objects are reused from `previous`."""
+    """Add implicit services to the resources of `world`, and regroup its reports into `reports_by_service`.
+
+    Unchanged objects are reused from `previous`.
+    """
+    host_services = group_by_host(world, previous.host_services)
     has_same_documents = (
         previous.stored_documents is world.documents and previous.stored_create_revisions is world.created
     )
-    if has_same_documents and previous.reports_by_service is world.services:
+    if has_same_documents and previous.host_services is host_services:
         return previous
+    if host_services.reports is not world.services:
+        world = world.evolve(services=host_services.reports)
     exported = dict(previous.exported) if has_same_documents else {}
     changed = (
         changed_keys(world.services, previous.reports_by_service)
@@ -84,7 +96,7 @@ def add_implicit_services(world: World, previous: ImplicitServiceState) -> Impli
         documents = previous.all_documents
         created = previous.create_revisions
     else:
-        implicit = dict(_build_implicit_services(world, exported, previous.implicit))
+        implicit = dict(_build_implicit_services(world, host_services.zones, exported, previous.implicit))
         implied = {key: service.document for key, service in implicit.items()}
         documents = world.documents.update(implied) if implicit else world.documents
         ages = {
@@ -100,6 +112,7 @@ def add_implicit_services(world: World, previous: ImplicitServiceState) -> Impli
         implicit=implicit,
         all_documents=documents,
         create_revisions=created,
+        host_services=host_services,
     )
 
 
@@ -166,6 +179,7 @@ def _read_ingress_service(
         tuple(sorted(reports_with_hosts)),
         False,
         tuple(ports.values()),
+        frozenset(host for report in reports_with_hosts.values() for host in report.hosts),
     )
 
 
@@ -176,6 +190,7 @@ def _timestamp_sort_key(timestamp: str) -> int:
 
 def _build_implicit_services(
     world: World,
+    zones: ZoneIndex,
     exported: Mapping[ServiceKey, _FleetExportedService],
     previous_services: Mapping[DocumentKey, _ImplicitService],
 ) -> Iterator[tuple[DocumentKey, _ImplicitService]]:
@@ -192,19 +207,24 @@ def _build_implicit_services(
             for port in service.ports
         )
         document_key = DocumentKey("GlobalService", key.namespace, key.name)
-        cache_key = (service.clusters, service.headless, ports)
+        routing = zones.default_routing(key.namespace, service.hosts)
+        cache_key = (service.clusters, service.headless, ports, routing)
         previous = previous_services.get(document_key)
         if previous is not None and previous.cache_key == cache_key:
             yield document_key, previous
             continue
         with suppress(ValidationError):  # An invalid agent report must not block planning for other services.
-            yield document_key, _ImplicitService(cache_key, _build_global_service(key, service, ports))
+            yield (
+                document_key,
+                _ImplicitService(cache_key, _build_global_service(key, service, ports, routing)),
+            )
 
 
 def _build_global_service(
     key: ServiceKey,
     service: _FleetExportedService,
     port_and_gateway_ports: Iterable[tuple[ServicePort, int | None]],
+    routing: Routing | None,
 ) -> GlobalService:
     metadata = {
         "namespace": key.namespace,
@@ -215,9 +235,8 @@ def _build_global_service(
         {"name": port.name, "port": port.port, "protocol": port.protocol, "gatewayPort": gateway_port}
         for port, gateway_port in port_and_gateway_ports
     ]
-    return GlobalService.model_validate(
-        {"metadata": metadata, "spec": {"ports": port_specs, "headless": service.headless}}
-    )
+    spec = {"ports": port_specs, "headless": service.headless} | ({"routing": routing} if routing else {})
+    return GlobalService.model_validate({"metadata": metadata, "spec": spec})
 
 
 def _allocate_port(hash_key: str, used_ports: set[int]) -> int | None:

@@ -111,6 +111,24 @@ async def test_an_exported_ingress_is_followed(cluster: Cluster) -> None:
     )
 
 
+async def test_an_empty_backend_is_named_in_an_event_on_its_ingress(cluster: Cluster) -> None:
+    async def is_named() -> bool:
+        selector = "--field-selector=involvedObject.kind=Ingress,involvedObject.name=stale,type=Warning"
+        events = await cluster.plane.kubectl("get", "events", "-n", "shop", selector, "-o", "json")
+        return "backend Service shop/gone does not exist" in str(events)
+
+    backend = {"service": {"name": "gone", "port": {"number": 80}}}
+    rule = {"host": HOST, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
+    async with following(cluster, "ingress"):
+        await cluster.post(
+            INGRESSES, {"metadata": {"name": "stale", "labels": LABELS}, "spec": {"rules": [rule]}}
+        )
+        try:
+            await until_answered(is_named, pause_s=0.2)
+        finally:
+            await cluster.delete(f"{INGRESSES}/stale")
+
+
 async def test_kinds_that_are_not_installed_are_taken_up_when_they_come(cluster: Cluster) -> None:
     async with following(cluster, "ingress", "gateway") as history:
         await until(lambda: bool(history))
