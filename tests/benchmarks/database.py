@@ -29,7 +29,6 @@ from tests.support.envoy import Envoy, eventually, write_file
 from tests.support.gateway_world import service_document
 from tests.support.ports import free_port
 from tests.support.postgres import running_postgres
-from tests.support.waiting import until
 
 _ROUNDS, _CLIENTS, _STATS_INTERVAL_S = 5, 8, 5
 MODES = ("leader", "healthCheck")
@@ -187,7 +186,7 @@ async def traffic(fleet, server):
 
 async def cores_in_use(proxy):
     started_at, before_s = time.monotonic(), proxy.cpu_s()
-    await until(lambda: time.monotonic() > started_at + _STATS_INTERVAL_S)
+    await asyncio.sleep(started_at + _STATS_INTERVAL_S - time.monotonic())
     return (proxy.cpu_s() - before_s) / (time.monotonic() - started_at)
 
 

@@ -22,7 +22,6 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from contextlib import contextmanager
 from pathlib import Path
@@ -115,7 +114,7 @@ def server_cpu_seconds():
 
 
 def measure(directory, check, options, release, warm_up_rounds=2):
-    port, pause = free_port(), threading.Event().wait
+    port = free_port()
     (directory / "gtm.yaml").write_text(manifests(check, options.targets))
     (directory / "settings.yaml").write_text(f"health: {{listen: '127.0.0.1:{port}'}}")
     command = ["nice", sys.executable, "-m", "gtm.cli.app", "up", "-f", directory / "gtm.yaml"]
@@ -131,9 +130,9 @@ def measure(directory, check, options, release, warm_up_rounds=2):
                 assert gtm.poll() is None, (directory / "log").read_text()
                 if read_metrics(port)[1] > warm_up_rounds * options.targets:
                     break
-                pause(1)
+                time.sleep(1)
             before, server_before_s = read_metrics(port), server_cpu_seconds()
-            pause(options.seconds)
+            time.sleep(options.seconds)
             after, server_s = read_metrics(port), server_cpu_seconds() - server_before_s
             peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{gtm.pid}/status").read_text())[1]
         finally:

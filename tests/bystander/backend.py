@@ -8,8 +8,6 @@ from contextlib import suppress
 import grpc
 from aiohttp import web
 
-from gtm.waiting import wait_for_event
-
 TICK_S = 0.4
 """The time between two requests of a probe, and between two messages of a stream."""
 _CHUNK = bytes(64 << 10)
@@ -50,7 +48,8 @@ class Backend:
 
     async def _ticks(self):
         number = 0
-        while not await wait_for_event(self._never, TICK_S):
+        while True:
+            await asyncio.sleep(TICK_S)
             yield b"%d" % number
             number += 1
 

@@ -78,7 +78,7 @@ async def traffic(lab, name):
         while not stop.done():
             requests.add(request := asyncio.create_task(call(session, next(paths))))
             request.add_done_callback(requests.discard)
-            await asyncio.wait([stop], timeout=1 / RATE)
+            await asyncio.sleep(1 / RATE)
 
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
         sender = asyncio.create_task(send(session))

@@ -45,7 +45,7 @@ async def traffic(lab):
 
     async def call(session, gateway):
         while not done.is_set():
-            pace = asyncio.create_task(asyncio.wait([stop], timeout=1 / RATE))
+            pace = asyncio.create_task(asyncio.sleep(1 / RATE))
             url = f"http://{gateway.address}:{gateway.egress_port}/"
             async with session.post(url, headers={"Host": "web.shop.global"}) as response:
                 body = await response.read()
@@ -53,7 +53,6 @@ async def traffic(lab):
             await pace
 
     async with aiohttp.ClientSession() as session, asyncio.TaskGroup() as group:
-        stop = group.create_task(done.wait())
         for cluster in lab.topology.clusters:
             group.create_task(call(session, cluster.gateways[0]))
         yield counts

@@ -22,7 +22,7 @@ from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Listing, Put
 from gtm.store.state_file import dump_world, load_world
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.waiting import cancel_and_wait
 from tests.support.virtual_time import run_in_virtual_time
 
 SITES = ("eu", "us")
@@ -43,7 +43,7 @@ class UnreliableStore(MemoryStore):
         return not self.is_down
 
     async def commit(self, compares, operations):
-        await wait_for_event(asyncio.Event(), self.latency_s)
+        await asyncio.sleep(self.latency_s)
         if self.is_down:
             raise StoreUnavailable("etcd is unreachable")
         return await super().commit(compares, operations)
@@ -61,7 +61,7 @@ class Fleet:
         return 1.8e9 + now() + self.skew_s[site]
 
     async def wait(self, seconds):
-        await wait_for_event(asyncio.Event(), seconds)
+        await asyncio.sleep(seconds)
 
     async def step_clocks(self, sites, skew_s):
         self.skew_s |= dict.fromkeys(sites, skew_s)

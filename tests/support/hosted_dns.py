@@ -100,8 +100,9 @@ def moto_server():
     with subprocess.Popen(command, env=environment, stdout=quiet, stderr=quiet) as process:
         try:
             while not _accepts(port):
-                with suppress(subprocess.TimeoutExpired):
-                    raise RuntimeError(f"moto exited with {process.wait(0.05)}")
+                if process.poll() is not None:
+                    raise RuntimeError(f"moto exited with {process.returncode}")
+                time.sleep(0.05)
             yield port
         finally:
             process.kill()

@@ -7,8 +7,6 @@ The loop never waits for real IO while a timer is pending, so give it in-memory 
 import asyncio
 import selectors
 
-from gtm.waiting import wait_for_event
-
 
 class _JumpingSelector(selectors.DefaultSelector):
     now = 0.0
@@ -51,4 +49,4 @@ def run_in_virtual_time(coroutine):
 async def pass_virtual_time(seconds):
     """Let other tasks run until the clock has advanced. A test on a real clock must wait for a condition."""
     assert isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
-    await wait_for_event(asyncio.Event(), seconds)
+    await asyncio.sleep(seconds)

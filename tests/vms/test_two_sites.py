@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The fleet of "Two sites on VMs", under the real systemd and the shipped units."""
 
+import asyncio
 import shutil
 import time
 from contextlib import aclosing
@@ -41,7 +42,7 @@ def expiries(vm):
 
 async def pass_lifetimes(count, since):
     report(f"== waiting for the end of {count} lifetimes")
-    await until(lambda: time.monotonic() > since + count * LIFETIME_S, deadline_s=(count + 1) * LIFETIME_S)
+    await asyncio.sleep(since + count * LIFETIME_S - time.monotonic())
 
 
 async def repair_expired_site(guide, load, site):

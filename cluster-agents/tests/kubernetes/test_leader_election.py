@@ -27,10 +27,6 @@ def now():
     return asyncio.get_running_loop().time()
 
 
-async def advance(seconds):
-    await asyncio.wait([asyncio.Future()], timeout=seconds)
-
-
 class Server:
     def __init__(self):
         self.spec, self.version = None, 0
@@ -63,14 +59,14 @@ class Api(KubernetesApi):
             case "refused":
                 raise ConnectionRefusedError
             case "dropped":
-                await advance(30)
+                await asyncio.sleep(30)
                 raise TimeoutError
             case "frozen":
-                await advance(self.ends - now())
+                await asyncio.sleep(self.ends - now())
             case "slow":
-                await advance(3)
+                await asyncio.sleep(3)
             case "sluggish":
-                await advance(1.2)
+                await asyncio.sleep(1.2)
             case "throttled":
                 raise KubernetesApiError(429, "too many requests", 10.0)
             case "read-only" if method != "GET":
@@ -88,9 +84,9 @@ class Pair:
         first, second = (turn(api, name) for api, name in zip(self.apis, "ab", strict=True))
         await first.wait()
         self.keeping = asyncio.create_task(first.keep_renewing())
-        await advance(phase / 2)
+        await asyncio.sleep(phase / 2)
         self.waiting = asyncio.create_task(second.wait())
-        await advance(3 + phase)
+        await asyncio.sleep(3 + phase)
         return self
 
     async def time_takeover(self):
@@ -112,7 +108,7 @@ def test_the_active_agent_keeps_the_lease_through_an_outage(fault, seconds):
         pair = await Pair().start(phase)
         for api in pair.apis:
             api.fail(fault, seconds + phase)
-        await advance(seconds + 25)
+        await asyncio.sleep(seconds + 25)
         assert not pair.keeping.done()
         assert not pair.waiting.done()
         pair.active.fail("refused", math.inf)
@@ -143,7 +139,7 @@ def test_a_partitioned_agent_stops_as_soon_as_it_reconnects(fault):
         pair = await Pair().start(0)
         pair.active.fail(fault, 20)
         await pair.waiting
-        await advance(pair.active.ends - now() + 2 * RENEW_INTERVAL_S)
+        await asyncio.sleep(pair.active.ends - now() + 2 * RENEW_INTERVAL_S)
         assert isinstance(pair.keeping.exception(), TakenOver)
 
     run_in_virtual_time(scenario())
@@ -153,9 +149,9 @@ def test_a_deleted_lease_or_one_throttled_renewal_causes_no_failover():
     async def scenario(phase):
         pair = await Pair().start(phase)
         pair.server.spec = None
-        await advance(20)
+        await asyncio.sleep(20)
         pair.active.fail("throttled", RENEW_INTERVAL_S)
-        await advance(20)
+        await asyncio.sleep(20)
         assert not pair.waiting.done()
 
     for phase in PHASES:
@@ -168,7 +164,7 @@ def test_both_agents_honour_retry_after():
         for api in pair.apis:
             api.fail("throttled", 100)
             api.requests = 0
-        await advance(100)
+        await asyncio.sleep(100)
         assert max(api.requests for api in pair.apis) <= 11
 
     run_in_virtual_time(scenario())
@@ -180,7 +176,7 @@ def test_a_standby_that_starts_in_an_outage_removes_its_old_label():
         api = Api(pair.server)
         api.fail("refused", 8)
         waiting = asyncio.create_task(turn(api, "c").wait())
-        await advance(20)
+        await asyncio.sleep(20)
         assert (pair.active.label, api.label, waiting.done()) == ("true", None, False)
 
     run_in_virtual_time(scenario())

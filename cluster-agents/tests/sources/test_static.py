@@ -14,7 +14,7 @@ from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.waiting import cancel_and_wait
 from gtm_agent.services import DiscoveredServices, ProbeKind, ProbeSpec
 from gtm_agent.sources.static import StaticSource, read_services
 from gtm_agent.sources.static_document import assign_generations
@@ -123,16 +123,12 @@ async def reports(path, registry=None):
         await cancel_and_wait(task)
 
 
-async def pause(seconds):
-    await wait_for_event(asyncio.Event(), seconds)
-
-
 async def test_a_slow_generator_withdraws_nothing(path):
     async with reports(path) as names:
         await eventually(lambda: names)
         with path.open("w", buffering=1) as output:
             output.write("services:\n" + API)
-            await pause(REMOVAL_DELAY_S + 1)
+            await asyncio.sleep(REMOVAL_DELAY_S + 1)
             output.write(FILE.removeprefix("\nservices:\n"))
         await eventually(lambda: len(names) > 1)
     assert names == [{"web"}, {"web", "api"}]
@@ -141,7 +137,7 @@ async def test_a_slow_generator_withdraws_nothing(path):
 async def test_an_agent_that_starts_during_a_write_waits_for_it(path):
     with path.open("w") as output:
         async with reports(path) as names:
-            await pause(0.5)
+            await asyncio.sleep(0.5)
             output.write(FILE)
             output.close()
             await eventually(lambda: names)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """A gateway runs for longer than the certificate with which it connected to its agent."""
 
+import asyncio
 import time
 
 import pytest
 
 from tests.integration.agent.two_clusters import two_clusters
-from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults]
 
@@ -28,7 +28,7 @@ async def test_a_gateway_confirms_a_switchover_after_its_first_certificate_has_e
 
         pki.ttl_s = usual_ttl_s
         pki.renew(pki.gateway("eu"))
-        await until(lambda: time.time() > expires_at + 1)
+        await asyncio.sleep(expires_at + 1 - time.time())
         await fleet.close_eu()
         await eu.reports(is_open=False)
         assert await envoy.counters("cds.update_failure") == failures, "the xDS stream was interrupted"

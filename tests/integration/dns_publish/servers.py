@@ -3,7 +3,6 @@
 
 import asyncio
 import signal
-import socket
 import subprocess
 import time
 from pathlib import Path
@@ -102,7 +101,7 @@ class Primary:
                 if dns.query.tcp(query, "127.0.0.1", timeout=2, port=self.port).answer:
                     return
             except (OSError, EOFError, dns.exception.Timeout):
-                self._pause()
+                time.sleep(0.02)
         raise AssertionError(f"{self._command} doesn't answer: {(self._folder / 'output').read_text()}")
 
     def stop(self) -> None:
@@ -116,13 +115,6 @@ class Primary:
             self._process.kill()
             self._process.wait()
         self._process = None
-
-    def _pause(self) -> None:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as nobody:
-            nobody.bind(("127.0.0.1", 0))
-            nobody.settimeout(0.02)
-            with pytest.raises(TimeoutError):
-                nobody.recv(1)
 
     async def texts(self, name: str, rtype: str = "A") -> list[str]:
         """The records of a name, sorted; empty for NODATA. NXDOMAIN is told as such."""

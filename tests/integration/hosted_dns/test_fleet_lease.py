@@ -21,7 +21,7 @@ from gtm.store.memory import MemoryStore
 from gtm.waiting import cancel_and_wait
 from tests.integration.dns_publish.test_lease import takeover
 from tests.integration.hosted_dns.publishing import EU, EU_2, US, in_virtual_time, publication, routing
-from tests.integration.hosted_dns.test_loop import pass_time, running
+from tests.integration.hosted_dns.test_loop import running
 
 pytestmark = pytest.mark.integration
 
@@ -52,7 +52,7 @@ class Manager:
             lineage=lineage,
         )
         self.output.publish(Cycle(world=world, plan=routing("web", **{cluster: 100}), plan_digest=cluster))
-        await pass_time(5)
+        await asyncio.sleep(5)
 
 
 @asynccontextmanager
@@ -71,7 +71,7 @@ async def manager(zone, cluster, has_quorum=True, **state):
 async def assert_stays(zone, *addresses):
     owner_record = zone.records("_gtm.web")
     assert zone.values("web") == list(addresses)
-    await pass_time(130)
+    await asyncio.sleep(130)
     assert zone.records("_gtm.web") == owner_record
 
 
@@ -80,12 +80,12 @@ async def test_without_a_quorum_one_manager_writes_until_a_quorum_returns(zone):
     async with manager(zone, "eu") as eu, manager(zone, "us", has_quorum=False) as us:
         await assert_stays(zone, EU, EU_2)
         eu.has_quorum = False
-        await pass_time(100)
+        await asyncio.sleep(100)
         by_state = {process.output.views()[0].state: process for process in (eu, us)}
         addresses = {eu: [EU, EU_2], us: [US]}
         await assert_stays(zone, *addresses[by_state["published"]])
         by_state["elsewhere"].has_quorum = True
-        await pass_time(5)
+        await asyncio.sleep(5)
         await assert_stays(zone, *addresses[by_state["elsewhere"]])
 
 
@@ -95,9 +95,9 @@ async def test_a_survivor_publishes_only_if_it_missed_no_decision(cloudflare, mi
     async with manager(cloudflare, "us" if missed == "failover" else "eu") as leader:
         await leader.route_to("eu", revision=11, override_revision=11 if missed == "override" else 1)
         if missed == "heartbeat":
-            await pass_time(30)
+            await asyncio.sleep(30)
     async with manager(cloudflare, "us", has_quorum=False, revision=10) as survivor:
-        await pass_time(100)
+        await asyncio.sleep(100)
         assert cloudflare.values("web") == ([US] if missed == "heartbeat" else [EU, EU_2])
         assert ("newer state" in str(survivor.output.faults)) == (missed != "heartbeat")
 
@@ -132,7 +132,7 @@ async def test_a_reinstalled_fleet_publishes_once_the_lease_has_expired(cloudfla
         pass
     async with manager(cloudflare, "us", revision=10):
         assert cloudflare.values("web") == [EU, EU_2]
-        await pass_time(80)
+        await asyncio.sleep(80)
         assert cloudflare.values("web") == [US]
 
 
@@ -143,7 +143,7 @@ async def test_the_lease_of_release_0_3_is_read_and_written(cloudflare):
     async with manager(cloudflare, "us", has_quorum=False) as upgraded:
         await assert_stays(cloudflare)
         upgraded.has_quorum = True
-        await pass_time(5)
+        await asyncio.sleep(5)
         assert cloudflare.values("web") == [US]
         assert f'"{released}8"' in [record["content"] for record in cloudflare.api.records.values()]
 
@@ -168,9 +168,9 @@ async def test_every_node_reports_a_change_until_route_53_has_propagated_it(rout
     document = publication(route53)
     async with running(document, "eu", "a") as writer, running(document, "us", "b") as standby:
         writer.route_to("us")
-        await pass_time(90 if may_get_change else 50)
+        await asyncio.sleep(90 if may_get_change else 50)
         assert (route53.values("web"), writer.state, writer.output.faults) == ([US], "published", [])
         assert await reports(writer, standby) == [True, True]
         pending = False
-        await pass_time(15)
+        await asyncio.sleep(15)
         assert await reports(writer, standby) == [False, False]

@@ -20,7 +20,7 @@ from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.waiting import cancel_and_wait
 from tests.integration.hosted_dns.publishing import EU, EU_2, US, in_virtual_time, publication, routing
 from tests.support.hosted_dns import DISCONNECT
 
@@ -34,10 +34,6 @@ OUTAGES = {
     "garbage-for-writes": (WRITES, [(200, {}, body) for body in (b"<html></html>", b'{"success":true}')]),
     "nothing": (BOTH, [DISCONNECT]),
 }
-
-
-async def pass_time(seconds):
-    await wait_for_event(asyncio.Event(), seconds)
 
 
 class Node:
@@ -70,7 +66,7 @@ async def running(document, cluster, name="a", process="1", others=()):
     task = asyncio.create_task(node.output.run())
     try:
         node.route_to(cluster)
-        await pass_time(5)
+        await asyncio.sleep(5)
         yield node
     finally:
         await cancel_and_wait(task)
@@ -89,7 +85,7 @@ async def test_an_hour_of_faults_loses_no_record_raises_an_alert_and_ends_with_t
         for number, cluster in enumerate(["cdn", "us"] * 5):
             zone.fault = faults[number % len(faults)]
             node.route_to(cluster)
-            await pass_time(360)
+            await asyncio.sleep(360)
             (alert,) = node.output.faults
             assert "the existing records stay in effect: " + node.output.views()[0].target in alert
         assert zone.records() == before
@@ -97,7 +93,7 @@ async def test_an_hour_of_faults_loses_no_record_raises_an_alert_and_ends_with_t
         assert min(gaps) >= (300 if outage == "429" else 0.25)
         assert len(gaps) < 500
         zone.fault = None
-        await pass_time(310)
+        await asyncio.sleep(310)
         assert (zone.values("web"), node.output.faults, node.state) == ([US], [], "published")
 
 
@@ -113,16 +109,16 @@ async def test_nodes_that_disagree_do_not_flap_and_the_survivor_takes_over(zone,
         active, standby = (first, second) if second_name == "b" else (second, first)
         answers = {first: [EU, EU_2], second: [US]}
         for _ in range(8):
-            await pass_time(20)
+            await asyncio.sleep(20)
             assert zone.values("web") == answers[active]
             assert (active.state, standby.state, standby.output.faults) == ("published", "elsewhere", [])
         with pytest.raises(ConfigError, match="node a publishes this zone"):
             await standby.output.publish_function("hosted")(dry_run=False, force=True)
 
         active.output.publish(Cycle(world=World(), plan=routing("web"), plan_digest="stopped"))
-        await pass_time(40)
+        await asyncio.sleep(40)
         assert zone.values("web") == answers[active]
-        await pass_time(55)
+        await asyncio.sleep(55)
         assert (zone.values("web"), standby.state) == (answers[standby], "published")
     async with running(document, "eu", "a" if second_name == "a" else "b", "3") as restarted:
         assert (zone.values("web"), restarted.state) == ([EU, EU_2], "published")
@@ -134,9 +130,9 @@ async def test_the_time_in_which_the_provider_is_down_does_not_expire_the_lease(
     async with running(document, "eu", "a") as active, running(document, "us", "b") as standby:
         for outage_s in (100, 107, 114):
             cloudflare.fault = (500, {}, b"")
-            await pass_time(outage_s)
+            await asyncio.sleep(outage_s)
             cloudflare.fault = None
-            await pass_time(40)
+            await asyncio.sleep(40)
             assert (active.state, standby.state) == ("published", "elsewhere")
 
 
@@ -152,7 +148,7 @@ async def test_a_start_waits_a_while_for_the_first_health_check(cloudflare, chec
             votes = TargetVotes(targets={EU: {EU: AddressVote(healthy=False)}})
             node.world = node.world.evolve(target_votes=Map({ServiceKey("shop", "web"): Map(local=votes)}))
         node.route_to("us")
-        await pass_time(5 if check_ends else 30)
+        await asyncio.sleep(5 if check_ends else 30)
         assert cloudflare.values("web") == [US]
 
 
@@ -161,11 +157,11 @@ async def test_a_failover_that_other_records_block_raises_an_alert(cloudflare):
     async with running(publication(cloudflare), "eu") as node:
         cloudflare.add(["web"], "TXT", "added by hand")
         node.route_to("cdn")
-        await pass_time(5)
+        await asyncio.sleep(5)
         (alert,) = node.output.faults
         assert "old records of web.example.com. stay in effect" in alert
         node.route_to("us")
-        await pass_time(5)
+        await asyncio.sleep(5)
         assert (cloudflare.values("web"), node.output.faults) == ([US], [])
 
 
@@ -176,7 +172,7 @@ async def test_nodes_that_each_created_a_lease_agree_on_one(cloudflare):
         cloudflare.add(["prod._gtm-lease"], "TXT", text)
     document = publication(cloudflare)
     async with running(document, "us", "b") as standby, running(document, "eu", "a") as active:
-        await pass_time(200)
+        await asyncio.sleep(200)
         assert (active.state, standby.state, cloudflare.values("web")) == (
             "published",
             "elsewhere",
@@ -191,6 +187,6 @@ async def test_a_write_that_is_based_on_a_replaced_lease_is_rejected(cloudflare)
     async with running(document, "eu"):
         stalled = open_target(document)._provider
         assert await stalled.read_lease()
-        await pass_time(20)
+        await asyncio.sleep(20)
         with pytest.raises(ChangeRejected):
             await stalled.write((), b"\x05stale")

@@ -264,9 +264,9 @@ async def test_the_active_agent_keeps_its_lease_through_an_outage(server, tmp_pa
         tasks = [asyncio.create_task(each.keep_renewing()) for each in active]
         tasks += [asyncio.create_task(each.wait()) for each in standby]
         try:
-            await asyncio.wait(tasks, timeout=1)
+            await asyncio.sleep(1)
             await server.plane.kill()
-            await asyncio.wait(tasks, timeout=5)  # the start adds several seconds
+            await asyncio.sleep(5)  # the start adds several seconds
             await server.plane.start()
             done, _ = await asyncio.wait(tasks, timeout=6)
             assert not done

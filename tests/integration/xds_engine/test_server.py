@@ -362,10 +362,7 @@ async def test_a_hostile_number_of_names_is_refused() -> None:
 async def test_push_latency_and_streams_are_measured() -> None:
     async with running() as harness, open_stream(harness.target, delta=True) as stream:
         harness.board.publish(VIEW, secrets(1, a="1"))
-        old_at_s = time.monotonic() + 0.1
-        await eventually(
-            lambda: time.monotonic() > old_at_s, "the snapshot is older than any delay of this test"
-        )
+        await asyncio.sleep(0.1)  # The snapshot must be older than any delay of this test.
         asked_at_s = time.monotonic()
         await stream.send(SECRET, ["a"])
         response = await stream.receive()

@@ -7,7 +7,7 @@ import os
 import resource
 import socket
 import ssl
-import threading
+import time
 import zlib
 from contextlib import AsyncExitStack, closing, suppress
 
@@ -283,8 +283,8 @@ async def test_a_resumed_session_does_not_hide_expiry(ca):
     async with Site().running(tls=server_context(ca.issue(days=7 + 4 / 86_400))) as site:
         check = prepare(site.port, protocol="HTTPS", tls={"ca": ca.pem, "minValidity": "7d"}, busy=True)
         async with asyncio.timeout(25):  # shorter than any session's life
-            while not (reason := await check.run()):
-                await asyncio.wait([asyncio.Future()], timeout=0.2)
+            while not (reason := await check.run()):  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
     assert reason == "certificate expires within 7d"
 
 
@@ -340,7 +340,7 @@ async def test_no_file_descriptor_is_a_local_error():
 
 async def test_a_stalled_loop_does_not_use_up_the_timeout():
     async def stall(_, writer):
-        threading.Event().wait(1.2)
+        time.sleep(1.2)  # noqa: ASYNC251 - stalls the loop
         asyncio.get_running_loop().call_later(0.05, writer.write, OK)
         await hang(_, writer)
 
@@ -350,7 +350,7 @@ async def test_a_stalled_loop_does_not_use_up_the_timeout():
 
 async def test_a_connection_lost_during_a_stall_is_a_local_error():
     async def stall(*_):
-        threading.Event().wait(STALL_S + 0.1)
+        time.sleep(STALL_S + 0.1)  # noqa: ASYNC251 - stalls the loop
 
     async with Site(stall).running() as site:
         with pytest.raises(LocalCheckError, match="stalled"):
@@ -361,5 +361,5 @@ async def test_a_hanging_target_fails_even_if_the_loop_is_always_late():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         check = asyncio.ensure_future(prepare(silent.getsockname()[1], timeout="100ms").run())
         while not (await asyncio.wait([check], timeout=0))[0]:
-            threading.Event().wait(0.05)
+            time.sleep(0.05)  # noqa: ASYNC251 - stalls the loop
     assert check.result() == "timeout after 0.1s"

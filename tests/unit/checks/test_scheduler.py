@@ -3,6 +3,7 @@
 
 import asyncio
 import threading
+import time
 from collections import Counter
 from itertools import pairwise
 
@@ -67,7 +68,7 @@ async def test_a_known_failure_needs_rise_checks_after_a_restart():
 
 async def test_a_stalled_process_does_not_bring_back_a_slow_address():
     async def slow(_, writer):
-        threading.Event().wait(0.6)  # stalls the loop, which extends the timeout
+        time.sleep(0.6)  # noqa: ASYNC251 - stalls the loop, which extends the timeout
         writer.write(OK)
 
     seen, down = Recorder(), {HERE: AddressHealth(False, "timeout after 0.5s")}

@@ -3,7 +3,6 @@
 
 import asyncio
 import json
-import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -49,10 +48,6 @@ def is_running(pid):
     return False
 
 
-async def advance(seconds):
-    await asyncio.wait([asyncio.Future()], timeout=seconds)
-
-
 async def test_a_hanging_plugin_leaves_the_loop_free_and_is_killed_with_its_children(tmp_path):
     file = tmp_path / "pid"
     running = asyncio.create_task(run_exec_plugin(script(f"tail -f /dev/null & echo $! > {file}; wait")))
@@ -68,9 +63,9 @@ async def test_a_plugin_that_is_cancelled_while_it_starts_is_killed_with_its_chi
     file = tmp_path / "pid"
     running = asyncio.create_task(run_exec_plugin(script(f"tail -f /dev/null & echo $! > {file}; wait")))
     while not (file.exists() and file.read_text().endswith("\n")):
-        await advance(0)
+        await asyncio.sleep(0)
         # A busy loop lets the plugin start its child before asyncio has connected the pipes.
-        threading.Event().wait(0.3)
+        time.sleep(0.3)  # noqa: ASYNC251
     running.cancel()
     await asyncio.wait([running])
     await until(lambda: not is_running(int(file.read_text())))
@@ -96,7 +91,7 @@ def test_a_valid_credential_stays_in_use_while_its_renewal_hangs():
     async def fetch():
         runs.append(1)
         if len(runs) == 2:
-            await advance(30)
+            await asyncio.sleep(30)
             raise CredentialsError("killed")
         return Credential(f"token {len(runs)}", expires_at=time.time() + 1000)
 
@@ -104,11 +99,11 @@ def test_a_valid_credential_stays_in_use_while_its_renewal_hangs():
         plugin, loop = CachedCredentialPlugin(fetch), asyncio.get_running_loop()
         await asyncio.gather(*(plugin.get() for _ in range(20)))
         assert len(runs) == 1
-        await advance(900)
+        await asyncio.sleep(900)
         began = loop.time()
         assert (await plugin.get()).authorization_header == "token 1"
         assert loop.time() == began
-        await advance(200)
+        await asyncio.sleep(200)
         assert (await plugin.get()).authorization_header == "token 3"
 
     run_in_virtual_time(scenario())
@@ -125,7 +120,7 @@ def test_a_plugin_whose_tokens_are_rejected_backs_off():
         plugin = CachedCredentialPlugin(fetch)
         for _ in range(1000):
             await plugin.renew()
-            await advance(0.1)
+            await asyncio.sleep(0.1)
 
     run_in_virtual_time(scenario())
     assert 10 <= len(runs) <= 25
@@ -157,7 +152,7 @@ def test_files_are_reloaded_without_an_error(tmp_path):
         connections = Connections(kubeconfig(tmp_path, {"token": "one"}), None)
         await connections.access()
         kubeconfig(tmp_path, {"token": "two"})
-        await advance(11)
+        await asyncio.sleep(11)
         assert (await connections.access())[1].authorization_header == "Bearer two"
 
     run_in_virtual_time(scenario())

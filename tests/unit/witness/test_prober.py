@@ -4,7 +4,7 @@
 import asyncio
 import resource
 import ssl
-import threading
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -61,7 +61,8 @@ async def test_a_stalled_process_does_not_use_up_the_timeout():
     async def respond_after_a_stall(reader, writer):
         await reader.read(1)
         if not stalls:
-            stalls.append(threading.Event().wait(2.1))
+            time.sleep(2.1)  # noqa: ASYNC251 - stalls the loop
+            stalls.append(True)
         writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
         writer.close()
 

@@ -25,9 +25,7 @@ async def test_time_in_which_the_supervisor_was_held_up_is_not_the_workers() -> 
     ours, theirs = pair()
 
     def hold_up() -> None:
-        until = time.monotonic() + 0.3
-        while time.monotonic() < until:
-            pass
+        time.sleep(0.3)
         theirs.send(b"alive")
 
     with ours, theirs:

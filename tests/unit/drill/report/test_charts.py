@@ -69,7 +69,7 @@ class Managers:
 
     async def enter(self, _drill, _phase):
         self.applied_at = time.monotonic()
-        await asyncio.wait([asyncio.Future()], timeout=0.1)
+        await asyncio.sleep(0.1)
         return ()
 
     async def beat(self, _drill, phase, _events, _progress):

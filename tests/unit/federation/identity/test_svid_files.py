@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Identity directories: errors name the path and the fix, and the last known good identity is kept."""
 
+import asyncio
 import os
 import shutil
 import ssl
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -123,8 +123,7 @@ async def test_rejected_files_are_retried_and_reported_once(files, authority):
     write_identity(files.directory, renewed)
     files.key_path.chmod(0o644)
     assert files.current() is first
-    retried_by = time.monotonic() + RETRY_INTERVAL_S
-    await until(lambda: time.monotonic() > retried_by)
+    await asyncio.sleep(RETRY_INTERVAL_S)
     assert files.current() is first
     assert files.failures == 1
 
