@@ -189,17 +189,16 @@ TABLE = {
 
 
 @pytest.fixture
-def sample(tmp_path):
+def sample(tmp_path, monkeypatch):
     for name, text in FILES.items():
         path = tmp_path / "sample" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
-    sys.path.insert(0, str(tmp_path))
+    monkeypatch.syspath_prepend(tmp_path)
     compat.install(TABLE, ["sample.types:Table"])
     finder = sys.meta_path[0]
     yield
     sys.meta_path.remove(finder)
-    sys.path.remove(str(tmp_path))
     for name in [name for name in sys.modules if name.partition(".")[0] == "sample"]:
         del sys.modules[name]
 

@@ -40,7 +40,6 @@ from gtm.store.state_file import records_of
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from tests.integration.manager.stage import Stage, running
 from tests.support.command import Command
-from tests.support.environment import variables
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.pki import CONTROL, make_pki
 from tests.support.ports import free_port
@@ -364,12 +363,12 @@ def test_provider_leases_keep_their_name_and_holder(installation):
 
 
 @since_0_3_0
-def test_the_fleet_file_and_the_saved_fleet_open_whole(files, installation):
+def test_the_fleet_file_and_the_saved_fleet_open_whole(files, installation, monkeypatch):
     fleet = load_fleet_file(files / "installation" / "fleet.yaml")
     assert_contains(fleet.model_dump(mode="json"), installation["fleet"])
 
-    with variables(XDG_STATE_HOME=str(files / "installation")):
-        saved = load_saved_fleet()
+    monkeypatch.setenv("XDG_STATE_HOME", str(files / "installation"))
+    saved = load_saved_fleet()
     assert (saved.namespace, [cluster.context for cluster in saved.clusters]) == ("traffic", ["eu", "us"])
 
 

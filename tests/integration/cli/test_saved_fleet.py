@@ -42,12 +42,11 @@ exec sleep 600
 
 
 @pytest.fixture
-def expose(tmp_path):
+def expose(tmp_path, monkeypatch):
     """Return a function that gives a cluster a manager and an operator's Secret. Checks the clean-up."""
     (tmp_path / "kubectl").write_text(KUBECTL)
     (tmp_path / "kubectl").chmod(0o755)
-    original_path = os.environ["PATH"]
-    os.environ["PATH"] = f"{tmp_path}{os.pathsep}{original_path}"
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     save_fleet(FLEET)
 
     def expose(cluster, address, identity):
@@ -57,7 +56,6 @@ def expose(tmp_path):
         (tmp_path / f"{cluster}.address").write_text(address)
 
     yield expose
-    os.environ["PATH"] = original_path
     assert not list(tmp_path.glob("gtm-operator-*"))
     assert not [pid for pid in (tmp_path / "pids").read_text().split() if Path("/proc", pid).exists()]
 

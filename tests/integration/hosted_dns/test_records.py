@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The records that a publication writes at each provider, those that it leaves alone, and its credentials."""
 
-import os
 import traceback
 
 import pytest
@@ -134,9 +133,9 @@ async def test_a_rejected_name_does_not_block_the_failover_of_another(cloudflare
 
 
 @in_virtual_time
-async def test_a_rotated_credentials_file_is_used_for_the_next_request(zone, tmp_path):
+async def test_a_rotated_credentials_file_is_used_for_the_next_request(zone, tmp_path, monkeypatch):
     path, is_aws = tmp_path / "credentials", zone.field == "route53"
-    os.environ["CLOUDFLARE_EMAIL"] = "unrelated@example.com"  # the `zone` fixture restores the environment
+    monkeypatch.setenv("CLOUDFLARE_EMAIL", "unrelated@example.com")
     target = open_target(publication(zone, {"credentialsFile" if is_aws else "tokenFile": str(path)}))
     with pytest.raises(PublishFault, match="credentials: missing"):
         await publish(target, routing("web", eu=100))

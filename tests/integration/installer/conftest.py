@@ -2,7 +2,6 @@
 import asyncio
 import os
 import secrets
-from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -43,16 +42,11 @@ async def api_session(planes):
 
 
 @pytest.fixture
-def test_fleet(planes, api_session, tmp_path) -> Iterator[FleetUnderTest]:
+def test_fleet(planes, api_session, tmp_path, monkeypatch) -> FleetUnderTest:
     """A new namespace name, with kubectl and helm on the PATH, and none of the user's own settings."""
     directories = [str(Path(tool(name)).parent) for name in ("kubectl", "helm")]
-    original_environment = dict(os.environ)
-    os.environ.update(
-        PATH=os.pathsep.join([*directories, os.environ["PATH"]]),
-        KUBECONFIG=str(tmp_path / "kubeconfig"),
-        KUBECACHEDIR=str(planes["eu"].directory / "cache"),
-        XDG_CONFIG_HOME=str(tmp_path / "xdg_config_home"),
-    )
-    yield FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path, api_session)
-    os.environ.clear()
-    os.environ.update(original_environment)
+    monkeypatch.setenv("PATH", os.pathsep.join(directories), prepend=os.pathsep)
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
+    monkeypatch.setenv("KUBECACHEDIR", str(planes["eu"].directory / "cache"))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "xdg_config_home"))
+    return FleetUnderTest(planes, f"gtm-{secrets.token_hex(4)}", tmp_path, api_session)

@@ -129,9 +129,11 @@ async def test_an_upgrade_skips_a_cluster_whose_nodes_are_gone(test_fleet, plane
         assert await images() == ["newer:1", "newer:1"]
 
 
-async def test_a_colleague_takes_over_and_rejoins_with_only_kubeconfigs(test_fleet, planes, tmp_path):
+async def test_a_colleague_takes_over_and_rejoins_with_only_kubeconfigs(
+    test_fleet, planes, tmp_path, monkeypatch
+):
     async with _installed(test_fleet, ["eu", "us"]) as fleet:
-        accept_context_flag(tmp_path)
+        accept_context_flag(tmp_path, monkeypatch)
         gtm = Command(
             tmp_path, XDG_STATE_HOME=str(tmp_path / "colleague"), GTM_API=f"127.0.0.1:{free_port()}"
         )
@@ -159,11 +161,11 @@ async def test_a_colleague_takes_over_and_rejoins_with_only_kubeconfigs(test_fle
         await fleet.require_one_store()
 
 
-def accept_context_flag(directory):
+def accept_context_flag(directory, monkeypatch):
     """The nodes' `port-forward` and `exec` find their cluster by the kubeconfig's directory alone."""
     (directory / "kubectl").write_text(
         '#!/bin/bash\ncase "$3 $4" in --context=*" port-forward" | --context=*" exec") '
         f'set -- "$1" "$2" "${{@:4}}" ;; esac\nexec {shutil.which("kubectl")} "$@"\n'
     )
     (directory / "kubectl").chmod(0o700)
-    os.environ["PATH"] = f"{directory}{os.pathsep}{os.environ['PATH']}"
+    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)

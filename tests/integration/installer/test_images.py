@@ -49,13 +49,13 @@ async def nodes(planes):
 
 
 @pytest.fixture
-def docker(test_fleet):
-    """The script's directory. `test_fleet` restores the PATH."""
+def docker(test_fleet, monkeypatch):
+    """The script's directory."""
     directory = test_fleet.directory / "docker"
     directory.mkdir()
     (directory / "docker").write_text(DOCKER)
     (directory / "docker").chmod(0o755)
-    os.environ["PATH"] = f"{directory}:{os.environ['PATH']}"
+    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
     return directory
 
 

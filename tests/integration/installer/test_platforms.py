@@ -24,7 +24,6 @@ from gtm.installer.starter_file import discover_clusters, format_fleet_file
 from gtm.installer.values import release_values
 from gtm.installer.workloads import wait_for_workloads
 from gtm.model.errors import ConfigError
-from tests.support.environment import variables
 from tests.support.injection import TEMPLATE, make_pod
 from tests.support.kubernetes import needs
 from tests.support.waiting import until_answered
@@ -126,10 +125,11 @@ class Site:
 
 
 @pytest_asyncio.fixture(loop_scope="package")
-async def site(test_fleet, planes):
+async def site(test_fleet, planes, monkeypatch):
     site, plane = Site(test_fleet), planes["eu"]
     await site.cluster.apply(manifest("Namespace", test_fleet.namespace), manifest("Secret", "ca"))
-    with variables(KUBECONFIG=str(plane.kubeconfig())):
+    with monkeypatch.context() as patch:
+        patch.setenv("KUBECONFIG", str(plane.kubeconfig()))
         yield site
     await site.request("DELETE", "services")
     if site.platform_objects:
@@ -361,10 +361,11 @@ async def test_every_pod_may_connect_under_a_default_deny_policy(site):
 
 
 @pytest.mark.skipif(not HELM_3.exists(), reason="no Helm 3: make kubernetes-tools")
-async def test_helm_3_keeps_both_protocols_of_port_443(site):
+async def test_helm_3_keeps_both_protocols_of_port_443(site, monkeypatch):
     for http3 in (False, True, False):
         site.use(values={"agent": {"gateway": {"http3": http3, "publicSecret": "web"}}})
-        with variables(PATH=f"{HELM_3}{os.pathsep}{os.environ['PATH']}"):
+        with monkeypatch.context() as patch:
+            patch.setenv("PATH", str(HELM_3), prepend=os.pathsep)
             await site.install(AGENT)
         service = (await site.objects("services"))["edge-gateway"]["spec"]
         (pod,) = pod_templates((await site.objects("deployments")).values())

@@ -137,12 +137,12 @@ async def test_a_vm_joins_renews_keeps_the_quorum_and_returns_after_a_takeover(t
 
 
 @pytest.mark.faults
-async def test_apply_repairs_an_expired_vm_without_restarting_it(test_fleet, tmp_path):
+async def test_apply_repairs_an_expired_vm_without_restarting_it(test_fleet, tmp_path, monkeypatch):
     async with (
         _machine(tmp_path / "vm") as machine,
         _installed(test_fleet, _SITES, tie_breaker=machine.entry) as fleet,
     ):
-        home = machine.accept_logins()
+        home = machine.accept_logins(monkeypatch)
         installation = await _add(fleet, machine)
         await _start_witness(fleet, installation, machine)
         secret = ClusterSecretRef("eu", "gtm-ca")
@@ -317,14 +317,14 @@ class _Machine:
                 text = text.replace(old, new)
             (self.directory / path.name).write_text(text)
 
-    def accept_logins(self):
-        """Replace ssh and scp, and return the home directory. The fixture `test_fleet` restores the PATH."""
+    def accept_logins(self, monkeypatch):
+        """Replace ssh and scp, and return the home directory."""
         for name in ("bin", "home"):
             (self.directory / name).mkdir(parents=True)
         for name in ("bin/ssh", "bin/scp"):
             (self.directory / name).write_text(_LOGIN)
             (self.directory / name).chmod(0o700)
-        os.environ["PATH"] = f"{self.directory / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        monkeypatch.setenv("PATH", str(self.directory / "bin"), prepend=os.pathsep)
         return self.directory / "home"
 
     async def listens(self, port):

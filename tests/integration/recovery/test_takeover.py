@@ -28,7 +28,6 @@ from gtm.store import keys
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.protocol import Delete, Put
 from tests.integration.recovery.machines import ALICE, Interrupted, Machines
-from tests.support.environment import variables
 from tests.support.waiting import until_answered
 
 pytestmark = pytest.mark.integration
@@ -254,14 +253,15 @@ def test_the_unit_outwaits_the_graceful_shutdown_of_etcd():
     assert stop_timeout_s > 5 + 2 * election_timeout_s
 
 
-async def test_a_machine_controls_only_its_own_unit_and_one_command_at_a_time(tmp_path):
+async def test_a_machine_controls_only_its_own_unit_and_one_command_at_a_time(tmp_path, monkeypatch):
     systemctl = tmp_path / "systemctl"
     systemctl.write_text('#!/bin/sh\necho "denied: $*" >&2\nexit 1\n')
     systemctl.chmod(0o700)
     files = (Machines(tmp_path).tls, tmp_path / "us.env", tmp_path / "state")
     with pytest.raises(ConfigError, match="runs the etcd member of us"), systemd.open_site("eu", *files):
         pass
-    with variables(PATH=str(tmp_path)), systemd.open_site("us", *files) as site:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with systemd.open_site("us", *files) as site:
         with pytest.raises(GtmError, match="another takeover"), systemd.open_site("us", *files):
             pass
         with pytest.raises(GtmError, match="denied: stop gtm-etcd"):

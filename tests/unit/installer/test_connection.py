@@ -12,7 +12,6 @@ from gtm.api.client import ApiClient
 from gtm.installer import connection
 from gtm.installer.fleet_file import FleetFile
 from gtm.model.errors import StoreUnavailable
-from tests.support.environment import variables
 
 _TERMINATED_COMMAND = """
 import asyncio, signal, sys, tempfile
@@ -36,7 +35,7 @@ def test_a_command_with_a_fleet_client_cleans_up_on_sigterm(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_path):
+async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_path, monkeypatch):
     kubectl = tmp_path / "kubectl"
     kubectl.write_text("#!/bin/sh\nexec /bin/sleep 120\n")
     kubectl.chmod(0o700)
@@ -52,5 +51,6 @@ async def test_a_lost_cluster_does_not_hold_back_the_advice_of_a_survivor(tmp_pa
     )
     async with RawTestServer(no_quorum) as us, ApiClient([f"127.0.0.1:{us.port}"], None) as survivor:
         client._connection = connection._ManagerTunnel("us", survivor, AsyncExitStack())
-        with variables(PATH=str(tmp_path)), pytest.raises(StoreUnavailable, match="take over"):
+        monkeypatch.setenv("PATH", str(tmp_path))
+        with pytest.raises(StoreUnavailable, match="take over"):
             await asyncio.wait_for(client.post("overrides", {}), 90)

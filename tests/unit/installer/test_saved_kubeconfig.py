@@ -2,14 +2,12 @@
 """The saved fleet must work in a shell without KUBECONFIG."""
 
 import os
-from contextlib import chdir
 
 import pytest
 import yaml
 
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.saved_fleet import load_saved_fleet, save_fleet
-from tests.support.environment import variables
 
 FLEET = FleetFile(
     domain="gtm.test", clusters=[{"name": name, "region": name, "context": name} for name in ("eu", "us")]
@@ -33,11 +31,13 @@ def kubeconfig(name, user=None):
         ({"a": kubeconfig("eu", "admin"), "b": kubeconfig("us", "admin")}, ["a", None]),
     ],
 )
-def test_each_cluster_gets_its_file_from_a_list(tmp_path, files, expected):
+def test_each_cluster_gets_its_file_from_a_list(tmp_path, files, expected, monkeypatch):
     for name, content in files.items():
         (tmp_path / name).write_text(yaml.safe_dump(content))
     kubeconfig_list = os.pathsep.join(["", "missing", *files])
-    with chdir(tmp_path), variables(XDG_STATE_HOME=str(tmp_path), KUBECONFIG=kubeconfig_list):
-        save_fleet(FLEET)
-        saved = [cluster.kubeconfig for cluster in load_saved_fleet().clusters]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("KUBECONFIG", kubeconfig_list)
+    save_fleet(FLEET)
+    saved = [cluster.kubeconfig for cluster in load_saved_fleet().clusters]
     assert saved == [name and tmp_path / name for name in expected]

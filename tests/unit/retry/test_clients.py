@@ -101,7 +101,7 @@ def polled_federation():
 
 
 @pytest.mark.parametrize(("header", "delay_s"), [("120", 120), ("86400", 300), ("1", 15), ("soon", 15)])
-async def test_federation_polling_honours_a_bounded_retry_after(header, delay_s, tmp_path):
+async def test_federation_polling_honours_a_bounded_retry_after(header, delay_s, tmp_path, monkeypatch):
     pki = make_web_pki(tmp_path / "web")
     busy = BundleServer(status="503 Service Unavailable", headers={"Retry-After": header})
     async with bundle_server(pki.server(), busy):
@@ -116,11 +116,8 @@ async def test_federation_polling_honours_a_bounded_retry_after(header, delay_s,
         raise caught.value
 
     refresh, watch = polled_federation()
-    bundle_refresh.fetch_bundle = fetch_again
-    try:
-        await asyncio.to_thread(run_in_virtual_time, refresh._poll(watch))
-    finally:
-        bundle_refresh.fetch_bundle = fetch_bundle
+    monkeypatch.setattr(bundle_refresh, "fetch_bundle", fetch_again)
+    await asyncio.to_thread(run_in_virtual_time, refresh._poll(watch))
     assert watch.next_poll_at == pytest.approx(delay_s, rel=0.11)
 
 

@@ -68,8 +68,8 @@ SCENARIOS = {}
 class Outage:
     """Counts attempts and the longest delay between two. The attempt after the last failure ends the run."""
 
-    def __init__(self, failures, folder):
-        self.failures, self.folder = failures, folder
+    def __init__(self, failures, folder, monkeypatch):
+        self.failures, self.folder, self.monkeypatch = failures, folder, monkeypatch
         self.attempts, self.last_at, self.longest_s = 0, 0.0, 0.0
         self.now = asyncio.get_running_loop().time
         self.over = asyncio.get_running_loop().create_future()
@@ -150,11 +150,8 @@ async def audit_watch(outage):
 @scenario(cap_s=handover.MAX_DISCONNECT_INTERVAL_S)
 async def agent_handover(outage):
     """The loop looks every 10 s instead of every second, which saves 27 turns for each failure."""
-    every_s, handover.POLL_INTERVAL_S = handover.POLL_INTERVAL_S, 10.0
-    try:
-        await handover.disconnect_agents_while_offline(lambda: False, lambda _reason: outage.attempt())
-    finally:
-        handover.POLL_INTERVAL_S = every_s
+    outage.monkeypatch.setattr(handover, "POLL_INTERVAL_S", 10.0)
+    await handover.disconnect_agents_while_offline(lambda: False, lambda _reason: outage.attempt())
 
 
 @scenario(cap_s=3)
@@ -189,14 +186,11 @@ async def etcd_stalled_watch(outage):
     async def listing(*_arguments, **_keywords):
         return await MemoryStore().list()
 
-    original, etcd.watch = etcd.watch, outage.raising(WatchStalled, "stalled")
+    outage.monkeypatch.setattr(etcd, "watch", outage.raising(WatchStalled, "stalled"))
     store = etcd_store()
     store._read_header = store.list = listing
-    try:
-        async for _ in store.follow():
-            pass
-    finally:
-        etcd.watch = original
+    async for _ in store.follow():
+        pass
 
 
 @scenario(cap_s=informer._MAX_WAIT_S)
@@ -331,14 +325,8 @@ async def federation_polling(outage):
 
 @scenario(cap_s=30)
 async def workload_api(outage):
-    fetch, identity_workload_api.fetch_svids = (
-        identity_workload_api.fetch_svids,
-        outage.raising(WireError, "unreadable"),
-    )
-    try:
-        await identity_workload_api.WorkloadSource(outage.folder / "socket", {}).run()
-    finally:
-        identity_workload_api.fetch_svids = fetch
+    outage.monkeypatch.setattr(identity_workload_api, "fetch_svids", outage.raising(WireError, "unreadable"))
+    await identity_workload_api.WorkloadSource(outage.folder / "socket", {}).run()
 
 
 @scenario(cap_s=60)
@@ -390,8 +378,8 @@ def no_logging():
     structlog.configure(**before)
 
 
-async def drive(run, failures, folder):
-    outage = Outage(failures, folder)
+async def drive(run, failures, folder, monkeypatch):
+    outage = Outage(failures, folder, monkeypatch)
     task = asyncio.create_task(run(outage))
     await asyncio.wait({task, outage.over}, return_when=asyncio.FIRST_COMPLETED)
     if task.done():
@@ -402,9 +390,9 @@ async def drive(run, failures, folder):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_loop_keeps_retrying_at_its_cap(name, tmp_path):
+def test_a_loop_keeps_retrying_at_its_cap(name, tmp_path, monkeypatch):
     run, cap_s = SCENARIOS[name]
-    outage = run_in_virtual_time(drive(run, FAILURES, tmp_path))
+    outage = run_in_virtual_time(drive(run, FAILURES, tmp_path, monkeypatch))
     assert outage.attempts > FAILURES
     assert outage.longest_s <= cap_s * 1.001, "recovery would be slow"
     assert outage.last_at / FAILURES >= cap_s / 4, "the loop does not back off"
