@@ -32,11 +32,13 @@ from gtm_agent.hooks.kubernetes import KubernetesRunner
 from gtm_agent.hooks.local import ProcessRunner, SystemdRunner
 from gtm_agent.hooks.runner import HookRunner
 from gtm_agent.identities import AgentIdentityFiles
+from gtm_agent.kubernetes._host_events import HostEventWriter
 from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sidecars.workload_ca import ca_dates
+from gtm_agent.sources.kubernetes.source import KubernetesSource
 from gtm_agent.sources.static import StaticSource
 
 _log = structlog.get_logger()
@@ -144,6 +146,11 @@ class Leader:
         yield Task("signals", partial(signals.run, self._settings.cluster, self._publisher))
         if self._drill_orders:
             yield Task("drill orders", self._drill_orders.run)
+        api, source = self._local.kubernetes, self._local.source
+        kubernetes = self._settings.sources[0].kubernetes
+        if api and kubernetes and kubernetes.hosts and isinstance(source, KubernetesSource):
+            writer = HostEventWriter(self._settings.cluster, self._store, api, source.objects_serving)
+            yield Task("host events", writer.run)
 
     def _open_hook_runner(self) -> HookRunner:
         settings = self._settings
