@@ -181,7 +181,7 @@ class SyncController:
         self._log_kept(diff.kept)
         await self._delete(writer, diff.to_delete)
         await self._analyze(stored)
-        shares_by_service = {row["service"]: row["clusters"] for row in await self._managers.get("shares")}
+        shares_by_service = {row["service"]: row for row in await self._managers.get("shares")}
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         for cache, manifest in objects:
             if cache.kind.group == GTM_API_GROUP and cache.kind.name != "Rollout":
@@ -198,7 +198,8 @@ class SyncController:
         if routes:
             # The manager may not show this pass's writes yet.
             listed = {key_of(item): item for item in await self._managers.get("documents", implied="true")}
-            evaluator = RouteEvaluator((listed | written).values())
+            has_gateways = bool(await self._managers.get("gateways"))
+            evaluator = RouteEvaluator((listed | written).values(), has_gateways=has_gateways)
             for cache, manifest in routes:
                 self._routes_with_status[key_of(manifest)] = cache, manifest
                 with self._log_status_rejection(manifest):
@@ -368,5 +369,5 @@ def _status_fields(
     key = key_of(manifest)
     if key.kind == "Cluster":
         return cluster_state(cluster_statuses, key.name)
-    shares = shares_by_service.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
-    return service_state(shares) if shares is not None else {}
+    row = shares_by_service.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
+    return {**service_state(row["clusters"]), "hosts": row.get("hosts", ())} if row is not None else {}

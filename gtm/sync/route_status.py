@@ -5,7 +5,7 @@ The conditions come from the functions that attach routes and resolve backends f
 """
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
@@ -54,9 +54,13 @@ def parent_entries(manifest: JsonObject) -> list[JsonObject]:
 
 
 class RouteEvaluator:
-    """Evaluates routes against the fleet's resources, which must include the implicit services."""
+    """Evaluates routes against the fleet's resources, which must include the implicit services.
 
-    def __init__(self, stored_resources: Iterable[JsonObject]) -> None:
+    In a fleet without gateways every route is another controller's, even before that one reports on it.
+    """
+
+    def __init__(self, stored_resources: Iterable[JsonObject], *, has_gateways: bool = True) -> None:
+        self._has_gateways = has_gateways
         resources = build_document_set(list(_parse(stored_resources)))
         external = translate_service_entries(resources.service_entries, resources.proxied, ())
         virtual_services = [merged.document for merged in merge_all_delegates(resources.virtual_services)]
@@ -80,6 +84,7 @@ class RouteEvaluator:
             self._resolved_refs(route) if route else _Outcome("Unknown", "Pending", "the route is invalid")
         )
         entries = foreign_entries(manifest)
+        has_other_controller = bool(entries) or not self._has_gateways
         for number, reference in enumerate((manifest.get("spec") or {}).get("parentRefs") or ()):
             if reference.get("kind", "Gateway") not in _PARENT_KINDS:
                 continue
@@ -89,10 +94,10 @@ class RouteEvaluator:
                 accepted = _Outcome(
                     "False", result.reason_code if route else "UnsupportedValue", result.message
                 )
-            if accepted.status == "False" and _is_foreign_gateway(manifest, reference):
-                # Agents of 0.3.0 read any controller's False as the Gateway's, and withdraw the hosts.
-                accepted = accepted._replace(status="Unknown")
-            entries.append(_entry(manifest, reference, (accepted, resolved), now_timestamp))
+            outcomes = {ACCEPTED: accepted, _RESOLVED_REFS: resolved}
+            if has_other_controller:
+                outcomes = _without_false_conditions(outcomes)
+            entries.append(_entry(manifest, reference, outcomes, now_timestamp))
         # Another controller may prefer another order. Restoring ours would make both write forever.
         before = parent_entries(manifest)
         return (
@@ -161,18 +166,22 @@ def _backends(route: HttpOrGrpcRoute) -> Iterator[BackendRefPart]:
         yield from (entry.request_mirror.backend_ref for entry in rule.filters if entry.request_mirror)
 
 
-def _is_foreign_gateway(manifest: JsonObject, reference: JsonObject) -> bool:
-    names = [entry.get("parentRef", {}).get("name") for entry in foreign_entries(manifest)]
-    return reference.get("kind", "Gateway") == "Gateway" and reference.get("name") in names
+def _without_false_conditions(outcomes: Mapping[str, _Outcome]) -> dict[str, _Outcome]:
+    """Leave the verdict on a route to the other controller that serves it.
+
+    Argo CD reads any controller's False as the route's. So do agents of 0.3.0, which withdraw the hosts.
+    """
+    kept = {name: outcome for name, outcome in outcomes.items() if outcome.status != "False"}
+    return {ACCEPTED: outcomes[ACCEPTED]._replace(status="Unknown")} | kept
 
 
 def _entry(
-    manifest: JsonObject, reference: JsonObject, outcomes: Sequence[_Outcome], now_timestamp: str
+    manifest: JsonObject, reference: JsonObject, outcomes: Mapping[str, _Outcome], now_timestamp: str
 ) -> JsonObject:
     identity: JsonObject = {"parentRef": reference, "controllerName": CONTROLLER_NAME}
     before = next((entry for entry in parent_entries(manifest) if entry | identity == entry), {})
     conditions = [
         condition({**manifest, "status": before}, name, *outcome, now_timestamp).model_dump(mode="json")
-        for name, outcome in zip((ACCEPTED, _RESOLVED_REFS), outcomes, strict=True)
+        for name, outcome in outcomes.items()
     ]
     return {**identity, "conditions": conditions}

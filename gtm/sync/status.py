@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the `status` of a synced object: its Accepted condition, and service or cluster health.
+"""Builds the `status` of a synced object: its conditions, its hosts, and service or cluster health.
 
 Pure. The inputs are responses of the managers' API and the current time.
 """
@@ -7,21 +7,48 @@ Pure. The inputs are responses of the managers' API and the current time.
 from collections.abc import Iterable, Mapping
 from typing import Literal
 
-from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus
+from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus, GlobalServiceStatus
 from gtm.sync.reconcile import JsonObject, ObjectSyncResult
 
 ACCEPTED = "Accepted"
 _MAX_FINDINGS = 20
+_MAX_HOSTS = 100
+_MAX_SUMMARY = 120
 
 
 def render_status(
     manifest: JsonObject, result: ObjectSyncResult, status_fields: JsonObject, now_timestamp: str
 ) -> JsonObject:
     """Return the object's new `status`."""
-    status = DocumentStatus(
-        conditions=(accepted_condition(manifest, result, now_timestamp),), **status_fields
+    accepted = accepted_condition(manifest, result, now_timestamp)
+    status = (
+        _service_status(manifest, accepted, status_fields, now_timestamp)
+        if manifest.get("kind") == "GlobalService"
+        else DocumentStatus(conditions=(accepted,), **status_fields)
     )
     return status.model_dump(mode="json", by_alias=True)
+
+
+def _service_status(
+    manifest: JsonObject, accepted: ConditionPart, status_fields: JsonObject, now_timestamp: str
+) -> GlobalServiceStatus:
+    """Add the condition and the summary that follow from the hosts. Older managers report no hosts."""
+    hosts = sorted(status_fields.get("hosts", ()), key=lambda host: (host["served"], host["name"]))
+    conditions, summary = [accepted], accepted.reason
+    if unserved := [host for host in hosts if not host["served"]]:
+        first, message = unserved[0], "; ".join(host["message"] for host in unserved)
+        conditions.append(
+            condition(manifest, "HostsServed", "False", first["reason"], message, now_timestamp)
+        )
+        count = f"{len(unserved)} of {len(hosts)} hosts not" if len(hosts) > 1 else "Not"
+        summary = f"{count} served: {first['message'].partition('; ')[0]}"[:_MAX_SUMMARY]
+    elif hosts:
+        summary = "Served"
+        conditions.append(
+            condition(manifest, "HostsServed", "True", summary, "DNS serves every host", now_timestamp)
+        )
+    fields = {"conditions": tuple(conditions), "summary": summary, "hosts": tuple(hosts[:_MAX_HOSTS])}
+    return GlobalServiceStatus(**(status_fields | fields))
 
 
 def accepted_condition(manifest: JsonObject, result: ObjectSyncResult, now_timestamp: str) -> ConditionPart:

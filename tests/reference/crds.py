@@ -15,7 +15,7 @@ from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core import core_schema
 
 from gtm.model.document import KINDS
-from gtm.model.document.status import DocumentStatus, RolloutStatus
+from gtm.model.document.status import DocumentStatus, GlobalServiceStatus, RolloutStatus
 from gtm.model.document_base import API_VERSION, LABEL, ClusterWideBase, OwnDocumentBase
 from gtm.model.syntax.quantity import (
     DURATION_PATTERN,
@@ -55,6 +55,7 @@ RAW = {"ge": "minimum", "gt": "exclusiveMinimum", "le": "maximum", "lt": "exclus
 """The keys that pydantic uses for limits when a quantity's schema is not numeric."""
 SHORT_NAMES = {"GlobalService": ["gsvc"], "Cluster": ["gtmcluster"], "Rollout": ["gtmrollout"]}
 """Other projects also define `Cluster` and `Rollout`, so these names select gtm's."""
+STATUS_MODELS = {"GlobalService": GlobalServiceStatus, "Rollout": RolloutStatus}
 MOST_REPEATS = 1000
 """The largest repetition count in Kubernetes' regular expressions (RE2)."""
 COLUMNS: dict[str, tuple[tuple[str, str], ...]] = {
@@ -62,6 +63,7 @@ COLUMNS: dict[str, tuple[tuple[str, str], ...]] = {
         ("Host", ".spec.hosts[0]"),
         ("Shares", ".status.shares"),
         ("Healthy", ".status.healthy"),
+        ("Status", ".status.summary"),
     ),
     "Cluster": (("Region", ".spec.locality.region"), ("State", ".spec.state"), ("Agent", ".status.agent")),
     "Witness": (("Site", ".spec.site"), ("Region", ".spec.region")),
@@ -161,9 +163,11 @@ def definition(kind: str, model: type[BaseModel]) -> Schema:
     columns = [{"name": name, "type": "string", "jsonPath": path} for name, path in COLUMNS.get(kind, ())]
     condition = '.status.conditions[?(@.type=="Accepted")]'
     accepted = {"name": "Accepted", "type": "string", "jsonPath": f"{condition}.status"}
+    if kind == "GlobalService":  # Its summary includes acceptance. A True would suggest that DNS serves it.
+        accepted["priority"] = 1
     why = {"name": "Why", "type": "string", "jsonPath": f"{condition}.message", "priority": 1}
     age = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}
-    told = (RolloutStatus if kind == "Rollout" else DocumentStatus).model_json_schema(by_alias=True)
+    told = STATUS_MODELS.get(kind, DocumentStatus).model_json_schema(by_alias=True)
     status = structural({key: value for key, value in told.items() if key != "$defs"}, told["$defs"])
     name = {"type": "string", "maxLength": 63, "pattern": LABEL}
     return {

@@ -32,9 +32,13 @@ spec:
     - name: Healthy
       type: string
       jsonPath: .status.healthy
+    - name: Status
+      type: string
+      jsonPath: .status.summary
     - name: Accepted
       type: string
       jsonPath: .status.conditions[?(@.type=="Accepted")].status
+      priority: 1
     - name: Why
       type: string
       jsonPath: .status.conditions[?(@.type=="Accepted")].message
@@ -871,11 +875,11 @@ spec:
                 minimum: 1
                 maximum: 16
           status:
-            description: Observed state of the resource.
+            description: Observed state of the GlobalService.
             type: object
             properties:
               conditions:
-                description: Whether the resource is accepted.
+                description: '`Accepted`, and `HostsServed` if the service has hosts.'
                 type: array
                 items:
                   description: One condition, in the form of metav1.Condition.
@@ -951,4 +955,33 @@ spec:
                       type: integer
                     reason:
                       description: Why the cluster has this share.
+                      type: string
+              summary:
+                description: Whether the resource is accepted and DNS serves its hosts, on one line.
+                type: string
+              hosts:
+                description: The hosts that the service lists or that clusters report. Those that DNS does not serve come
+                  first.
+                type: array
+                maxItems: 100
+                items:
+                  description: Whether DNS serves one host.
+                  type: object
+                  required:
+                  - name
+                  - served
+                  - reason
+                  - message
+                  properties:
+                    name:
+                      description: The host.
+                      type: string
+                    served:
+                      description: Whether DNS sends the host's clients to this service.
+                      type: boolean
+                    reason:
+                      description: Machine-readable reason, in one word.
+                      type: string
+                    message:
+                      description: Human-readable explanation.
                       type: string

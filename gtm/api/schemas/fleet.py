@@ -196,6 +196,19 @@ class Part(Struct):
     """The share with all client localities counted equally. A change of demand alone does not move it."""
 
 
+class HostRow(Struct):
+    """Whether DNS serves one of a service's hosts."""
+
+    name: str
+    """The host."""
+    served: bool
+    """Whether DNS sends the host's clients to this service."""
+    reason: str
+    """`Served`, or why it is not, in one word."""
+    message: str
+    """The reason as a sentence."""
+
+
 class ShareRow(Struct):
     """A service's planned traffic split, with each source weighted by its demand."""
 
@@ -203,6 +216,8 @@ class ShareRow(Struct):
     """The service, as `namespace/name`."""
     clusters: dict[ClusterName, Part]
     """The shares by cluster name."""
+    hosts: tuple[HostRow, ...] = ()
+    """The hosts that the service lists or that clusters report."""
 
 
 class ReturnRow(Struct):

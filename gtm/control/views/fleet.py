@@ -9,6 +9,7 @@ import msgspec
 from immutables import Map
 
 from gtm.control.views._dates import date_of, service_with_dates, with_dates
+from gtm.control.views._host_rows import cached_record_types, host_row
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import liveness as liveness_of
 from gtm.incidents import control_plane
@@ -17,6 +18,7 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import alert_text
 from gtm.model.calendar import Calendar
+from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import (
@@ -216,11 +218,12 @@ def service_views(
 
 
 def share_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
-    """Return one row per service: each cluster's endpoints, and its planned share of the demand."""
-    split = FleetTrafficSplits(world, plan)
+    """Return one row per service: its hosts, and each cluster's endpoints and share of the demand."""
+    split, hosts = FleetTrafficSplits(world, plan), HostStatuses(world, cached_record_types)
     return [
         {
             "service": name,
+            "hosts": [host_row(status, service) for status in hosts.of(ServiceKey.parse(name))],
             "clusters": _cluster_shares(
                 service,
                 split.shares(name),

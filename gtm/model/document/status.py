@@ -58,6 +58,30 @@ class DocumentStatus(Part):
     """For a GlobalService: the status of each cluster."""
 
 
+class _HostStatusPart(Part):
+    """Whether DNS serves one host."""
+
+    name: str
+    """The host."""
+    served: bool
+    """Whether DNS sends the host's clients to this service."""
+    reason: str
+    """Machine-readable reason, in one word."""
+    message: str
+    """Human-readable explanation."""
+
+
+class GlobalServiceStatus(DocumentStatus):
+    """Observed state of the GlobalService."""
+
+    conditions: tuple[ConditionPart, ...] = ()
+    """`Accepted`, and `HostsServed` if the service has hosts."""
+    summary: str = ""
+    """Whether the resource is accepted and DNS serves its hosts, on one line."""
+    hosts: tuple[_HostStatusPart, ...] = Field(default=(), max_length=100)
+    """The hosts that the service lists or that clusters report. Those that DNS does not serve come first."""
+
+
 class RolloutStatus(Part):
     """Observed state of the Rollout and its latest run."""
 

@@ -21,10 +21,11 @@ def route(*parents, kind="HTTPRoute", backend=WEB, **spec):
     return manifest(kind, "web", parentRefs=list(parents), **{"rules": [{"backendRefs": [backend]}], **spec})
 
 
-def entries(subject, *others, result=IN_EFFECT, now="then"):
+def entries(subject, *others, result=IN_EFFECT, now="then", has_gateways=True):
     listener = {"name": "http", "port": 80, "protocol": "HTTP", "hostname": "*.example.com"}
     gateways = [manifest("Gateway", "edge", name, listeners=[listener]) for name in ("shop", "infra")]
-    return RouteEvaluator(stored(service(), *gateways, subject, *others)).parents(subject, result, now)
+    evaluator = RouteEvaluator(stored(service(), *gateways, subject, *others), has_gateways=has_gateways)
+    return evaluator.parents(subject, result, now)
 
 
 def conditions(entry):
@@ -84,3 +85,19 @@ def test_a_route_is_never_rejected_in_the_name_of_another_controllers_gateway():
     status = {"parents": [{"parentRef": EDGE, "controllerName": "example.com/gateway"}]}
     _, entry = entries(route(EDGE) | {"status": status}, result=CONFLICT)
     assert conditions(entry)[0] == ("Unknown", "Conflict")
+
+
+def test_a_false_condition_is_removed_once_another_controller_reports_on_the_route():
+    subject = route(EDGE, backend={"name": "frontend"})
+    (before,) = entries(subject)
+    assert ("False", "BackendNotFound") in conditions(before)
+    foreign = {"parentRef": EDGE, "controllerName": "example.com/gateway"}
+    after = entries(subject | {"status": {"parents": [before, foreign]}})
+    assert (after[0], conditions(after[1])) == (foreign, [("True", "Accepted")])
+    assert entries(subject | {"status": {"parents": after}}, now="later") == after
+
+
+def test_a_fleet_without_gateways_writes_no_false_condition_before_the_other_controller_reports():
+    subject = route(EDGE, backend={"name": "frontend"}, hostnames=["a.example.org"])
+    (entry,) = entries(subject, has_gateways=False)
+    assert conditions(entry) == [("Unknown", "NoMatchingListenerHostname")]

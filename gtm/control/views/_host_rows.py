@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Says for each host of a service whether DNS serves it, from the zones' rules and the plan."""
+
+import weakref
+
+from gtm.dns.zone import static_record_types
+from gtm.model.document import DnsZone
+from gtm.model.hosts.status import HostStatus, RecordTypesByName
+from gtm.model.plan import ServicePlan
+
+_record_types_by_zone_id: dict[int, RecordTypesByName] = {}
+
+
+def cached_record_types(zone: DnsZone) -> RecordTypesByName:
+    """Parse each version of a zone once, because `gtm sync` asks often and a large zone takes seconds."""
+    if id(zone) not in _record_types_by_zone_id:
+        _record_types_by_zone_id[id(zone)] = static_record_types(zone)
+        weakref.finalize(zone, _record_types_by_zone_id.pop, id(zone), None)
+    return _record_types_by_zone_id[id(zone)]
+
+
+def host_row(status: HostStatus, service: ServicePlan) -> dict[str, object]:
+    """A host that the service may use is still not served while the plan has no address for it."""
+    served, reason, message = status.is_served, status.reason.value, status.message
+    has_fallback = service.fallback_addresses or service.fallback_cname
+    if served and not has_fallback and not any(route.targets for route in service.client_routes()):
+        served, reason, message = False, "NoAddress", "has no address, because no cluster is in rotation"
+    return {"name": status.host, "served": served, "reason": reason, "message": f"{status.host} {message}"}
