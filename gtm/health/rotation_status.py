@@ -13,7 +13,7 @@ from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
 from gtm.model.override import Override
 from gtm.model.plan import Liveness
-from gtm.model.reason import Because, Reason
+from gtm.model.reason import FAILED_INGRESS, Because, Reason
 from gtm.model.report import ServiceReport
 
 
@@ -131,9 +131,10 @@ def evaluate_targets(
 
 def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinations) -> InRotationStatus:
     """Return the status of a cluster whose targets or external gateways all fail their health check."""
-    out_reason = Because(
-        Reason.NO_HEALTHY, {"cluster": cluster_view.name, "total": str(len(destinations.all))}
-    )
+    details = {"cluster": cluster_view.name, "total": str(len(destinations.all))}
+    if ingresses := {address.address_or_cname for address in destinations.all if address.has_ingress_check}:
+        details[FAILED_INGRESS] = ", ".join(sorted(ingresses))
+    out_reason = Because(Reason.NO_HEALTHY, details)
     return InRotationStatus(
         is_in_rotation=False,
         is_usable_when_all_down=any(address.address_or_cname for address in destinations.all),

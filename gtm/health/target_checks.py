@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lists the targets and external gateways that a witness must check, and finds undetectable losses."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.health.quorum import electorate, probers
@@ -9,7 +9,7 @@ from gtm.health.target_quorum import QUORUM_SITES, FleetTargetVoters
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import DocumentKey, ServiceKey
-from gtm.model.report import ServiceReport
+from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.world import World
 
@@ -60,17 +60,14 @@ def service_checks(world: World, global_service: GlobalService) -> Iterator[Want
         for cluster in sorted(set(reports) - with_targets):
             if cluster not in world.profiles:
                 continue
-            for gateway in world.profiles[cluster].gateways:
-                if gateway.is_foreign and gateway.ports.public:
-                    port = check.port or gateway.ports.public
-                    for address in filter(is_address, gateway.addresses):
-                        yield WantedCheck(
-                            target_key=address,
-                            cluster=cluster,
-                            address_or_host_name=address,
-                            port=port,
-                            check=check,
-                        )
+            for address, ports in _own_ports(world.profiles[cluster], reports[cluster]).items():
+                yield WantedCheck(
+                    target_key=address,
+                    cluster=cluster,
+                    address_or_host_name=address,
+                    port=check.port or _port_for(check, ports),
+                    check=check,
+                )
     for target in spec.targets or ():
         key, cluster = target.key, target.cluster
         if check is not None and target.check:
@@ -87,6 +84,25 @@ def service_checks(world: World, global_service: GlobalService) -> Iterator[Want
             yield WantedCheck(
                 target_key=key, cluster=cluster, address_or_host_name=target.name, port=None, check=None
             )
+
+
+def _own_ports(profile: ClusterProfile, report: ServiceReport) -> dict[str, list[int]]:
+    """Return the ports of the external load balancers that serve one service, by address."""
+    ports: dict[str, list[int]] = {}
+    for gateway in profile.gateways:
+        if gateway.name in report.served.public and gateway.is_foreign and gateway.ports.public:
+            for address in filter(is_address, gateway.addresses):
+                ports.setdefault(address, []).append(gateway.ports.public)
+    return ports
+
+
+def _port_for(check: HealthCheck, ports: Sequence[int]) -> int:
+    """Prefer the protocol's own port. An Ingress has only port 80 if the cloud holds its certificate."""
+    if check.protocol == "HTTP" and 80 in ports:
+        return 80
+    if check.uses_tls and (443 in ports or ports == [80]):
+        return 443
+    return ports[-1]
 
 
 def _is_checked(spec: GlobalServiceSpec, target_key: str) -> bool:

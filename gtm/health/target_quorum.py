@@ -25,6 +25,9 @@ from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
 from gtm.model.world import World
 
 QUORUM_SITES = 2
+INGRESS_KEY_SUFFIX = " (ingress)"
+"""Follows the address in the target key of an ingress's default HTTP check."""
+INGRESS_CHECKS_FEATURE = "ingress-checks"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +37,8 @@ class FleetTargetVoters:
     site_by_witness: Mapping[str, str] = field(default_factory=dict)
     voting_witnesses: frozenset[str] = frozenset()
     is_single_site: bool = False
+    counts_ingress_votes: bool = True
+    """False while an older planner runs, which would undo every ledger write that these votes cause."""
 
 
 def target_voters(world: World) -> FleetTargetVoters:
@@ -41,7 +46,14 @@ def target_voters(world: World) -> FleetTargetVoters:
     sites = {name: witness.site for name, witness in world.witnesses().items()}
     voting = frozenset(name for name in sites if len(sites) == 1 or liveness(world, name) is Liveness.FRESH)
     return FleetTargetVoters(
-        site_by_witness=sites, voting_witnesses=voting, is_single_site=len(set(sites.values())) == 1
+        site_by_witness=sites,
+        voting_witnesses=voting,
+        is_single_site=len(set(sites.values())) == 1,
+        counts_ingress_votes=all(
+            INGRESS_CHECKS_FEATURE in (heartbeat.features or ())
+            for heartbeat in world.heartbeats.values()
+            if heartbeat.roles
+        ),
     )
 
 
@@ -89,6 +101,11 @@ class DnsDestination(msgspec.Struct, frozen=True, gc=False, kw_only=True):
             if self.address_or_cname in {self.target_key, UNRESOLVED}
             else f"{self.target_key} {self.address_or_cname}"
         )
+
+    @property
+    def has_ingress_check(self) -> bool:
+        """Whether the default HTTP check of an ingress decides its health."""
+        return self.target_key.endswith(INGRESS_KEY_SUFFIX)
 
     def result_of(self, witness_votes: TargetVotes) -> AddressVote | None:
         """Return one witness's result, or None if it has none.
@@ -221,19 +238,29 @@ class ServiceVotes:
         return {cluster: ClusterDestinations(tuple(addresses)) for cluster, addresses in by_cluster.items()}
 
     def gateway_destinations(self, gateways: Iterable[Gateway]) -> ClusterDestinations:
-        """Return the addresses of these gateways. `healthCheck` applies to the external ones."""
-        has_check = self.spec.health_check is not None
+        """Return the addresses of these gateways. Health checks apply to the external ones."""
         addresses = [
-            DnsDestination(
-                target_key=address,
-                address_or_cname=address,
-                has_health_check=has_check and gateway.is_foreign,
-            )
+            self._external_address(address)
+            if gateway.is_foreign
+            else DnsDestination(target_key=address, address_or_cname=address)
             for gateway in sorted(gateways, key=lambda gateway: gateway.name)
             for address in gateway.addresses
             if is_address(address)
         ]
         return ClusterDestinations(tuple(map(self._with_voted_health, addresses)), are_targets=False)
+
+    def _external_address(self, address: str) -> DnsDestination:
+        """Without a `healthCheck`, the default HTTP check applies once a witness votes on it."""
+        has_check = self.spec.health_check is not None
+        if not has_check and self.voters.counts_ingress_votes and not self.spec.routing.single_active:
+            key = address + INGRESS_KEY_SUFFIX
+            ingress = DnsDestination(target_key=key, address_or_cname=address, has_health_check=True)
+            has_failed = ingress.id in self.failed_destination_ids
+            if self._results(
+                key, self.voters.site_by_witness if has_failed else self.voters.voting_witnesses
+            ):
+                return ingress
+        return DnsDestination(target_key=address, address_or_cname=address, has_health_check=has_check)
 
     def _destinations(self, target: ServiceTargetPart) -> Iterator[DnsDestination]:
         key, checked = target.key, target.check and self.spec.health_check is not None

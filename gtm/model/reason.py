@@ -123,6 +123,9 @@ _BY_NAME = "{cluster} comes first in the alphabet; no known distance decides bet
 NOT_COMPARED_WITH = "not_compared_with"
 """The value that marks a `nearest` reason as uncertain. It names a cluster at an unknown distance."""
 _UNCERTAIN = "{cluster} ranks first, but {not_compared_with} has no known location and may be closer"
+FAILED_INGRESS = "failed_ingress"
+"""The value that marks `no-healthy-endpoints` as the result of the default HTTP check. It lists addresses."""
+_INGRESS_FAILS = "the ingress of {cluster} fails its HTTP check at {failed_ingress}"
 
 NO_HEALTHY_CLUSTER_REASONS = frozenset(
     {Reason.LAST_RESORT, Reason.FAIL_OPEN, Reason.PANIC, Reason.ALL_DOWN_NO_DATA, Reason.ALL_DOWN_FALLBACK}
@@ -148,6 +151,8 @@ class Because(msgspec.Struct, frozen=True, gc=False):
             sentence = _BY_NAME
         elif NOT_COMPARED_WITH in self.values:
             sentence = _UNCERTAIN
+        elif FAILED_INGRESS in self.values:
+            sentence = _INGRESS_FAILS
         return sentence.format_map(_PlaceholderValues(self.values))
 
 

@@ -9,6 +9,7 @@ from gtm.model.ids import (
     DnsName,
     ErrorText,
     GatewayName,
+    PortNumber,
     ProbeRound,
     ProcessInstanceId,
     Sentence,
@@ -20,9 +21,11 @@ from gtm.model.ids import (
 SecondaryAddress = str
 """The address of a secondary DNS server."""
 TargetKey = str
-"""A target's `key`, or an external gateway's address."""
+"""A target's `key`, or an external gateway's address, followed by ` (ingress)` for the default HTTP check."""
 IpAddressOrUnresolved = str
 """An IP address, or `UNRESOLVED`."""
+HostAndAddress = str
+"""A host and the address of a load balancer that serves it, separated by a space."""
 QueryCount = int
 """A number of DNS queries."""
 
@@ -151,3 +154,5 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     targets: dict[TargetKey, dict[IpAddressOrUnresolved, AddressVote]] = {}
     errors: tuple[TargetKey, ...] | msgspec.UnsetType = msgspec.UNSET
     """The host name targets that have no result because the witness cannot resolve or check them."""
+    hosts: dict[HostAndAddress, dict[PortNumber, AddressVote]] | msgspec.UnsetType = msgspec.UNSET
+    """The last results of the hosts that have passed an ingress's HTTP check, for use after a restart."""

@@ -137,7 +137,9 @@ def _own_result(
     if local_results.is_store_reachable and destination.voting_site_count >= QUORUM_SITES:
         return destination.healthy
     result = destination.result_of(local_results.target_check_results)
-    return None if result is None else result.healthy
+    if result is None:
+        return gateway_passed if destination.has_ingress_check else None
+    return result.healthy
 
 
 def _with_own_results(

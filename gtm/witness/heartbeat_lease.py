@@ -16,6 +16,7 @@ from msgspec import UNSET
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm import __version__
+from gtm.health.target_quorum import INGRESS_CHECKS_FEATURE
 from gtm.model import single_active
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
@@ -185,6 +186,7 @@ class HeartbeatLease:
                 single_active.FEATURE,
                 single_active.LEADER_FEATURE,
                 areas.FEATURE,
+                INGRESS_CHECKS_FEATURE,
                 ownership.FEATURE,
             ),
             roles=self.roles or UNSET,

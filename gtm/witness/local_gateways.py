@@ -121,4 +121,14 @@ class LocalGatewayProbes:
             and cluster_witness is not None
             and own_witness.site == cluster_witness.site
         )
-        return is_same_site or _witness_reaches_gateway(world, self._name, *cluster_and_gateway) is not None
+        if _witness_reaches_gateway(world, self._name, *cluster_and_gateway) is not None:
+            return True
+        return is_same_site and not _may_listen_only_for_https(world, *cluster_and_gateway)
+
+
+def _may_listen_only_for_https(world: World, cluster: str, gateway: str) -> bool:
+    """An Ingress without `tls` is reported on port 80, which stays closed if the cloud terminates TLS."""
+    gateways = world.profiles[cluster].gateways if cluster in world.profiles else ()
+    return any(each.name == gateway and each.ports.public == 80 for each in gateways) and all(
+        _witness_reaches_gateway(world, witness, cluster, gateway) is None for witness in world.vantages
+    )

@@ -94,7 +94,9 @@ class WitnessLoop:
         self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
         self._stored_by_etcd_key: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
-        self.checker = TargetChecker(witness_name, get_world, check_settings or CheckSettings(), registry)
+        self.checker = TargetChecker(
+            witness_name, get_world, check_settings or CheckSettings(), registry, timing=settings
+        )
         self.checker.change_callbacks.append(self._wake.set)
         self._encoded_votes: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
         self._inherited_vote_keys: frozenset[str] | None = None
@@ -312,7 +314,7 @@ class WitnessLoop:
             if (cached := self._encoded_votes.get(service)) and cached[0] is vote
             else (vote, keys.target_votes(self._name, service), encode(vote))
             for service, vote in self.checker.votes().items()
-            if vote.targets or vote.errors
+            if vote.targets or vote.errors or vote.hosts
         }
         sizes = {service: len(value) for service, (_, _, value) in self._encoded_votes.items()}
         self._oversized_services = sorted(
@@ -331,6 +333,7 @@ class WitnessLoop:
             except (StoreUnavailable, StaleWrite) as error:
                 self._stored_by_etcd_key = None
                 self.write_failing = True
+                self.checker.set_store_reachable(is_reachable=False)
                 self._write_error_counter.inc()
                 if not backoff.failures:
                     _log.warning("votes_not_written", reason=str(error))
@@ -355,6 +358,7 @@ class WitnessLoop:
             await self.heartbeat_lease.beat()
             self._stored_by_etcd_key = await self._read_stored()
             self._restore_votes(self._stored_by_etcd_key)
+            self.checker.set_store_reachable(is_reachable=True)
         operations = _first_transaction(self._pending_vote_writes())
         self.heartbeat_lease.check_error = self.check_error
         await self.heartbeat_lease.write(operations, with_heartbeat=True)

@@ -2,9 +2,8 @@
 """A read-only cache of the state that an agent's witness needs: registrations, gateways and targets.
 
 It watches Cluster, Witness and GlobalService resources, the ledger, trust bundles and its own votes. Profiles
-and cluster bundles are watched only for probed clusters, and reports only where a `healthCheck` applies to
-external load balancers, so an agent's traffic does not grow with other clusters' reports. Managers and DNS
-nodes already have the full state.
+and cluster bundles are watched only for probed clusters, and reports only for clusters with external load
+balancers. Managers and DNS nodes already have the full state.
 """
 
 import asyncio
@@ -30,6 +29,8 @@ _QUORUM_WAIT_S = 1.0
 _CLUSTERS = "config/cluster/"
 _ALWAYS_WATCHED = (_CLUSTERS, "config/witness/", "ledger/", "trust/")
 _SERVICES = "config/globalservice/"
+_HOST_GROUPING = ("config/dnszone/", "config/dnspublication/")
+"""These resources decide which service a reported host belongs to."""
 _SELECTS_WATCHES = {StoreKeyKind.DOCUMENT, StoreKeyKind.CLUSTER_LEDGER, StoreKeyKind.PROFILE}
 _CACHED_KINDS = _SELECTS_WATCHES | {
     StoreKeyKind.TRUST,
@@ -53,6 +54,7 @@ class WitnessView:
         self._probed_clusters: tuple[str, ...] = ()
         self._watches: dict[str, asyncio.Task[None]] = {}
         self._votes_listed = asyncio.Event()
+        self._listed_prefixes: set[str] = set()
         self._documents_changed = asyncio.Event()
         self.change_callbacks: list[Callable[[], None]] = []
         """Called after each change of `world`."""
@@ -99,12 +101,16 @@ class WitnessView:
         prefixes |= {keys.profile(cluster) for cluster in world.clusters().keys() & world.target_clusters()}
         if any(service.spec.health_check for service in world.global_services().values()):
             prefixes.add(keys.profile(self._name))
-            prefixes |= {
-                f"clusters/{cluster}/services/"
-                for cluster, profile in world.profiles.items()
-                if keys.profile(cluster) in prefixes
-                and any(gateway.is_foreign for gateway in profile.gateways)
-            }
+        reports = {
+            f"clusters/{cluster}/services/"
+            for cluster, profile in world.profiles.items()
+            if keys.profile(cluster) in prefixes and any(gateway.is_foreign for gateway in profile.gateways)
+        }
+        if reports:
+            prefixes.update(_HOST_GROUPING)
+        # Which checks a report needs depends on the resources, so they are listed first.
+        if self._listed_prefixes.issuperset((_SERVICES, *_HOST_GROUPING)):
+            prefixes |= reports
         for prefix in self._watches.keys() - prefixes:
             self._watches.pop(prefix).cancel()
         for prefix in prefixes - self._watches.keys():
@@ -129,6 +135,9 @@ class WitnessView:
                     self.listed.set()
                 elif prefix == target_votes_prefix(self._name):
                     self._votes_listed.set()
+                elif prefix in (_SERVICES, *_HOST_GROUPING):
+                    self._listed_prefixes.add(prefix)
+                    self._documents_changed.set()
             else:
                 self._apply_changes(update.changes, update.revision)
             revision = update.revision

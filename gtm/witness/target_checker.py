@@ -9,6 +9,7 @@ import operator
 from collections import Counter as Tally
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -21,12 +22,17 @@ from gtm.checks.scheduler import CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth as CheckResult
 from gtm.checks.target import CheckTarget
+from gtm.health.ingress_checks import _ingress_addresses, _IngressAddress
+from gtm.health.quorum import clusters_probed_by
 from gtm.health.target_checks import WantedCheck, wanted_checks
+from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
 from gtm.model.world import World
+from gtm.witness.ingress_votes import _IngressVotes
+from gtm.witness.settings import WitnessTiming
 
 _log = structlog.get_logger()
 
@@ -58,6 +64,7 @@ class TargetChecker:
         settings: CheckSettings,
         registry: CollectorRegistry,
         lookup: BlockingHostLookup | None = None,
+        timing: WitnessTiming | None = None,
     ) -> None:
         self.change_callbacks: list[Callable[[], None]] = []
         self.saved_votes: dict[ServiceKey, TargetVotes] = {}
@@ -65,7 +72,10 @@ class TargetChecker:
         self._get_world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: _CheckSelectionInputs | None = None
-        self._exporters: dict[ServiceKey, set[ClusterName]] = {}
+        self._exporters: dict[tuple[ServiceKey, ClusterName], object] = {}
+        self._host_services = HostServices()
+        self._ingresses: dict[str, _IngressAddress] = {}
+        self._ingress_votes = _IngressVotes(timing or WitnessTiming())
         self._has_new_inputs = asyncio.Event()
         self._checked_services: list[ServiceKey] = []
         self._results: dict[ServiceKey, dict[str, _OwnVoteByAddress]] = {}
@@ -104,18 +114,21 @@ class TargetChecker:
     def votes(self) -> Mapping[ServiceKey, TargetVotes]:
         """Return the vote on each checked service. A vote that has not changed stays the same object."""
         for service in self._changed_services:
-            if service not in self._results:
+            ingress_vote, own_checks = self._ingress_votes.vote(service), self._results.get(service, {})
+            if not (own_checks or ingress_vote.targets or ingress_vote.hosts):
                 self._votes.pop(service, None)
                 continue
             errors = tuple(
                 key
-                for key, results in self._results[service].items()
+                for key, results in own_checks.items()
                 if not results
                 and (service, key) in self._errors
                 and not is_address(address_in_target_key(key))
             )
             vote = TargetVotes(
-                targets={key: results for key, results in self._results[service].items() if results},
+                targets={key: results for key, results in own_checks.items() if results}
+                | ingress_vote.targets,
+                hosts=ingress_vote.hosts,
                 errors=errors or msgspec.UNSET,
             )
             if vote != self._votes.get(service):
@@ -140,20 +153,31 @@ class TargetChecker:
         if self._inputs is None or any(map(operator.is_not, _inputs_of(self._get_world()), self._inputs)):
             self._has_new_inputs.set()
 
+    def set_store_reachable(self, *, is_reachable: bool) -> None:
+        """Say whether the witness reaches etcd. If not, every agent counts as silent."""
+        if changed := self._ingress_votes.set_store_reachable(is_reachable=is_reachable):
+            self._changed_services.update(changed)
+            self._notify()
+
     def _inputs_changed(self, world: World) -> bool:
-        """Return whether the set of checks may have changed. Reports matter only by their presence."""
+        """Return whether the set of checks may have changed. Endpoint counts do not affect it."""
         before = self._inputs
         inputs = _inputs_of(world)
         if before and all(map(operator.is_, inputs, before)):
             return False
+        world = self._with_host_services(world)
         if before is None or world.documents is not before.documents:
             self._checked_services = [
                 key for key, resource in world.global_services().items() if resource.spec.health_check
             ]
-        exporters = {key: set(world.services[key]) for key in self._checked_services if key in world.services}
-        exporters_changed = exporters != self._exporters
-        self._inputs = inputs
-        self._exporters = exporters
+        exporters: dict[tuple[ServiceKey, ClusterName], object] = {
+            (key, cluster): (report.served.public, report.hosts)
+            for key in self._checked_services
+            for cluster, report in world.services.get(key, {}).items()
+        }
+        ingresses = self._wanted_ingresses(world)
+        exporters_changed = exporters != self._exporters or ingresses != self._ingresses
+        self._inputs, self._exporters, self._ingresses = inputs, exporters, ingresses
         return (
             before is None
             or exporters_changed
@@ -162,7 +186,32 @@ class TargetChecker:
             or inputs.cluster_ledgers is not before.cluster_ledgers
         )
 
+    def _with_host_services(self, world: World) -> World:
+        """Regroup the reports as the planner does, because a vote names the service that it plans."""
+        if not _has_external_gateway(world):
+            return world
+        self._host_services = group_by_host(world, self._host_services)
+        return world.evolve(services=self._host_services.reports)
+
+    def _wanted_ingresses(self, world: World) -> dict[str, _IngressAddress]:
+        """An agent leaves out its own site, because many load balancers are unreachable from behind."""
+        if not _has_external_gateway(world):
+            return {}
+        if self._name in world.clusters() and self._name not in world.planners():
+            clusters = clusters_probed_by(world, self._name)
+        else:
+            clusters = tuple(name for name, each in world.clusters().items() if each.spec.state == "active")
+        return {
+            address: ingress
+            for address, ingress in _ingress_addresses(world, clusters).items()
+            if not why_outside_allow_list(address, self._allowed_networks)
+        }
+
     def _update(self, world: World, group: asyncio.TaskGroup) -> None:
+        world = self._with_host_services(world)
+        stored = (votes[self._name] for votes in world.target_votes.values() if self._name in votes)
+        own_votes = chain(stored, self.saved_votes.values())
+        self._changed_services |= self._ingress_votes.update(self._ingresses, own_votes)
         checks_by_key = {
             (service, check.target_key): check
             for service, checks in wanted_checks(world, self._name).items()
@@ -194,7 +243,10 @@ class TargetChecker:
             }
             for service, target in checked
         }
-        self._scheduler.update(checked, known)
+        for key, check_target in self._ingress_votes.checks.items():
+            if last := self._ingress_votes.result(key):
+                known[key] = {check_target.host: CheckResult(last.healthy, last.reason)}
+        self._scheduler.update(checked | self._ingress_votes.checks, known)
         self._notify()
 
     def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _OwnVoteByAddress:
@@ -230,6 +282,9 @@ class TargetChecker:
             self._set_results(key, {UNRESOLVED: AddressVote(False, "host name not found")})
 
     def _on_check_change(self, key: _ServiceAndTarget) -> None:
+        if key in self._ingress_votes.checks:
+            self._on_ingress_change(key)
+            return
         results = self._scheduler.results(key)
         self._record_error(key, max((health.local_error for health in results.values()), default=""))
         unconfirmed = self._scheduler.unconfirmed(key)
@@ -243,6 +298,18 @@ class TargetChecker:
         # A name that has moved keeps its vote until one of its new addresses has a result.
         if decided:
             self._set_results(key, decided)
+
+    def _on_ingress_change(self, key: _ServiceAndTarget) -> None:
+        (health,) = self._scheduler.results(key).values()
+        if health.healthy is None or self._scheduler.unconfirmed(key):
+            return  # unlike a target, an ingress does not fail by its first check
+        result = AddressVote(health.healthy, "" if health.healthy else health.last_failure_reason)
+        before = self._ingress_votes.result(key)
+        self._changed_services.update(self._ingress_votes.record(key, result))
+        if before is not None and before.healthy != result.healthy:
+            _log.info("ingress_health_changed", check=key[1], healthy=result.healthy, reason=result.reason)
+        if before is not None and before != result:
+            self._notify()
 
     def _record_error(self, key: _ServiceAndTarget, error: str) -> None:
         service, target = key
@@ -290,6 +357,10 @@ class TargetChecker:
 
 def _inputs_of(world: World) -> _CheckSelectionInputs:
     return _CheckSelectionInputs(world.documents, world.profiles, world.cluster_ledgers, world.services)
+
+
+def _has_external_gateway(world: World) -> bool:
+    return any(gateway.is_foreign for profile in world.profiles.values() for gateway in profile.gateways)
 
 
 def _check_target(check: WantedCheck) -> CheckTarget | None:

@@ -24,6 +24,7 @@ from gtm.control.diagnostics.service_health import (
     unhealthy_target_problems,
 )
 from gtm.control.diagnostics.standbys import recovery_problems, services_with_standby
+from gtm.health.ingress_checks import _addresses_with_votes, tcp_only_warning
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
@@ -291,7 +292,7 @@ def _has_failover_quorum(voters: WitnessRoster, cluster_name: str, cluster: Clus
 
 
 def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """A witness reaches each cluster's external load balancers. One that never did cannot vote on them."""
+    """A witness reaches each cluster's external load balancers, and has passed the ingress's HTTP check."""
     reached: set[tuple[str, str]] = set()
     for witness, vantages in fleet.world.vantages.items():
         for cluster, vantage in vantages.items():
@@ -303,11 +304,17 @@ def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     for name in fleet.active_clusters():
         profile = fleet.world.profiles.get(name)
         cluster_gateways = profile.gateways if profile else ()
+        requested = _addresses_with_votes(fleet.world, name)
         if cluster_gateways and all(
-            gateway.is_foreign and (name, gateway.name) not in reached for gateway in cluster_gateways
+            gateway.is_foreign
+            and (name, gateway.name) not in reached
+            and requested.isdisjoint(gateway.addresses)
+            for gateway in cluster_gateways
         ):
             problem = f"no automatic failover if {name} goes down: no witness reaches its load balancers"
             yield problem, f"allow witnesses at other sites to connect to {cluster_gateways[0].name}"
+        elif warning := tcp_only_warning(fleet.world, name):
+            yield warning, "let witnesses at other sites request the hosts over HTTP, or add a healthCheck"
 
 
 def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

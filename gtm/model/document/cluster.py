@@ -59,6 +59,9 @@ class ClusterSpec(Part):
     """Capacity limits shared by all services. Without them, only its endpoints limit each service."""
     imports: ClusterImportsPart | None = None
     """The services that its gateways receive. The default is all."""
+    ingress_check: Literal["HTTP", "TCP"] | None = None
+    """How witnesses check the load balancers of exported Ingresses and HTTPRoutes. The default, `HTTP`,
+    requests up to three hosts at each address. `TCP` only connects."""
 
 
 class Cluster(ClusterWideBase):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gtm.model.document import Routing
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
-from gtm.model.reason import Because, Reason
+from gtm.model.reason import FAILED_INGRESS, Because, Reason
 from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.envoy_lb import availability, distribute_load
 from gtm.routing.inputs.service import DEFAULT_FACTOR
@@ -272,6 +272,11 @@ def route_all_down(
     `split_traffic` divides the traffic among the clusters that served last, if it is given.
     """
     policy = route_inputs.routing.all_down
+    if policy == "noData" and any(
+        candidate.because and FAILED_INGRESS in candidate.because.values
+        for candidate in route_inputs.candidates
+    ):
+        policy = "failOpen"  # nobody asked for the default HTTP check, so it must not empty an answer
     if policy == "noData":
         return route_of(
             route_inputs, ordered_candidates, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA)

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from immutables import Map
 from msgspec.structs import replace
 
+from gtm.health.ingress_checks import tcp_only_warning
 from gtm.health.quorum import counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
@@ -72,8 +73,9 @@ def after_loss(
         routes = [route for route in dns_plan.routes if route.source.kind is SourceKind.CLIENTS]
         routes += [route for route in services[str(key)].routes if route.source.kind is SourceKind.CLUSTER]
         services[str(key)] = replace(services[str(key)], routes=tuple(routes))
-    warnings = _warnings(fleet, undetected)
-    return AfterLoss(after, replace(replanned.plan, services=services), tuple(warnings.values()))
+    warnings = [*_warnings(fleet, undetected).values()]
+    warnings += filter(None, (tcp_only_warning(world, name) for name in sorted(lost_clusters)))
+    return AfterLoss(after, replace(replanned.plan, services=services), tuple(warnings))
 
 
 def undetected_loss_warnings(

@@ -120,7 +120,7 @@ async def test_stable_results_and_a_restart_write_no_vote(backend):
 
 async def test_a_discovered_load_balancer_is_checked_while_its_cluster_exports_the_service(backend):
     balancer = Gateway(
-        name="lb", addresses=(HERE,), ports=GatewayPorts(public=backend.port), connect_only=True
+        name="gw-0", addresses=(HERE,), ports=GatewayPorts(public=backend.port), connect_only=True
     )
     store = await store_with(None, targets=None, gateways=[balancer])
     async with witness(store):

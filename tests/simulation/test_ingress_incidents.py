@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents behind cloud load balancers, which only the default HTTP check of an ingress can see."""
+
+from collections import defaultdict
+
+import pytest
+
+from gtm.control.diagnostics.doctor import DoctorInput, balancers
+from gtm.model.ids import ServiceKey
+from gtm.model.vote import WitnessHeartbeat
+from gtm.routing.compute import replan
+from gtm.routing.simulation.losses import after_loss
+from gtm.routing.target_status import target_statuses
+from gtm.store import keys
+from tests.simulation.ingress_fleet import IngressFleet
+from tests.support.fleet_records import cluster_document
+
+ONE_NAMESPACE = ["shop/a", "shop/b", "shop/c", "shop/d"]
+TWO_NAMESPACES = ["shop/a", "shop/b", "shop/c", "wiki/a"]
+SHOP_A, WIKI_A = "a.shop.example.com", "a.wiki.example.com"
+LATER = "2026-06-01T00:00:00Z"
+
+
+def warnings(fleet):
+    """Return what `gtm whatif --without eu` and `gtm doctor` say about eu."""
+    world = fleet.cycle.world
+    whatif = after_loss(world, replan(None, world), ["eu"]).undetected_loss_warnings
+    doctor = balancers(DoctorInput(world=world, now_s=0, heartbeat_s=5))
+    return [*whatif, *(problem for problem, _ in doctor if " eu " in problem)]
+
+
+@pytest.mark.parametrize("services", [ONE_NAMESPACE, TWO_NAMESPACES])
+def test_a_dead_cluster_whose_load_balancer_responds_503_loses_every_host(services):
+    fleet = IngressFleet(services)
+    assert fleet.served_by("eu") == services
+    assert warnings(fleet) == []
+    fleet.kill("eu")
+    fleet.run(20)
+    assert fleet.served_by("us") == services
+    world = fleet.cycle.world
+    (exclusion,) = fleet.cycle.plan.services[services[-1]].client_routes()[0].excluded
+    assert str(exclusion.because) == "the ingress of eu fails its HTTP check at 10.0.0.1"
+    inputs = fleet.cycle.plan_cache.fleet.service_inputs(ServiceKey.parse(services[-1]))
+    assert any(f"{SHOP_A}: HTTP 503" in str(status) for status in target_statuses(world, inputs))
+    fleet.errors.clear()
+    fleet.change(stopped=frozenset())
+    fleet.run(90)
+    assert fleet.served_by("eu") == services
+
+
+def test_a_silent_agent_alone_moves_nothing():
+    fleet = IngressFleet(ONE_NAMESPACE)
+    fleet.change(stopped=frozenset({"eu"}))
+    fleet.run(40)
+    assert fleet.served_by("us") == []
+
+
+@pytest.mark.parametrize(("services", "moved"), [(ONE_NAMESPACE, 3), (TWO_NAMESPACES, 4)])
+def test_with_a_live_agent_the_whole_address_fails_only_across_namespaces(services, moved):
+    fleet = IngressFleet(services)
+    fleet.errors["eu"] = "HTTP 502"
+    fleet.run(30)
+    assert fleet.served_by("us") == services[:moved]
+
+
+def test_a_namespace_that_breaks_its_many_hosts_moves_no_neighbour():
+    fleet = IngressFleet(["shop/a"])
+    for name in "abcde":
+        fleet.export(f"bad/{name}", since="2020-01-01T00:00:00Z")
+    fleet.run(20)
+    fleet.errors |= {("eu", f"{name}.bad.example.com"): "HTTP 503" for name in "abcde"}
+    fleet.run(30)
+    assert fleet.served_by("us") == ["bad/a", "bad/b"]
+
+
+def test_new_hosts_that_never_pass_neither_fail_nor_prevent_a_failover():
+    fleet = IngressFleet(["shop/a", "wiki/a"])
+    for name in ("aa", "bb", "cc"):
+        fleet.errors["eu", f"a.{name}.example.com"] = "HTTP 503"
+        fleet.export(f"{name}/a", since=LATER)
+    fleet.run(30)
+    assert fleet.served_by("us") == []
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.run(20)
+    assert fleet.served_by("eu") == []
+
+
+def test_a_host_is_still_known_to_have_passed_after_all_its_pods_were_replaced():
+    fleet = IngressFleet(["shop/a"])
+    fleet.export("shop/a", ready=False)
+    fleet.run(20)
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.export("shop/a")
+    fleet.run(20)
+    assert fleet.served_by("eu") == []
+
+
+def test_a_dead_address_stays_out_when_the_checked_hosts_lose_their_pods():
+    fleet = IngressFleet(["a/a", "b/a", "c/a", "d/a"])
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.run(20)
+    for name in ("a/a", "b/a", "c/a"):
+        fleet.export(name, ready=False)
+    fleet.run(60)
+    assert "d/a" not in fleet.served_by("eu")
+    fleet.errors.clear()
+    fleet.run(60)
+    assert "d/a" in fleet.served_by("eu")
+
+
+@pytest.mark.parametrize("down_for_s", [0, 30], ids=["before-detection", "after-detection"])
+def test_witnesses_that_restart_during_the_outage_still_remove_the_cluster(down_for_s):
+    fleet = IngressFleet(ONE_NAMESPACE)
+    fleet.kill("eu")
+    fleet.run(down_for_s)
+    fleet.processes.clear()
+    for second in range(30):
+        fleet.run(1)
+        assert fleet.served_by("eu") == [] or (not down_for_s and second < 25)
+
+
+@pytest.mark.parametrize("all_down", ["failOpen", "noData"])
+def test_a_host_that_fails_in_every_cluster_keeps_an_answer(all_down):
+    fleet = IngressFleet(["shop/a"], allDown=all_down)
+    fleet.errors = dict.fromkeys(["eu", "us", "ap"], "HTTP 503")
+    for _ in range(40):
+        fleet.run(1)
+        assert fleet.cycle.plan.services["shop/a"].client_routes()[0].weights
+
+
+def test_a_host_that_fails_in_every_cluster_does_not_affect_the_other_host_of_its_ingress():
+    fleet = IngressFleet([])
+    fleet.export("shop/a", SHOP_A, "admin.example.com")
+    fleet.run(20)
+    fleet.errors = {(cluster, "admin.example.com"): "HTTP 503" for cluster in ("eu", "us", "ap")}
+    fleet.run(90)
+    assert (fleet.served_by("eu"), fleet.served_by("us")) == (["shop/a"], [])
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.run(20)
+    assert (fleet.served_by("eu"), fleet.served_by("us")) == ([], ["shop/a"])
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "moves"),
+    [
+        ({80: "connect refused"}, {443: "connect refused"}, True),
+        ({}, {443: "HTTP 503"}, True),
+        ({443: "connect refused"}, {80: "HTTP 503"}, True),
+        ({}, {443: "connect refused"}, False),
+    ],
+    ids=["only-443-listens", "80-redirects", "only-80-listens", "unused-443-closes"],
+)
+def test_an_ingress_without_tls_is_checked_on_both_ports(before, after, moves):
+    fleet = IngressFleet(["shop/a"], port=80, errors={("eu", port): error for port, error in before.items()})
+    assert (fleet.served_by("eu"), warnings(fleet)) == (["shop/a"], [])
+    fleet.errors |= {("eu", port): error for port, error in after.items()}
+    fleet.run(20)
+    assert fleet.served_by("us") == ["shop/a"] * moves
+
+
+@pytest.mark.parametrize("etcd_up", [True, False])
+def test_with_two_clusters_the_surviving_dns_node_fails_over_by_its_own_checks(etcd_up):
+    fleet = IngressFleet(ONE_NAMESPACE, ("eu", "us"), withoutQuorum="localChecks")
+    fleet.kill("eu")
+    fleet.change(etcd_up=etcd_up)
+    fleet.run(25)
+    assert fleet.served_by("eu") == ONE_NAMESPACE
+    assert fleet.served_by("us", node="dns-us") == ONE_NAMESPACE
+
+
+def test_until_http_has_passed_whatif_and_doctor_say_that_a_503_goes_unnoticed():
+    fleet = IngressFleet(ONE_NAMESPACE, errors={"eu": "timeout after 10s"})
+    fleet.run(20)
+    assert fleet.served_by("eu") == ONE_NAMESPACE
+    assert "shop/a and 3 more: the ingress of eu has only a TCP check" in warnings(fleet)[0]
+    assert len(warnings(fleet)) == 2
+
+
+def test_ingress_check_tcp_stops_the_requests_and_ends_their_failures():
+    fleet = IngressFleet(["shop/a"])
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.run(20)
+    document = cluster_document("eu", "eu")
+    spec = document.spec.model_copy(update={"ingress_check": "TCP"})
+    fleet.store.put(keys.document(document.key), document.model_copy(update={"spec": spec}))
+    fleet.requests.clear()
+    fleet.run(90)
+    assert fleet.served_by("eu") == ["shop/a"]
+    assert {address for address, _ in fleet.requests} == {"10.1.0.1", "10.2.0.1"}
+    assert "its ingressCheck is TCP" in warnings(fleet)[0]
+
+
+def test_http_votes_move_nothing_while_an_older_planner_runs():
+    fleet = IngressFleet(["shop/a"])
+    fleet.store.put(keys.heartbeat("old"), WitnessHeartbeat(instance="old", sequence=1, roles=("dns",)))
+    fleet.errors["eu"] = "HTTP 503"
+    fleet.run(30)
+    assert fleet.served_by("eu") == ["shop/a"]
+    assert "too old" in warnings(fleet)[0]
+    fleet.store.put(keys.heartbeat("old"), None)
+    fleet.run(1)
+    assert fleet.served_by("us") == ["shop/a"]
+
+
+def test_an_address_gets_requests_for_at_most_three_hosts():
+    fleet = IngressFleet([f"team{number % 5}/app{number}" for number in range(30)])
+    hosts = defaultdict(set)
+    for address, host in fleet.requests:
+        hosts[address].add(host.split(".")[1])
+    assert list(hosts.values()) == [{"team0", "team1", "team2"}] * 3
+    assert len(set(fleet.requests)) == 9
+
+
+@pytest.mark.parametrize("spec", [{}, {"healthCheck": {"protocol": "HTTPS"}}], ids=["default", "own-check"])
+def test_ten_services_with_their_own_load_balancers_get_no_stray_request(spec):
+    fleet = IngressFleet([], shared=False)
+    for number in range(10):
+        fleet.export(f"shop/app{number}", spec=spec)
+    fleet.run(10)
+    assert set(fleet.requests) == {
+        (f"10.{cluster}.0.{number + 1}", f"app{number}.shop.example.com")
+        for cluster in range(3)
+        for number in range(10)
+    }
