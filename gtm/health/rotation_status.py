@@ -38,12 +38,16 @@ class InRotationStatus:
     `is_usable_when_all_down` means that it would be in rotation if endpoint health were ignored. Only
     addressable clusters are used when all clusters are down. If there is none, DNS uses the clusters that are
     `is_dns_last_resort`: they are out only because their public gateways fail health checks.
+    `is_gateway_last_resort` is the same for other clusters' gateways, and excludes a lost cluster.
+    `is_only_link_down` means that its agent is alive, and that only the calling cluster cannot reach it.
     """
 
     is_in_rotation: bool
     is_usable_when_all_down: bool
     because: Because | None = None
     is_dns_last_resort: bool = False
+    is_gateway_last_resort: bool = False
+    is_only_link_down: bool = False
 
 
 IN = InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
@@ -84,12 +88,18 @@ def evaluate_rotation(
     if out_reason is None and (down := overrides.down(side)) is not None:
         out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
     if out_reason is not None or report is None:
-        is_last_resort = side is Side.PUBLIC and _is_only_unreachable(cluster_view, report, overrides)
+        is_last_resort = side is not None and _is_only_unreachable(
+            cluster_view, report, overrides, side, source_cluster
+        )
+        liveness = cluster_view.verdict.liveness
+        is_link_down = out_reason is not None and out_reason.reason is Reason.LINK_DOWN
         return InRotationStatus(
             is_in_rotation=False,
             is_usable_when_all_down=False,
             because=out_reason,
-            is_dns_last_resort=is_last_resort,
+            is_dns_last_resort=is_last_resort and side is Side.PUBLIC,
+            is_gateway_last_resort=is_last_resort and side is Side.INGRESS and liveness is not Liveness.LOST,
+            is_only_link_down=is_link_down and liveness is Liveness.FRESH,
         )
     if overrides.force_up is not None:
         return InRotationStatus(
@@ -163,14 +173,17 @@ def _unaddressable_reason(
 
 
 def _is_only_unreachable(
-    cluster_view: ClusterView, report: ServiceReport | None, overrides: ActiveOverrides
+    cluster_view: ClusterView,
+    report: ServiceReport | None,
+    overrides: ActiveOverrides,
+    side: Side,
+    source_cluster: str | None,
 ) -> bool:
-    side = Side.PUBLIC
     has_addresses = _unaddressable_reason(cluster_view, report, None) is None and cluster_view.offers(side)
     return (
         has_addresses
         and overrides.down(side) is None
-        and _vote_withdrawal_reason(cluster_view, side, None) is not None
+        and _vote_withdrawal_reason(cluster_view, side, source_cluster) is not None
     )
 
 

@@ -9,6 +9,7 @@ from gtm.incidents.wording import abbreviate_names, describe_failover, message_f
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import ClusterVerdict, Liveness, RoutingPlan
+from gtm.model.reason import Reason
 from gtm.model.report import Nack
 from gtm.model.world import World
 
@@ -119,7 +120,7 @@ def _listener_out_incident(
         services=services,
         clusters=(cluster,),
         effect="The listener is out of rotation until its gateways respond again.",
-        reaction=describe_failover(split, services, cluster),
+        reaction=f"{describe_failover(split, services, cluster)} {_last_resort_note(plan, cluster)}".strip(),
         next_step=f"Check the gateways of {cluster} and the network. `gtm witnesses` names the voters.",
     )
 
@@ -157,9 +158,35 @@ def _gateway_and_link_incidents(
             services=services_in(plan, cluster),
             clusters=(cluster, *sources),
             effect=f"Callers in {abbreviate_names(sources)} cannot use {cluster}.",
-            reaction="Their requests go to the other clusters." + _single_active_note(plan, cluster),
+            reaction=_describe_link_failover(plan, cluster) + _single_active_note(plan, cluster),
             next_step="Check the network between them. `gtm witnesses` shows the failing paths.",
         )
+
+
+def _describe_link_failover(plan: RoutingPlan, cluster: str) -> str:
+    if not (note := _last_resort_note(plan, cluster)):
+        return "Their requests go to the other clusters."
+    has_others = len(_services_with_last_resort(plan, cluster)) < len(services_in(plan, cluster))
+    return f"{note} The other services' requests go to the other clusters." if has_others else note
+
+
+def _last_resort_note(plan: RoutingPlan, cluster: str) -> str:
+    names = abbreviate_names(_services_with_last_resort(plan, cluster))
+    return (
+        f"Requests for {names} still go to {cluster}, because no other cluster is available." if names else ""
+    )
+
+
+def _services_with_last_resort(plan: RoutingPlan, cluster: str) -> list[str]:
+    return [
+        name
+        for name in services_in(plan, cluster)
+        if any(
+            route.outcome.reason is Reason.UNREACHABLE_LAST_RESORT and cluster in route.weights
+            for route in plan.services[name].routes
+            if route.outcome
+        )
+    ]
 
 
 def _empty_signal_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:

@@ -28,6 +28,7 @@ class Reason(StrEnum):
     DRAINING = "draining"
     DRAINED = "drained"
     LAST_RESORT = "last-resort"
+    UNREACHABLE_LAST_RESORT = "unreachable-last-resort"
     PANIC = "panic"
     FAIL_OPEN = "fail-open"
     ALL_DOWN_NO_DATA = "all-down-no-data"
@@ -80,6 +81,7 @@ SENTENCES: dict[Reason, str] = {
     Reason.DRAINING: "{cluster} is being drained, now at {percent} %",
     Reason.DRAINED: "{cluster} is drained: last fallback only",
     Reason.LAST_RESORT: "{cluster} is drained, but no other cluster is in rotation",
+    Reason.UNREACHABLE_LAST_RESORT: "{cluster} seems unreachable, but no other cluster is in rotation",
     Reason.PANIC: "panic mode: too many clusters failed at once, so traffic is split by endpoint count",
     Reason.FAIL_OPEN: "no cluster is in rotation; the service fails open to {cluster}",
     Reason.ALL_DOWN_NO_DATA: "no cluster is in rotation; DNS answers with no data",
@@ -128,7 +130,14 @@ FAILED_INGRESS = "failed_ingress"
 _INGRESS_FAILS = "the ingress of {cluster} fails its HTTP check at {failed_ingress}"
 
 NO_HEALTHY_CLUSTER_REASONS = frozenset(
-    {Reason.LAST_RESORT, Reason.FAIL_OPEN, Reason.PANIC, Reason.ALL_DOWN_NO_DATA, Reason.ALL_DOWN_FALLBACK}
+    {
+        Reason.LAST_RESORT,
+        Reason.UNREACHABLE_LAST_RESORT,
+        Reason.FAIL_OPEN,
+        Reason.PANIC,
+        Reason.ALL_DOWN_NO_DATA,
+        Reason.ALL_DOWN_FALLBACK,
+    }
 )
 """Reasons that mean a source has no healthy cluster."""
 

@@ -41,6 +41,7 @@ from gtm.routing.target_status import target_statuses
 CONSTRAINT_REASONS = (
     Reason.PANIC,
     Reason.FAIL_OPEN,
+    Reason.UNREACHABLE_LAST_RESORT,
     Reason.LAST_RESORT,
     Reason.OVERLOADED,
     Reason.AT_CEILING,

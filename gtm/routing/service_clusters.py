@@ -11,7 +11,8 @@ from gtm.health.fleet import gateways_with_listener
 from gtm.health.rotation_status import usable_gateways
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
-from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind
+from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind, Target
+from gtm.model.reason import Reason
 from gtm.routing.inputs.service import EndpointCounts, ServiceInputs
 
 
@@ -61,22 +62,24 @@ def _resolution(service: ServiceInputs, targets: ClusterDestinations) -> HostRes
 def unreachable_last_resorts(
     service: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
 ) -> dict[str, ServiceCluster]:
-    """Give all their public gateways to the clusters that DNS answers although none is usable."""
-    without_addresses = [
-        name
-        for name, cluster in clusters.items()
-        if not (cluster.public_gateways or cluster.addresses or cluster.cnames)
-    ]
-    if not without_addresses:
-        return {}
-    answered = {name for route in client_routes(routes) if route.outcome for name in route.weights}
-    return {
-        name: replace(
-            clusters[name],
-            public_gateways=gateways_with_listener(service.cluster_views[name].verdict.gateways, Side.PUBLIC),
-        )
-        for name in answered.intersection(without_addresses)
-    }
+    """Give all their gateways to the clusters that a route uses although none of those gateways is usable."""
+    last_resorts: dict[str, ServiceCluster] = {}
+    for route in routes:
+        if route.outcome is None:
+            continue
+        is_dns = route.source.kind is SourceKind.CLIENTS
+        for entry in (*route.targets, *route.fallbacks):
+            if (cluster := last_resorts.get(entry.cluster, clusters.get(entry.cluster))) is None:
+                continue
+            gateways = service.cluster_views[entry.cluster].verdict.gateways
+            has_addresses = cluster.public_gateways or cluster.addresses or cluster.cnames
+            if is_dns and isinstance(entry, Target) and not has_addresses:
+                public = gateways_with_listener(gateways, Side.PUBLIC)
+                last_resorts[entry.cluster] = replace(cluster, public_gateways=public)
+            elif entry.because.reason is Reason.UNREACHABLE_LAST_RESORT and not cluster.ingress_gateways:
+                ingress = gateways_with_listener(gateways, Side.INGRESS)
+                last_resorts[entry.cluster] = replace(cluster, ingress_gateways=ingress)
+    return last_resorts
 
 
 def _health_counts(targets: ClusterDestinations) -> EndpointCounts:

@@ -39,6 +39,7 @@ from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 from gtm.xds.resources.telemetry import access_logs_metrics
 from gtm.xds.resources.tls.workloads import workload_validator
 from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement
+from gtm.xds.translator._only_destination import clusters_with_long_timeout
 from gtm.xds.translator.ingress_hosts import ingress_hosts
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
@@ -375,6 +376,7 @@ def _envoy_clusters(
         *(subset.egress_cluster for parts in services for subset in parts.subset_and_port_parts),
         *(subset.local_cluster for parts in exported_services for subset in parts.subset_and_port_parts),
         *(pinned_cluster for parts in services for pinned_cluster in parts.sticky_session_clusters),
+        *clusters_with_long_timeout(catalog, cluster),  # These replace earlier entries of the same name.
         *catalog.shared_patches.added_clusters,
         *federation.egress_clusters(
             catalog.partners, cluster, catalog.trust_bundles.trust_domains.get(cluster, "")

@@ -20,6 +20,7 @@ from gtm.model.reason import Because, Reason
 from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.inputs.distance import TrafficSource, locality_tier
 from gtm.routing.shares import istio_locality
+from gtm.routing.shares._unreachable import with_unreachable_clusters
 from gtm.routing.shares.istio_locality import TieredCandidates
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import (
@@ -162,9 +163,10 @@ def route_source(route_inputs: RouteInputs) -> Route:
             waterfall(drained),
             lambda candidate: reason_for(Reason.LAST_RESORT, candidate),
         )
-    return route_all_down(
+    all_down = route_all_down(
         route_inputs, ordered, partial(_fail_open_shares, route_inputs) if keeps_split else None
     )
+    return with_unreachable_clusters(route_inputs, ordered, all_down)
 
 
 def _fail_open_shares(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> Mapping[str, int]:

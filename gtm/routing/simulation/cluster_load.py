@@ -12,6 +12,7 @@ import msgspec
 from gtm.health.fleet import view_fleet
 from gtm.model.ids import RequestsPerSecond, ServiceName
 from gtm.model.plan import RoutingPlan
+from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
@@ -129,10 +130,11 @@ def _sum_service_loads(
     unrouted = 0.0
     for route in plan.services[str(service.key)].routes:
         rate = rps_by_source.get(str(route.source), 0.0)
+        if not route.targets or (route.outcome and route.outcome.reason is Reason.UNREACHABLE_LAST_RESORT):
+            unrouted += rate
+            continue
         for target in route.targets:
             loads[target.cluster] += rate * target.weight / 100
-        if not route.targets:
-            unrouted += rate
     rates_per_endpoint = endpoint_rates(service, service.spec.capacity)
     clusters = tuple(
         _cluster_load(service, name, load, rates_per_endpoint.get(name, 0.0))

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from gtm.model.document import Routing
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
-from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source, SourceKind, Target
+from gtm.model.plan import Fallback, Route, RoutingPlan, ServicePlan, Source, SourceKind, Target
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS, Because, Reason
 from gtm.model.single_active import ActiveCluster
 from gtm.xds.resources.cluster.endpoints import (
@@ -127,7 +127,8 @@ def serialised_localities(
             [[WeightedLocality(FULL_WEIGHT, reachable[cluster])]] if cluster in reachable else []
         )
     if ineligible_clusters:
-        route = _replace_ineligible_targets(route, reachable.keys() - ineligible_clusters)
+        eligible = reachable.keys() - ineligible_clusters
+        route = _keep_last_resorts(_replace_ineligible_targets(route, eligible), eligible)
     if not keep_all_fallbacks:
         route = _limit_fallbacks(route, service_peers.routing, cluster, reachable, locality_by_cluster)
     serialised = (
@@ -217,6 +218,18 @@ def _replace_ineligible_targets(route: Route, clusters_with_endpoints: Collectio
         targets=(Target(cluster=replacement.cluster, weight=spare_weight, because=because), *remaining),
         fallbacks=tuple(fallback for fallback in route.fallbacks if fallback is not replacement),
     )
+
+
+def _keep_last_resorts(route: Route, clusters_with_endpoints: Collection[ClusterName]) -> Route:
+    """Fall back to the clusters behind failed links, if no cluster of the route has the subset or port."""
+    if any(entry.cluster in clusters_with_endpoints for entry in (*route.targets, *route.fallbacks)):
+        return route
+    last_resorts = (
+        Fallback(cluster=entry.cluster, because=Because(Reason.UNREACHABLE_LAST_RESORT, entry.because.values))
+        for entry in route.excluded
+        if entry.because.reason is Reason.LINK_DOWN
+    )
+    return replace(route, fallbacks=tuple(last_resorts))
 
 
 def _priorities_fast_path(

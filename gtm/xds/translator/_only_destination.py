@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Gives a service a long connect timeout where its callers have only one, remote, destination. Pure.
+
+Failing fast helps only if there is another cluster to try. The agent derives the peer pool's PING timeout
+from the connect timeout, so requests in flight wait too (ADR 0034).
+"""
+
+from collections.abc import Iterator
+from functools import lru_cache
+
+from envoy.config.cluster.v3.cluster_pb2 import Cluster
+
+from gtm.model.ids import ClusterName
+from gtm.model.locality import Locality
+from gtm.xds.ir.service import Service
+from gtm.xds.resource import CLUSTER, Resource, make_resource
+from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S
+from gtm.xds.resources.proto import proto_duration
+from gtm.xds.translator.service_parts import ServiceParts
+from gtm.xds.translator.shared_resources import Catalog
+
+_TIMEOUT_S = 12.0
+"""Outlasts a blackout of 5 s. TCP doubles its waits, so it may retransmit only after twice that time."""
+
+
+def clusters_with_long_timeout(catalog: Catalog, caller: ClusterName) -> Iterator[Resource]:
+    """Yield the Envoy clusters that replace the shared ones in the assignment of `caller`."""
+    for parts in catalog.services.values():
+        destinations = _permitted_exporters(catalog, parts, caller)
+        if len(destinations) != 1 or destinations[0] == caller or _keeps_its_timeout(parts.service):
+            continue
+        variants = (variant.egress_cluster for variant in parts.subset_and_port_parts)
+        yield from map(_with_long_timeout, (parts.egress_cluster, *variants, *parts.sticky_session_clusters))
+
+
+def _permitted_exporters(
+    catalog: Catalog, parts: ServiceParts, caller: ClusterName
+) -> tuple[ClusterName, ...]:
+    """Health is ignored, because a new timeout replaces the service's connections."""
+    routing = catalog.routing_settings.get(parts.service.key)
+    if routing is None or (policy := routing.policy) is None:
+        return parts.trusted_exporters
+
+    def region(cluster: ClusterName) -> str:
+        return catalog.locality_by_cluster.get(cluster, Locality()).region
+
+    return tuple(
+        name
+        for name in parts.trusted_exporters
+        if not policy.forbids(name, region(name)) and policy.residency_allows(region(caller), region(name))
+    )
+
+
+def _keeps_its_timeout(service: Service) -> bool:
+    """A single-active service's gates depend on its timeout, and a DestinationRule's is the user's choice."""
+    pools = (
+        port.backend.endpoint_policy(subset).connection_pool
+        for port in service.ports
+        for subset in ("", *port.backend.subset_names)
+    )
+    has_own_timeout = any(pool and pool.tcp and pool.tcp.connect_timeout is not None for pool in pools)
+    return service.single_active or service.is_external or has_own_timeout
+
+
+@lru_cache(maxsize=1 << 13)
+def _with_long_timeout(resource: Resource) -> Resource:
+    cluster = Cluster.FromString(resource.body)
+    if cluster.connect_timeout != proto_duration(CONNECT_TIMEOUT_S):
+        return resource  # An EnvoyFilter has set it.
+    cluster.connect_timeout.CopyFrom(proto_duration(_TIMEOUT_S))
+    return make_resource(CLUSTER, resource.name, cluster)

@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Failed checks of a link or an ingress listener never remove a caller's last destination."""
+
+import pytest
+from immutables import Map
+
+from gtm.incidents.compute import compute_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.model.document import Routing
+from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
+from gtm.model.override import Action
+from gtm.routing.compute import compute_plan
+from tests.support.fleet_records import WEB
+from tests.unit.routing.worlds import cluster_source, override, plan, reasons, shares, world
+
+FAILED = Withdrawal(at=1.0)
+LINK_DOWN = ClusterLedger(links={"eu": FAILED})
+LISTENER_OUT = ClusterLedger(
+    sides={"ingress": FAILED}, gateways={"us-gw-1/ingress": FAILED, "us-gw-2/ingress": FAILED}
+)
+EU = cluster_source("eu")
+
+
+def only_in_us(ledger, routing=None, healthy=10, **changes):
+    fleet = world(
+        routing or Routing(),
+        healthy={"eu": 10, "us": healthy},
+        cluster_ledgers=Map({"us": ledger}),
+        **changes,
+    )
+    return fleet.evolve(services=Map({WEB: fleet.services[WEB].delete("eu")}))
+
+
+@pytest.mark.parametrize("ledger", [LINK_DOWN, LISTENER_OUT])
+@pytest.mark.parametrize("all_down", ["failOpen", "noData"])
+def test_the_only_cluster_stays_in_use_when_its_checks_fail(ledger, all_down):
+    fleet = only_in_us(ledger, Routing(all_down=all_down))
+    assert shares(fleet, EU) == {"us": 100}
+    assert reasons(fleet, EU)["us"] == "unreachable-last-resort"
+    assert plan(fleet).clusters["us"].ingress_gateways
+
+
+def test_a_drained_cluster_behind_a_failed_link_is_still_the_last_resort():
+    fleet = only_in_us(LINK_DOWN, overrides=override(Action.DRAIN, "us", step=1.0))
+    assert shares(fleet, EU) == {"us": 100}
+
+
+@pytest.mark.parametrize(("all_down", "expected"), [("failOpen", {"us": 100}), ("noData", {})])
+def test_unhealthy_endpoints_behind_a_failed_link_follow_all_down(all_down, expected):
+    assert shares(only_in_us(LINK_DOWN, Routing(all_down=all_down), healthy=0), EU) == expected
+
+
+@pytest.mark.parametrize(
+    "fleet",
+    [
+        only_in_us(LINK_DOWN, overrides=override(Action.FORCE_DOWN, "us")),
+        only_in_us(LINK_DOWN, Routing(policy={"forbiddenClusters": ["us"]})),
+        only_in_us(LINK_DOWN, Routing(policy={"residency": {"eu": ["eu"]}})),
+        only_in_us(ClusterLedger(lost=FAILED, links={"eu": FAILED})),
+    ],
+    ids=["forced-down", "forbidden", "residency", "lost"],
+)
+def test_a_cluster_that_is_out_for_another_reason_is_no_last_resort(fleet):
+    assert shares(fleet, EU) == {}
+
+
+def test_a_healthy_cluster_behind_a_failed_link_is_preferred_to_failed_local_endpoints():
+    fleet = world(Routing(), healthy={"eu": 0, "us": 10}, cluster_ledgers=Map({"us": LINK_DOWN}))
+    assert shares(fleet, EU) == {"us": 100}
+
+
+@pytest.mark.parametrize(
+    "ledger", [LISTENER_OUT, ClusterLedger(links={"eu": FAILED}, silent=HeartbeatLoss(at=1.0))]
+)
+def test_failing_open_locally_is_preferred_to_a_cluster_that_is_probably_down(ledger):
+    fleet = world(Routing(), healthy={"eu": 0, "us": 10}, cluster_ledgers=Map({"us": ledger}))
+    assert shares(fleet, EU) == {"eu": 100}
+
+
+def link_incident(fleet):
+    incidents = compute_incidents(fleet, compute_plan(fleet)[0], LocalProcessHealth())
+    return next(incident for incident in incidents if incident.kind == "link-down")
+
+
+def test_the_incident_claims_a_failover_only_if_there_is_another_cluster():
+    alone = link_incident(only_in_us(LINK_DOWN))
+    assert alone.reaction == "Requests for shop/web still go to us, because no other cluster is available."
+    both = link_incident(world(Routing(), cluster_ledgers=Map({"us": LINK_DOWN})))
+    assert both.reaction == "Their requests go to the other clusters."
