@@ -95,3 +95,38 @@ async def test_a_slow_lossy_link_stays_in_use_and_every_service_avoids_a_cut_lin
         await avoid(mesh, changes[-1])
         assert await served_by("quiet") == "us"
         probing.cancel()
+
+
+async def test_requests_to_a_services_only_cluster_survive_a_blackout_of_five_seconds(tmp_path):
+    async with linked_mesh(tmp_path) as (mesh, link):
+        mesh.publish(exports={**mesh.fleet.exports, "shop/remote": ("us",)})
+        await mesh.settle()
+        eu, link.delay_s = mesh.sites["eu"], 0.08
+        for backends in mesh.sites["us"].backends.values():
+            backends[0].delay_s = 1.0
+        url = f"http://{eu.address}:{eu.ports['egress']}"
+        only, several = (
+            asyncio.create_task(Target(url, f"{name}.shop.global", []).send([(8, 10)], method="POST"))
+            for name in ("remote", "web")
+        )
+        await eventually(lambda: mesh.sites["us"].backends["shop/web"][0].requests["POST"] > 10, "a load")
+        link.loss = 1.0
+        await asyncio.sleep(5)
+        link.loss = 0.0
+        assert {(result.status, result.cluster) for result in await only} == {(200, "us")}
+        assert (200, "eu") in {(result.status, result.cluster) for result in await several}
+
+
+async def test_concurrent_requests_get_several_connections(tmp_path):
+    """One connection would limit all of them to its congestion window."""
+    async with linked_mesh(tmp_path) as (mesh, _), keep_alive_session() as session:
+        eu, (backend,) = mesh.sites["eu"], mesh.sites["us"].backends["shop/remote"]
+        mesh.publish(exports={**mesh.fleet.exports, "shop/remote": ("us",)})
+        await mesh.settle()
+        backend.delay_s = 60
+        requests = asyncio.gather(*(ask(session, eu, host="remote.shop.global") for _ in range(40)))
+        await eventually(lambda: backend.requests["GET"] == 40, "all requests reached the backend")
+        connections = await eu.envoy.counters("^cluster.us.*peer.upstream_cx_active$")
+        requests.cancel()
+        await asyncio.wait([requests])
+        assert 10 <= sum(connections.values()) <= 16

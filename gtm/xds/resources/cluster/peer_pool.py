@@ -2,7 +2,8 @@
 """The connection pool to one peer cluster's gateways, shared by all HTTP services (ADR 0034).
 
 HTTP/2 PINGs detect a dead or frozen gateway, however long the application takes to respond. Each pool has its
-own TLS context, so a peer is still verified against its own trust bundle only.
+own TLS context, so a peer is still verified against its own trust bundle only. Each connection carries only a
+few streams, because one TCP connection cannot fill a long link while it is new or after a lost packet.
 """
 
 from functools import lru_cache
@@ -24,10 +25,10 @@ PING_TIMEOUT_S = 2.0
 """Allows for an intercontinental round trip with two retransmissions. Any frame from the peer extends it."""
 
 _LARGE_BODY = 1 << 20
-_MAX_STALLED_BYTES = 1 << 28
-"""The windows of a connection's streams add up to at most this, which is well below its own window."""
-_PRECONNECT_RATIO = 3.0
-"""Opens the replacement connection while the old one still takes requests."""
+_PRECONNECT_RATIO = 1.5
+"""Keeps room for half as many streams again, so that few requests wait for a handshake."""
+_IDLE_S = 600.0
+"""Idle connections send PINGs too, so those of a past burst must not stay for Envoy's default of an hour."""
 
 
 class PeerPoolKey(NamedTuple):
@@ -99,7 +100,7 @@ def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Reso
         # ALPN decides, so an external gateway that speaks only HTTP/1.1 works too.
         settings = options.auto_config.http2_protocol_options
         window = pool.window_mib << 20 or http_limits.RESPONSE_WINDOW
-        settings.max_concurrent_streams.value = min(http_limits.MAX_STREAMS, _MAX_STALLED_BYTES // window)
+        settings.max_concurrent_streams.value = http_limits.MAX_STREAMS
         settings.override_stream_error_on_invalid_http_message.value = True
         http_limits.set_flow_control_windows(settings, window)
         settings.connection_keepalive.interval.CopyFrom(proto_duration(PING_INTERVAL_S))
@@ -108,6 +109,7 @@ def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Reso
         )
         # Replacing connections also spreads the load over the peer's workers and replicas.
         http_limits.cap_connection_requests(options)
+        options.common_http_protocol_options.idle_timeout.CopyFrom(proto_duration(_IDLE_S))
         cluster.preconnect_policy.per_upstream_preconnect_ratio.value = _PRECONNECT_RATIO
     else:
         set_default_keepalive(cluster)

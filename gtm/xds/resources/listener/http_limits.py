@@ -28,8 +28,9 @@ CONNECTION_BUFFER_BYTES = 64 << 10
 REQUEST_BODY_BUFFER_BYTES = 1 << 20
 """The largest request body that is kept for a retry. By default Envoy keeps only one buffer or window."""
 
-MAX_STREAMS = 128
-"""Streams on one connection between gateways. Packet loss stalls all of them together."""
+MAX_STREAMS = 4
+"""Streams on one connection between gateways. They share its congestion window, which is small while the
+connection is new and after a lost packet. Fewer streams would cost more connections and CPU time."""
 LOCAL_WINDOW = 128 << 10
 """The stream window inside a cluster. It allows about 100 MB/s at a round-trip time of 1 ms."""
 PUBLIC_WINDOW = 256 << 10

@@ -17,7 +17,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -52,9 +52,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 786432
-            max_concurrent_streams: 128
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
@@ -128,7 +129,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -163,9 +164,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 786432
-            max_concurrent_streams: 128
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
@@ -389,7 +391,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -424,9 +426,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 786432
-            max_concurrent_streams: 128
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256

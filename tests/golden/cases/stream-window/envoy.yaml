@@ -19,7 +19,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -55,9 +55,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 8388608
-            max_concurrent_streams: 32
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
@@ -133,7 +134,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -169,9 +170,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 8388608
-            max_concurrent_streams: 32
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
@@ -271,7 +273,7 @@ Cluster:
         - key: address
     per_connection_buffer_limit_bytes: 65536
     preconnect_policy:
-      per_upstream_preconnect_ratio: 3.0
+      per_upstream_preconnect_ratio: 1.5
     transport_socket:
       name: envoy.transport_sockets.tls
       typed_config:
@@ -307,9 +309,10 @@ Cluster:
               timeout: 2s
             initial_connection_window_size: 1073741824
             initial_stream_window_size: 8388608
-            max_concurrent_streams: 32
+            max_concurrent_streams: 4
             override_stream_error_on_invalid_http_message: true
         common_http_protocol_options:
+          idle_timeout: 600s
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
