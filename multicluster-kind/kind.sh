@@ -45,17 +45,19 @@ EOF
     for zone in ${GTM_ZONES:-}; do echo "  - {role: worker, labels: {$labels-$zone}}"; done
 }
 
+create_cluster() {
+    say "Setting up cluster $1"
+    # Use a separate kubeconfig file, so that kubectl's current context does not change.
+    kind get clusters 2>/dev/null | grep -x "gtm-$1" >/dev/null ||
+        print_kind_config "$1" | kind create cluster --name "gtm-$1" --config - --wait 5m \
+            --kubeconfig "$work/$1.kubeconfig" ${GTM_NODE_IMAGE:+--image "$GTM_NODE_IMAGE"}
+    kind get kubeconfig --name "gtm-$1" >"$work/$1.kubeconfig"
+}
+
 create_clusters() {
     local site
     mkdir -p "$work" && chmod 700 "$work"
-    for site in "${sites[@]}"; do
-        say "Setting up cluster $site"
-        # Use a separate kubeconfig file, so that kubectl's current context does not change.
-        kind get clusters 2>/dev/null | grep -x "gtm-$site" >/dev/null ||
-            print_kind_config "$site" | kind create cluster --name "gtm-$site" --config - --wait 5m \
-                --kubeconfig "$work/$site.kubeconfig" ${GTM_NODE_IMAGE:+--image "$GTM_NODE_IMAGE"}
-        kind get kubeconfig --name "gtm-$site" >"$work/$site.kubeconfig"
-    done
+    for site in "${sites[@]}"; do create_cluster "$site"; done
 }
 
 # All clusters share this machine's CPUs, and kind has no metrics for autoscaling the gateways.

@@ -34,6 +34,11 @@ END
     rm -rf python
 fi
 
+if ! have gtm.test/traefik:3; then
+    [ -x traefik/bin/traefik ] || micromamba create -y -q -p "$PWD/traefik" -c conda-forge traefik=3.7.1
+    tar -C traefik/bin -c traefik | docker import --change 'ENTRYPOINT ["/traefik"]' - gtm.test/traefik:3 >/dev/null
+fi
+
 [ -x kubernetes/bin/kubeadm ] || micromamba create -y -q -p "$PWD/kubernetes" -c conda-forge cni-plugins \
     kubernetes-{node,server,client}="$kubernetes" kubernetes-kind kubernetes-helm
 cp -u kubernetes/bin/kube{-apiserver,-controller-manager,-scheduler,-proxy,adm,ctl,let} context/bin/
@@ -84,5 +89,3 @@ docker save "${names[@]}" "$coredns" gtm.test/kindnetd:1 registry.k8s.io/pause:3
 docker exec "$node" pkill containerd
 docker commit --change 'ENTRYPOINT ["/usr/local/bin/entrypoint", "/sbin/init"]' "$node" kindest/node:gtm
 docker rm --force "$node" >/dev/null
-
-"$here/conformance/images.sh" "$PWD" "$debian"

@@ -1,11 +1,16 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs every stage of stages.sh on real kind. If Docker is not running, the script starts its own engine
-# and builds the images. That needs root and the build tools. Without them, the test is skipped.
+# Runs stages of stages.sh on real kind: run.sh [STAGE…]. The default is all stages. If Docker is not running, the script
+# starts its own engine and builds the images. That needs root and the build tools. Without them, the test is skipped.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 work=${XDG_CACHE_HOME:-$HOME/.cache}/gtm/kind
 export PATH=$here/../../.venv/bin:$work/kubernetes/bin:$PATH
+
+[ $# -gt 0 ] || set -- up names demo demo demo commands rejoin rotate-ca up \
+    inject demo sidecar-{failover,policy,job,restart,outage,rotate-ca} tcp-identity bookstore uninstall purge \
+    existing-etcd install-old adopt down two-sites tie-breaker gitops down recovery cnpg-{moves,demoted} down \
+    own-ingress release conformance down
 
 if ! docker info >/dev/null 2>&1; then
     if [ "$(id -u)" != 0 ] || ! command -v dockerd debootstrap micromamba go jq | awk 'END {exit NR != 5}'; then
@@ -20,13 +25,11 @@ if ! docker info >/dev/null 2>&1; then
     trap 'kill "$engine"; wait "$engine" || true' EXIT
     until docker info >/dev/null 2>&1; do kill -0 "$engine" && sleep 1; done
     "$here/images.sh" "$work"
+    if [[ $* = *conformance* ]]; then "$here/conformance/images.sh" "$work" gtm.test/debian:12; fi
 fi
 
 if [ -n "$(docker ps --quiet --all --filter name=^gtm-)" ]; then
     echo "error: the clusters from up.sh already exist. Remove them with multicluster-kind/down.sh" >&2
     exit 1
 fi
-"$here/stages.sh" up names demo demo demo commands rejoin rotate-ca up \
-    inject demo sidecar-{failover,policy,job,restart,outage,rotate-ca} tcp-identity bookstore uninstall purge \
-    existing-etcd install-old adopt down two-sites tie-breaker gitops down recovery cnpg-{moves,demoted} down \
-    release conformance down
+"$here/stages.sh" "$@"

@@ -40,6 +40,8 @@ fi
 . "$root/tests/kind/cloudnative_pg_stages.sh"
 # shellcheck source=../../tests/kind/recovery_stages.sh
 . "$root/tests/kind/recovery_stages.sh"
+# shellcheck source=../../tests/kind/own_ingress_stages.sh
+. "$root/tests/kind/own_ingress_stages.sh"
 
 old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
