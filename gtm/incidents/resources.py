@@ -23,7 +23,8 @@ def routing_findings(world: World) -> list[Finding]:
     regions = known_regions(resources.clusters.values(), resources.client_maps)
     policies = check_routing_policies(resources.services, resources.all_clusters, regions)
     return [
-        *rules.hosts_claimed_twice(resources),
+        # A host that was handed over goes where the administrator intends.
+        *(finding for finding in rules.hosts_claimed_twice(resources) if finding.severity is Severity.ERROR),
         *(finding_on(Severity.WARNING, *finding) for finding in policies),
         *(finding for finding in rules.traffic_rules_unfit(resources) if finding.dead_end),
     ]

@@ -33,7 +33,7 @@ from gtm.manager.outputs.external_dns import PublicationOutput
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.outputs.observe_filter import ObserveFilter, observe_only_services
 from gtm.manager.outputs.publication_source import FleetPublisher
-from gtm.manager.planning.cycle import Cycle
+from gtm.manager.planning.cycle import Cycle, next_batched_cycle
 from gtm.manager.planning.loop import Planner, PlanOutput
 from gtm.manager.planning.world_cache import SavedWorld
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
@@ -49,7 +49,7 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 from gtm.notify.notifier import Notifier
-from gtm.policy.analysis.ingress_hosts import check_ingress_hosts
+from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
 from gtm.settings.address import ListenAddress
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election, leading_gauge
@@ -202,6 +202,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         if self._publications:
             findings |= dict.fromkeys(self._publications.findings)
         findings |= dict.fromkeys(check_ingress_hosts(self.world))
+        findings |= dict.fromkeys(rival_claims(self.plan))
         observed = sorted(
             map(str, observe_only_services(self.world, observe_by_default=self._settings.mode == "observe"))
         )
@@ -318,6 +319,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             node_name=self.name,
             witness_heartbeat_timeout_s=self._settings.witness.lease,
             registry=self._registry,
+            compute_next_cycle=partial(next_batched_cycle, observe_by_default=observe),
         )
 
     def _make_dns(self, geography_cache: GeographyCache | None) -> DnsService:

@@ -15,6 +15,7 @@ import msgspec
 
 from gtm.model.ids import (
     ClusterName,
+    DnsName,
     EndpointCount,
     GatewayName,
     PlanTime,
@@ -164,7 +165,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """All routes of one service."""
 
     hosts: tuple[str, ...]
-    """The service's host names in DNS."""
+    """The service's host names in DNS, without those that another namespace owns."""
     routes: tuple[Route, ...]
     """Sorted by source."""
     clusters: dict[ClusterName, ServiceCluster] = {}
@@ -254,6 +255,8 @@ class RoutingPlan(msgspec.Struct, frozen=True, kw_only=True):
     """By name."""
     next_change_at: PlanTime | None = None
     """Plan time of the next scheduled change, or None if there is none. The API gives Unix time."""
+    foreign_hosts: dict[ServiceName, dict[DnsName, str]] | msgspec.UnsetType = msgspec.UNSET
+    """By service, the hosts that it claims in vain, each with the namespace that owns it. Absent if none."""
 
     def digest(self, service_digests: Mapping[str, str] | None = None) -> str:
         """Return a hash of the plan without position and time. It is equal on replicas with the same state.

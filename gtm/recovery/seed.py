@@ -62,6 +62,7 @@ async def read_backup(
     calendar = Calendar().with_offset(0.0, backup.taken_at - backup.plan_time)
     for put in (
         *_records_for_takeover(plan.missing_records, survivors, backup.plan_time, report),
+        *plan.missing_host_owners,
         Put(keys.CALENDAR, codec.encode(calendar)),
         Put(keys.EPOCH, codec.encode(codec.Epoch(number=epoch, cluster_id=0))),
         Put(keys.CLOCK, codec.encode(backup.plan_time)),

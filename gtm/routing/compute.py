@@ -6,9 +6,11 @@ one by one. `replan` skips those whose inputs are unchanged, and its result is i
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import filterfalse, islice
 from operator import attrgetter
+
+import msgspec
 
 from gtm.health.shift_timing import may_be_due
 from gtm.health.withdrawal import UnreachableClustersByWitness, cluster_ledger_writes, unreachable_reports
@@ -19,10 +21,11 @@ from gtm.model.ledger import LedgerWrite
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
+from gtm.routing._cost_changes import CostChanges
+from gtm.routing._host_claims import HostClaimIndex, index_host_claims
 from gtm.routing.eligibility import CandidateClusters, build_candidates
 from gtm.routing.impairments import needs_review, review_impairments
 from gtm.routing.inputs.cluster_limits import ClusterCeilingKey, exceeds_any_ceiling
-from gtm.routing.inputs.cost_matrix import CostMatrix, changed_costs, order_differs
 from gtm.routing.inputs.demand import changed_services, next_demand_expiry
 from gtm.routing.inputs.fleet import FleetInputs, changed_clusters, changed_overrides, fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs
@@ -74,6 +77,7 @@ class PlanCache:
     """The services that may need replanning although none of their records change, sorted."""
     deferred_services: Sequence[ServiceKey] = ()
     """The services whose plans do not reflect the latest costs or demand yet, longest waiting first."""
+    host_claims: HostClaimIndex | None = None
 
     def digest(self) -> str:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
@@ -123,7 +127,8 @@ def replan(
     or demand. The others become `deferred_services`, and later calls take them up.
     """
     fleet = fleet_inputs_of(world, plan_cache.fleet if plan_cache is not None else None)
-    keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, max_rebalanced_services)
+    hosts = index_host_claims(world, plan_cache.host_claims if plan_cache is not None else None)
+    keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, hosts, max_rebalanced_services)
     previous_planned = plan_cache.planned_services if plan_cache is not None else {}
     same_services = plan_cache is not None and plan_cache.fleet.services is fleet.services
     planned = (
@@ -147,6 +152,7 @@ def replan(
         else _replan_under_ceilings(fleet, planned)
     )
     changed = frozenset(keys_to_replan) | frozenset(constrained) | deleted
+    planned |= _without_foreign_hosts(planned, changed - deleted, hosts)
     if plan_cache is not None and same_services:
         service_plans = plan_cache.plan.services
         if changed:
@@ -157,7 +163,7 @@ def replan(
     unchecked = changed.union(plan_cache.services_to_recheck if plan_cache is not None else ()) - deleted
     pending = sorted(key for key in unchecked if _is_pending(world, key, planned[key]))
     reports = unreachable_reports(world, plan_cache.unreachable_reports if plan_cache is not None else None)
-    plan = _assemble_plan(fleet, service_plans, [planned[key].plan for key in pending])
+    plan = _assemble_plan(fleet, hosts, service_plans, [planned[key].plan for key in pending])
     return ReplanResult(
         plan=plan,
         writes=(
@@ -173,10 +179,21 @@ def replan(
             were_ceilings_checked=not removals_only,
             services_to_recheck=pending,
             deferred_services=deferred,
+            host_claims=hosts,
         ),
         replanned_or_deleted_services=changed,
         partly_planned_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
     )
+
+
+def _without_foreign_hosts(
+    planned: Mapping[ServiceKey, PlannedService], replanned: Iterable[ServiceKey], hosts: HostClaimIndex
+) -> dict[ServiceKey, PlannedService]:
+    return {
+        key: replace(planned[key], plan=hosts.without_foreign_hosts(key, planned[key].plan), _digest="")
+        for key in replanned
+        if str(key) in hosts.foreign_hosts
+    }
 
 
 def _previous_plans_to_prune(
@@ -293,7 +310,10 @@ def _replan_under_ceilings(
 
 
 def _assemble_plan(
-    fleet: FleetInputs, service_plans: dict[str, ServicePlan], pending_plans: Iterable[ServicePlan]
+    fleet: FleetInputs,
+    hosts: HostClaimIndex,
+    service_plans: dict[str, ServicePlan],
+    pending_plans: Iterable[ServicePlan],
 ) -> RoutingPlan:
     times = [plan.next_change_at for plan in pending_plans if plan.next_change_at is not None]
     demand_expiry = next_demand_expiry(fleet.world, fleet.demand)
@@ -305,16 +325,21 @@ def _assemble_plan(
         services=service_plans,
         clusters={name: view.verdict for name, view in fleet.cluster_views.items()},
         next_change_at=min(times, default=None),
+        foreign_hosts=hosts.foreign_hosts or msgspec.UNSET,
     )
 
 
 def _services_to_replan(
-    plan_cache: PlanCache | None, fleet: FleetInputs, max_rebalanced_services: int | None
+    plan_cache: PlanCache | None,
+    fleet: FleetInputs,
+    hosts: HostClaimIndex,
+    max_rebalanced_services: int | None,
 ) -> tuple[Collection[ServiceKey], Sequence[ServiceKey]]:
     """Return the services to replan now, in order, and those to defer."""
     if plan_cache is None or _affects_all_services(plan_cache.fleet, fleet):
         return fleet.services, ()
     urgent, deferrable = _outdated_services(plan_cache, fleet)
+    urgent += filter(fleet.services.__contains__, hosts.services_changed_since(plan_cache.host_claims))
     waiting = dict.fromkeys(filter(fleet.services.__contains__, [*plan_cache.deferred_services, *deferrable]))
     # Services under shared ceilings are solved together.
     rebalanced = islice(waiting, None if fleet.ceilings else max_rebalanced_services)
@@ -347,7 +372,7 @@ def _outdated_services(
     old_world = plan_cache.fleet.world
     updated_clusters = changed_clusters(old_fleet, fleet)
     services_with_new_demand = changed_services(old_fleet.demand, fleet.demand)
-    cost_changes = _CostChanges(old_fleet.costs, fleet.costs)
+    cost_changes = CostChanges(old_fleet.costs, fleet.costs)
     updated_overrides = changed_overrides(old_fleet, fleet)
     has_new_votes = world.target_votes is not old_world.target_votes
     has_new_voters = old_fleet.health_check_voters != fleet.health_check_voters
@@ -469,28 +494,3 @@ def _override_applies(
         else override.cluster in service_cluster_names
     )
     return may_apply and override.service in ("", str(resource.service))
-
-
-class _CostChanges:
-    """The cost changes between two states with the same sources and clusters."""
-
-    def __init__(self, before: CostMatrix, after: CostMatrix) -> None:
-        self._before = before
-        self._after = after
-        entries = [] if before is after else changed_costs(before, after).tolist()
-        self._rows = {row for row, _ in entries}
-        self._columns = {column for _, column in entries}
-
-    def affects(self, resource: GlobalService, service_cluster_names: Collection[str]) -> bool:
-        """Return whether the changes can affect the plan of a service in these clusters."""
-        columns = (
-            [self._after.column_by_cluster[name] for name in service_cluster_names] if self._columns else []
-        )
-        if self._columns.isdisjoint(columns):
-            return False
-        routing = resource.spec.routing
-        if resource.spec.capacity is not None or (
-            routing.policy is not None and routing.policy.region_crossing
-        ):
-            return True
-        return order_differs(self._before, self._after, self._rows, columns)

@@ -35,5 +35,5 @@ def test_every_golden_file_is_still_read() -> None:
         return codec.decode(path.stem.replace(".", "/"), path.read_bytes().rstrip(b"\n"))
 
     for path in sorted(GOLDEN.glob("*.json")):
-        if not path.name.startswith("trust."):  # its key has dots of its own
+        if not path.name.startswith(("trust.", "ledger._.hosts.")):  # their keys have dots of their own
             read(path)

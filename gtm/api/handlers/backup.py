@@ -28,6 +28,7 @@ from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
+from gtm.model.ledger import HostOwner
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
@@ -35,7 +36,7 @@ from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_wait, override_restore_records
 from gtm.store import codec, keys
-from gtm.store.protocol import Compare, Put
+from gtm.store.protocol import Compare, Put, Store
 
 FORMAT = 1
 _ATTEMPTS = 8
@@ -57,7 +58,7 @@ class Backup(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     plan_time: PlanTime
     """The plan time of the backup, in seconds."""
     records: dict[StoreKey, msgspec.Raw]
-    """The resources, overrides and trust bundles, by etcd key."""
+    """The resources, overrides, trust bundles and host owners, by etcd key."""
 
 
 class Restore(DryRunRequest):
@@ -81,6 +82,11 @@ def take_backup(world: World, now_s: float) -> Backup:
         keys.trust(domain): msgspec.Raw(msgspec.json.encode(text))
         for domain, text in sorted(world.trust.items())
     }
+    # Plan time means nothing in another store, so a released host gets its ten minutes again.
+    records |= {
+        keys.host_owner(host): msgspec.Raw(codec.encode(msgspec.structs.replace(owner, released_at=None)))
+        for host, owner in sorted(world.host_owners.items())
+    }
     return Backup(
         format=FORMAT,
         position=str(world.position),
@@ -102,6 +108,8 @@ class RestorePlan:
     """The overrides among those puts."""
     failed_checks: Sequence[str]
     warnings: Sequence[str] = ()
+    missing_host_owners: Sequence[Put] = ()
+    """These are not listed as changes, because hosts come and go without an operator."""
 
     def to_response(self) -> dict[str, object]:
         """Return the API response body."""
@@ -122,7 +130,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
 
     Raises ConfigError with every unreadable record.
     """
-    documents, overrides, bundle_by_domain = _decode_backup(backup)
+    documents, overrides, bundle_by_domain, owners = _decode_backup(backup)
     stored_keys = {key for key, document in world.documents.items() if not is_implied(document)}
     keys_to_delete = sorted(stored_keys - {document.key for document in documents})
     changed_documents = [
@@ -168,15 +176,23 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         missing_overrides=missing_overrides,
         failed_checks=failed_checks,
         warnings=[describe_restored(override, world.clock) for override in missing_overrides],
+        missing_host_owners=[
+            Put(keys.host_owner(host), codec.encode(owner))
+            for host, owner in owners.items()
+            if host not in world.host_owners
+        ],
     )
 
 
-def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override], dict[str, str]]:
+def _decode_backup(
+    backup: Backup,
+) -> tuple[list[Document], dict[str, Override], dict[str, str], dict[str, HostOwner]]:
     if backup.format != FORMAT:
         raise ConfigError([f"format: {backup.format} is not supported; this release reads format {FORMAT}"])
     documents: list[Document] = []
     overrides: dict[str, Override] = {}
     bundle_by_domain: dict[str, str] = {}
+    owners: dict[str, HostOwner] = {}
     errors = []
     for key, value in backup.records.items():
         parsed_key = codec.parse_store_key(key)
@@ -185,6 +201,7 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
                 codec.StoreKeyKind.DOCUMENT,
                 codec.StoreKeyKind.OVERRIDE,
                 codec.StoreKeyKind.TRUST,
+                codec.StoreKeyKind.HOST_OWNER,
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
             if parsed_key.kind is codec.StoreKeyKind.TRUST:
@@ -196,11 +213,13 @@ def _decode_backup(backup: Backup) -> tuple[list[Document], dict[str, Override],
             continue
         if isinstance(record, Override):
             overrides[parsed_key.variable_segments[0]] = record
+        elif isinstance(record, HostOwner):
+            owners[parsed_key.variable_segments[0]] = record
         elif isinstance(record, Document):
             documents.append(record)
     if errors:
         raise ConfigError(errors)
-    return documents, overrides, bundle_by_domain
+    return documents, overrides, bundle_by_domain, owners
 
 
 class Backups:
@@ -276,6 +295,7 @@ class Restores:
         store = self._manager.store
         lock_compares = await transactions.require_unlocked(store, actor) if plan.missing_overrides else []
         is_bulk_deletion = transactions.guard_documents(world, documents_to_write, plan.keys_to_delete, actor)
+        await _restore_host_owners(store, plan.missing_host_owners)
         restored: list[str] = []
         revision = 0
         total_count = len(documents_to_write) + len(plan.missing_records) + len(plan.keys_to_delete)
@@ -313,6 +333,18 @@ class Restores:
         if is_bulk_deletion:
             await transactions.accept_deletions(store, world, revision, actor, len(plan.keys_to_delete))
         return restored
+
+
+async def _restore_host_owners(store: Store, puts: Sequence[Put]) -> None:
+    """Call this before the resources return, or the planners give each host to its oldest claim."""
+    for start in range(0, len(puts), BATCH_CHANGES):
+        batch = puts[start : start + BATCH_CHANGES]
+        try:
+            await store.commit([Compare(put.key, 0) for put in batch], batch)
+        except StaleWrite as error:
+            raise _ConflictBeforeWriting(
+                "a host's owner was recorded concurrently; repeat the restore"
+            ) from error
 
 
 def _override_guards(

@@ -21,7 +21,7 @@ def _carry_forward(previous: Cycle, world: World) -> Cycle | None:
     before, cache = previous.stored_world, previous.plan_cache
     if before is None or cache is None or not previous.settled:
         return None
-    if not _only_time_passed(before, world) or _depends_on_time(cache):
+    if not _only_time_passed(before, world) or _depends_on_time(cache) or previous.host_writes.is_due(world):
         return None
     full_world = world
     if previous.world is not before:  # it has implied services

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from immutables import Map
 
+from gtm.manager.planning._host_writes import HostWrites, propose_host_writes
 from gtm.model.changes import changed_keys
 from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite
@@ -42,6 +43,7 @@ class Cycle:
     plan_cache: PlanCache | None = None
     has_removal_only_plans: bool = False
     """Whether some service's plan has only its removals. The next cycle for the same state completes it."""
+    host_writes: HostWrites = field(default_factory=HostWrites)
 
     @property
     def is_rebalancing(self) -> bool:
@@ -54,7 +56,13 @@ class Cycle:
         return not self.writes and not self.has_removal_only_plans and not self.is_rebalancing
 
 
-def next_cycle(previous: Cycle, world: World, *, max_rebalanced_services: int | None = None) -> Cycle:
+def next_cycle(
+    previous: Cycle,
+    world: World,
+    *,
+    max_rebalanced_services: int | None = None,
+    observe_by_default: bool = False,
+) -> Cycle:
     """Return the cycle for `world`, replanning only the affected services.
 
     Plan time, heartbeats and votes alone cause no replanning unless a change is due. Removals are planned
@@ -73,21 +81,27 @@ def next_cycle(previous: Cycle, world: World, *, max_rebalanced_services: int | 
     is_same_plan = (
         result.plan.services is previous.plan.services and result.plan.clusters == previous.plan.clusters
     )
+    host_writes = previous.host_writes
+    if (claims := result.plan_cache.host_claims) is not None:
+        host_writes = propose_host_writes(claims, host_writes, observe_by_default=observe_by_default)
     return Cycle(
         world=full_world,
         stored_world=world,
         implicit_services=implied,
         plan=result.plan,
-        writes=result.writes,
+        writes=(*result.writes, *host_writes.writes),
+        host_writes=host_writes,
         plan_digest=previous.plan_digest if is_same_plan else result.plan_cache.digest(),
         plan_cache=result.plan_cache,
         has_removal_only_plans=bool(result.partly_planned_services),
     )
 
 
-def next_batched_cycle(previous: Cycle, world: World) -> Cycle:
+def next_batched_cycle(previous: Cycle, world: World, *, observe_by_default: bool = False) -> Cycle:
     """Return `next_cycle` with one batch of rebalancing. Repeat it while the result `is_rebalancing`."""
-    return next_cycle(previous, world, max_rebalanced_services=REBALANCE_BATCH)
+    return next_cycle(
+        previous, world, max_rebalanced_services=REBALANCE_BATCH, observe_by_default=observe_by_default
+    )
 
 
 def affects_data_planes(before: Cycle, after: Cycle) -> bool:

@@ -63,6 +63,7 @@ _MINOR_KINDS = frozenset(
 
 _SINGLE_SERVICE_KINDS = _MINOR_KINDS | {
     StoreKeyKind.ACTIVE,
+    StoreKeyKind.HOST_OWNER,
     StoreKeyKind.RECOVERY,
     StoreKeyKind.SERVICE,
     StoreKeyKind.SERVICE_LEDGER,

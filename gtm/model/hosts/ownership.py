@@ -58,10 +58,11 @@ def _is_declared(world: World, cluster: str) -> bool:
     return DocumentKey("Cluster", "", cluster) in world.documents
 
 
-def is_observed(world: World, key: ServiceKey) -> bool:
+def is_observed(world: World, key: ServiceKey, *, by_default: bool = False) -> bool:
     """Return whether a service is kept out of DNS by its `mode`."""
     document = global_service_of(world, key)
-    return document is not None and document.spec.mode == "observe"
+    mode = document.spec.mode if document else None
+    return mode == "observe" or (by_default and mode is None)
 
 
 def valid_claims(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim]) -> list[Claim]:
@@ -88,7 +89,9 @@ def covering_wildcard(world: World, zones: ZoneIndex, host: str) -> str | None:
     return None
 
 
-def next_owner(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim]) -> HostOwner | None:
+def next_owner(
+    world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim], *, may_expire: bool = True
+) -> HostOwner | None:
     """Return the record that a host should have, given its `valid_claims`, or None if it has no owner."""
     recorded = world.host_owners.get(host)
     by_administrator = [claim.service for claim in claims if claim.is_by_administrator]
@@ -96,8 +99,10 @@ def next_owner(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim
     listing = next((key for key in by_administrator if str(key) not in outranked), None)
     if recorded is not None and listing is not None:
         return _owner(listing.namespace, claims)
-    if recorded is not None and (kept := _kept_owner(world, zones, host, recorded, claims)):
-        return replace(kept, outranked=outranked)
+    if recorded is not None and _is_still_allowed(zones, host, recorded.namespace):
+        kept = _kept_owner(world, recorded, claims)
+        if not may_expire or kept.released_at is None or world.clock < kept.released_at + RELEASE_AFTER_S:
+            return replace(kept, outranked=outranked)
     if wildcard := covering_wildcard(world, zones, host):
         namespace = world.host_owners[wildcard].namespace
         claims = [each for each in claims if each.is_by_administrator or each.service.namespace == namespace]
@@ -110,26 +115,28 @@ def next_owner(world: World, zones: ZoneIndex, host: str, claims: Sequence[Claim
     return replace(owner, outranked=tuple(str(key) for key in by_administrator))
 
 
+def reporting_clusters(namespace: str, claims: Sequence[Claim]) -> set[str]:
+    return {name for claim in claims if claim.service.namespace == namespace for name in claim.clusters}
+
+
 def _owner(namespace: str, claims: Sequence[Claim], silent_clusters: Sequence[str] = ()) -> HostOwner:
-    reporting = {name for claim in claims if claim.service.namespace == namespace for name in claim.clusters}
-    return HostOwner(namespace=namespace, clusters=tuple(sorted(reporting.union(silent_clusters))))
+    clusters = reporting_clusters(namespace, claims).union(silent_clusters)
+    return HostOwner(namespace=namespace, clusters=tuple(sorted(clusters)))
 
 
-def _kept_owner(
-    world: World, zones: ZoneIndex, host: str, recorded: HostOwner, claims: Sequence[Claim]
-) -> HostOwner | None:
-    """Return the updated record of the current owner, or None if it has lost the host."""
+def _is_still_allowed(zones: ZoneIndex, host: str, namespace: str) -> bool:
+    """Return False if an administrator has closed the host's zones to the namespace."""
     containing = zones.containing(host)
-    if containing and not any(rules.allows(recorded.namespace) for rules in containing):
-        return None
-    # A restored store has no reports until the agents return.
-    silent = [
-        name for name in recorded.clusters if name not in world.heartbeats and _is_declared(world, name)
-    ]
+    return not containing or any(rules.allows(namespace) for rules in containing)
+
+
+def _kept_owner(world: World, recorded: HostOwner, claims: Sequence[Claim]) -> HostOwner:
+    """Return the updated record of the current owner."""
+    # A restored store has no reports until the agents return, and no Clusters at the start of the restore.
+    undeclared = tuple(name for name in recorded.clusters if not _is_declared(world, name))
+    silent = [name for name in recorded.clusters if name not in world.heartbeats and name not in undeclared]
     if silent or any(claim.service.namespace == recorded.namespace for claim in claims):
         return _owner(recorded.namespace, claims, silent)
     # A record from another store's history may be ahead of this store's plan time.
     released_at = world.clock if recorded.released_at is None else min(recorded.released_at, world.clock)
-    if world.clock >= released_at + RELEASE_AFTER_S:
-        return None
-    return HostOwner(namespace=recorded.namespace, released_at=released_at)
+    return HostOwner(namespace=recorded.namespace, clusters=undeclared, released_at=released_at)

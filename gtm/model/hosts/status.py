@@ -21,7 +21,7 @@ from gtm.model.world import World
 
 RecordTypesByName = Mapping[str, Collection[str]]
 """The types of a zone's static records, by absolute name without a final dot."""
-_HAND_OVER = "an administrator can hand it over by listing it in a GlobalService with `gtm apply`"
+HAND_OVER = "an administrator can hand it over by listing it in a GlobalService with `gtm apply`"
 
 
 class HostReason(StrEnum):
@@ -68,15 +68,19 @@ class HostStatuses:
         record_types: Callable[[DnsZone], RecordTypesByName] = inline_record_types,
         *,
         claimants: Collection[ServiceKey] = (),
+        observe_by_default: bool = False,
     ) -> None:
+        self._observe_by_default = observe_by_default
         self._world = world
         self._zones = ZoneIndex(world)
         self._read_record_types = record_types
         self._record_types: dict[str, RecordTypesByName] = {}
         self._claims_by_service = {key: claims_of(world, key) for key in claimants or world.global_services()}
         self._claims = defaultdict[str, list[Claim]](list)
-        for claims in self._claims_by_service.values():
-            for host, claim in claims.items():
+        for key, claims in self._claims_by_service.items():
+            for host, claim in (
+                () if is_observed(world, key, by_default=observe_by_default) else claims.items()
+            ):
                 self._claims[host].append(claim)
 
     def of(self, service: ServiceKey) -> list[HostStatus]:
@@ -107,7 +111,7 @@ class HostStatuses:
             return HostReason.NO_ZONE, "is in no DnsZone or DnsPublication"
         if not admitting:
             return HostReason.NOT_ALLOWED, _why_not_admitted(containing[0], namespace)
-        if is_observed(self._world, claim.service):
+        if is_observed(self._world, claim.service, by_default=self._observe_by_default):
             return HostReason.OBSERVED, "is not published, because the service is in observe mode"
         claims = valid_claims(self._world, self._zones, host, self._claims[host])
         owner = next_owner(self._world, self._zones, host, claims)
@@ -116,11 +120,11 @@ class HostStatuses:
             holder = self._world.host_owners[wildcard].namespace
             return (
                 HostReason.OTHER_NAMESPACE,
-                f"belongs to namespace {holder} through {wildcard}; {_HAND_OVER}",
+                f"belongs to namespace {holder} through {wildcard}; {HAND_OVER}",
             )
         if owner.namespace != namespace:
             until = "" if owner.released_at is None else " until ten minutes after its last claim ended"
-            return HostReason.OTHER_NAMESPACE, f"belongs to namespace {owner.namespace}{until}; {_HAND_OVER}"
+            return HostReason.OTHER_NAMESPACE, f"belongs to namespace {owner.namespace}{until}; {HAND_OVER}"
         first = next(each.service for each in claims if each.service.namespace == namespace)
         if first != claim.service:
             return HostReason.OTHER_SERVICE, f"is served by {first}"

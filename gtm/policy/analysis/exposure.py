@@ -29,6 +29,13 @@ def open_access(resources: DocumentSet) -> Iterator[Finding]:
         if zone.spec.cluster_hosts and not zone.spec.namespaces:
             message = f"anyone who can export an Ingress can claim an unused name in {zone.spec.origin}"
             yield finding_on(Severity.WARNING, zone, "spec.clusterHosts", message, "set spec.namespaces")
+    for publication in resources.publications:
+        if publication.spec.cluster_hosts and not publication.spec.namespaces:
+            names = "any name without an owner" if publication.spec.adopt else "an unused name"
+            message = f"anyone who can export an Ingress can claim {names} in {publication.spec.zone}"
+            yield finding_on(
+                Severity.WARNING, publication, "spec.clusterHosts", message, "set spec.namespaces"
+            )
     # Without a WorkloadIdentity, `security_unfit` already reports that such policies block nobody.
     if resources.workload_identities:
         yield from _check_anonymous_callers(resources)

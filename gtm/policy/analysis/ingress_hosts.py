@@ -7,7 +7,9 @@ gtm.dns.compiler.host_claims decides which service owns a host and whether its z
 from collections.abc import Iterator, Mapping, Sequence
 
 from gtm.model.document import DnsZone
+from gtm.model.hosts.status import HAND_OVER
 from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.plan import RoutingPlan
 from gtm.model.report import ServiceReport
 from gtm.model.world import World
 from gtm.policy.analysis.dns import is_within, zone_of
@@ -25,6 +27,13 @@ def check_ingress_hosts(world: World) -> Iterator[str]:
             yield from _check_service(
                 key, document.spec.hosts, dict(sorted(exposed.items())), zones, published_zones
             )
+
+
+def rival_claims(plan: RoutingPlan) -> Iterator[str]:
+    """Yield a warning for each claim on another namespace's host. It is no incident, so it blocks nothing."""
+    for service, hosts in (plan.foreign_hosts or {}).items():
+        for host, namespace in hosts.items():
+            yield f"{service}: {host}: belongs to namespace {namespace}, so it is ignored; {HAND_OVER}"
 
 
 def _check_service(

@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import starmap
 
 from gtm.model.document import Document, GlobalService
+from gtm.model.hosts.ownership import is_synced
 from gtm.model.ids import DocumentKey
 from gtm.policy.analysis._tcp_identity import check_identity_routes, check_protected_ports
 from gtm.policy.analysis.authorization import check_policy_bypasses
@@ -94,12 +95,19 @@ def analyze(
 
 
 def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a host that several services claim. The oldest service gets it."""
+    """Reports a host that several services claim. The oldest service gets it, unless it is handed over."""
     owners: dict[str, GlobalService] = {}
     for service in resources.services:
         for index, host in enumerate(service.spec.hosts):
             owner = owners.setdefault(host, service)
-            if owner is not service:
+            if owner.service.namespace != service.service.namespace and is_synced(owner) != is_synced(
+                service
+            ):
+                synced, owners[host] = (owner, service) if is_synced(owner) else (service, owner)
+                message = f"an administrator lists {host} in {owners[host].service}, which takes precedence"
+                path = f"spec.hosts[{synced.spec.hosts.index(host)}]"
+                yield finding_on(Severity.WARNING, synced, path, message, "remove it here")
+            elif owner is not service:
                 message = f"{host} already belongs to {owner.service}, which is older, so it is ignored here"
                 yield finding_on(
                     Severity.ERROR, service, f"spec.hosts[{index}]", message, "remove it from one of them"
