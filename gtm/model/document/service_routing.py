@@ -212,6 +212,10 @@ class Routing(Part):
     """Send all traffic to one cluster: the one that `gtm switchover` names (`manual`), or whose health check
     passes (`healthCheck`). With `leader`, gateways run that check, and the database must fence itself."""
 
+    def __hash__(self) -> int:
+        """Leave out the dictionaries, because a zone with `defaultRouting` is a cache key."""
+        return hash((self.strategy, self.order))
+
     @model_validator(mode="after")
     def _consistent(self) -> Self:
         errors = []

@@ -277,6 +277,12 @@ def test_the_status_agrees_with_dns_beside_static_records(
     assert fleet.reasons("shop/web") == {HOST: "Served" if is_answered else "ZoneConflict"}
 
 
+def test_resources_with_default_routing_can_be_applied() -> None:
+    routing = {"strategy": "weighted", "weights": {"eu": 1}}
+    documents = [zone(defaultRouting=routing), publication(defaultRouting=routing)]
+    assert not prepare(Fleet().cycle.world, documents).failed_checks
+
+
 def test_the_nearest_origin_gives_the_default_routing() -> None:
     hosted = publication(zone="apps.example.com", defaultRouting={"strategy": "spray"})
     zones = ZoneIndex(Fleet(zone(defaultRouting={"strategy": "zone"}), hosted).world)
