@@ -4,7 +4,7 @@
 import asyncio
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 import structlog
@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from gtm.federation.identity.expiry import public_dates
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.expiry import CertificateDates
+from gtm.model.hosts.host_services import host_service_name
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import GateState
 from gtm.store.protocol import Store
@@ -36,6 +37,7 @@ from gtm_agent.kubernetes._host_events import HostEventWriter
 from gtm_agent.local_cluster import AgentLocalComponents
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.reporter import ClusterReporter
+from gtm_agent.services import DiscoveredService
 from gtm_agent.settings import AgentSettings
 from gtm_agent.sidecars.workload_ca import ca_dates
 from gtm_agent.sources.kubernetes.source import KubernetesSource
@@ -172,10 +174,7 @@ class Leader:
             local.gateway_server.replicas,
             local.kubernetes,
             [ServiceKey(*name.split("/")) for name in gateway_services],
-            lambda: {
-                key: tuple(map(ServiceKey.parse, observed.service.backing_services or ())) or (key,)
-                for key, observed in local.observer.observed_services.items()
-            },
+            lambda: _backends_by_service(each.service for each in local.observer.observed_services.values()),
         )
         return DrillOrderExecutor(
             settings.cluster,
@@ -230,6 +229,18 @@ class Leader:
         region = cluster.spec.locality.region if cluster else self._local.merger.region
         self._local.set_region(region)
         self._reporter.set_region(region)
+
+
+def _backends_by_service(services: Iterable[DiscoveredService]) -> dict[ServiceKey, list[ServiceKey]]:
+    """Return the Services behind each name that a drill can use, including those of `servicePerHost`."""
+    backends: dict[ServiceKey, list[ServiceKey]] = {}
+    for service in services:
+        own = list(map(ServiceKey.parse, service.backing_services)) or [service.key]
+        backends.setdefault(service.key, []).extend(own)
+        for route in service.host_routes:
+            key = ServiceKey(service.key.namespace, host_service_name(route.host))
+            backends.setdefault(key, []).extend(map(ServiceKey.parse, route.backing_services))
+    return backends
 
 
 def _other_certificates(settings: AgentSettings) -> Iterator[CertificateDates]:

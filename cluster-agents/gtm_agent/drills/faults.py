@@ -108,7 +108,7 @@ class FaultInjector:
             targets = [ServiceKey.parse(pod_kill_fault.service)] if pod_kill_fault.service else list(exported)
             if not exported.keys() >= set(targets):
                 raise OrderRejected(f"{pod_kill_fault.service} isn't exported here")
-            services = [backing for key in targets for backing in exported[key]]
+            services = list(dict.fromkeys(backing for key in targets for backing in exported[key]))
         elif not services:
             raise OrderRejected("no gateway in agent.yaml names its Service, so its pods aren't known")
         killed = await kill_pods(self._kubernetes, services, only_one=pod_kill_fault.count == "one")
