@@ -56,7 +56,9 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
     reports_by_cluster: dict[str, list[ServiceReport]] = {}
     for by_cluster in world.services.values():
         for name, report in by_cluster.items():
-            reports_by_cluster.setdefault(name, []).append(report)
+            # With `servicePerHost`, an object keeps a report without hosts, which repeats their endpoints.
+            if not report.exposure or report.hosts or report.export:
+                reports_by_cluster.setdefault(name, []).append(report)
     targets: dict[str, list[ServiceCluster]] = {}
     if world.target_clusters():
         for service in plan.services.values():

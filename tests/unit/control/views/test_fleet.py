@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gtm.cli.commands.resources.documents import nacks_of
 from gtm.control.views import fleet
 from gtm.incidents.control_plane import UNSERVED_S
+from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
@@ -19,6 +20,7 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from tests.simulation.processes import EPOCH_S
 from tests.simulation.scripted import ScriptedFleet
+from tests.support import ingress_world
 from tests.support.fleet_records import WEB
 
 CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
@@ -247,3 +249,9 @@ def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
         ("UNKNOWN", "its agent is silent"),
         ("UNKNOWN", "this manager can't reach etcd"),
     ]
+
+
+def test_a_service_for_each_host_counts_its_endpoints_once() -> None:
+    cycle = next_cycle(Cycle(), ingress_world.world(ingress_world.zone(servicePerHost=True)))
+    rows = fleet.cluster_views(cycle.world, cycle.plan)
+    assert [(row["services"], row["endpoints"]) for row in rows] == [(1, 2), (1, 2)]
