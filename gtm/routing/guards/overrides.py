@@ -6,19 +6,20 @@ Each rejection includes a forecast. A caller that forces an override must record
 
 from collections.abc import Sequence
 
+from immutables import Map
 from msgspec.structs import replace
 
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import ImpairmentState
 from gtm.model.override import Action, Override, is_address_or_host_name
-from gtm.model.plan import Route, RoutingPlan
+from gtm.model.plan import Route, RoutingPlan, ServicePlan
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS, Reason
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import compute_plan
 from gtm.routing.guards.wait_period import check_wait
-from gtm.routing.inputs.service import involved_clusters
+from gtm.routing.inputs.service import involved_clusters, reported_hosts
 from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 from gtm.routing.single_active.commands import move_command
 
@@ -58,7 +59,7 @@ def check_override(world: World, override: Override) -> list[str]:
     is_address = is_address_or_host_name(override.cluster)
     for service, plan in after.services.items():
         applies = plan != before.services[service] if is_address else override.cluster in plan.clusters
-        if applies and override.service in ("", service):
+        if applies and override.service in ("", service) and not _has_lost_all_hosts(world, service, plan):
             last_cluster_rejections = _check_last_cluster(world, override, service, before, after)
             rejections += last_cluster_rejections
             if is_address and not last_cluster_rejections:
@@ -67,6 +68,14 @@ def check_override(world: World, override: Override) -> list[str]:
             rejections += _check_endpoints_left(override, service, before, after)
             rejections += _check_minimum_clusters(world, override, service, before, after)
     return rejections
+
+
+def _has_lost_all_hosts(world: World, service: str, plan: ServicePlan) -> bool:
+    """Return whether a service gets no traffic: it has no callers, and other namespaces own its hosts."""
+    if plan.hosts or len(plan.client_routes()) < len(plan.routes):
+        return False
+    key = ServiceKey.parse(service)
+    return bool(world.global_services()[key].spec.hosts or reported_hosts(world.services.get(key, Map())))
 
 
 def _with_drains_complete(world: World) -> World:

@@ -10,7 +10,8 @@ from gtm.control.drills.admission import assess_drill
 from gtm.drill.scenarios.without_site import drill_without
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import Routing
-from gtm.model.ledger import ClusterLedger, Withdrawal
+from gtm.model.ids import ServiceKey
+from gtm.model.ledger import ClusterLedger, HostOwner, Withdrawal
 from gtm.model.override import Action, Override
 from gtm.model.report import ClusterProfile, GatewayStatus
 from gtm.routing.explain import explain_service
@@ -116,3 +117,11 @@ def test_a_drill_of_a_healthy_fleet_without_gateways_is_admitted(urls):
 def test_a_drill_is_rejected_when_the_survivor_is_broken(given, urls):
     rejections = "\n".join(drill_rejections(given, urls))
     assert "removes the last cluster in rotation for clients:default" in rejections
+
+
+@pytest.mark.parametrize(("host", "is_rejected"), [(HOST, False), ("own.example.com", True)])
+def test_a_service_that_runs_only_in_eu_blocks_its_drill_unless_it_is_a_rival(host, is_rejected):
+    given = world(zone()).evolve(host_owners=Map({HOST: HostOwner(namespace="shop", clusters=("eu", "us"))}))
+    other = Map(eu=report(*EU, hosts=(host,)))
+    given = given.evolve(services=given.services.set(ServiceKey("other", "web"), other))
+    assert bool(drill_rejections(given, [URL])) is is_rejected
