@@ -86,12 +86,12 @@ async def test_objects_become_documents_and_learn_what_became_of_them(
             assert "eu=" in shown
             assert "8/8" in shown, "endpoints of both clusters"
             homeless = service("cart", port=8080)
-            homeless["spec"]["hosts"] = ["cart.example.org"]
+            homeless["spec"]["hosts"] = ["cart.example.net"]
             await plane.apply(homeless)
 
             async def shown_as_not_served() -> bool:
                 row = await plane.kubectl("get", "gsvc", "cart", "--namespace=shop")
-                return "Not served: cart.example.org is in no DnsZone" in row and "True" not in row
+                return "Not served: cart.example.net is in no DnsZone" in row and "True" not in row
 
             await eventually(shown_as_not_served, "kubectl shows that DNS does not serve the host")
             await plane.kubectl("delete", "gsvc", "cart", "--namespace=shop")
