@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 import structlog
+from immutables import Map
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.allow_list import why_outside_allow_list
@@ -25,8 +26,10 @@ from gtm.checks.target import CheckTarget
 from gtm.health.ingress_checks import _ingress_addresses, _IngressAddress
 from gtm.health.quorum import clusters_probed_by
 from gtm.health.target_checks import WantedCheck, wanted_checks
+from gtm.model.changes import changed_keys
 from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.report import ServiceReport
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import UNRESOLVED, AddressVote, TargetVotes
@@ -39,6 +42,7 @@ _log = structlog.get_logger()
 _MIN_UPDATE_INTERVAL_S = 0.1
 _ServiceAndTarget = tuple[ServiceKey, str]
 _OwnVoteByAddress = dict[str, AddressVote]
+_ReportsByService = Map[ServiceKey, Map[ClusterName, ServiceReport]]
 
 
 class _CheckSelectionInputs(NamedTuple):
@@ -72,12 +76,11 @@ class TargetChecker:
         self._get_world = get_world
         self._allowed_networks = settings.allowed_networks
         self._inputs: _CheckSelectionInputs | None = None
-        self._exporters: dict[tuple[ServiceKey, ClusterName], object] = {}
+        self._reports: _ReportsByService = Map()
         self._host_services = HostServices()
-        self._ingresses: dict[str, _IngressAddress] = {}
         self._ingress_votes = _IngressVotes(timing or WitnessTiming())
         self._has_new_inputs = asyncio.Event()
-        self._checked_services: list[ServiceKey] = []
+        self._checked_services: set[ServiceKey] = set()
         self._results: dict[ServiceKey, dict[str, _OwnVoteByAddress]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
         self._changed_services: set[ServiceKey] = set()
@@ -167,24 +170,32 @@ class TargetChecker:
             return False
         world = self._with_host_services(world)
         if before is None or world.documents is not before.documents:
-            self._checked_services = [
+            self._checked_services = {
                 key for key, resource in world.global_services().items() if resource.spec.health_check
-            ]
-        exporters: dict[tuple[ServiceKey, ClusterName], object] = {
-            (key, cluster): (report.served.public, report.hosts)
-            for key in self._checked_services
-            for cluster, report in world.services.get(key, {}).items()
-        }
-        ingresses = self._wanted_ingresses(world)
-        exporters_changed = exporters != self._exporters or ingresses != self._ingresses
-        self._inputs, self._exporters, self._ingresses = inputs, exporters, ingresses
+            }
+        old_reports, self._reports, self._inputs = self._reports, world.services, inputs
         return (
             before is None
-            or exporters_changed
             or inputs.documents is not before.documents
             or inputs.profiles is not before.profiles
             or inputs.cluster_ledgers is not before.cluster_ledgers
+            or any(
+                self._check_inputs(key, world.services) != self._check_inputs(key, old_reports)
+                for key in changed_keys(world.services, old_reports)
+            )
         )
+
+    def _check_inputs(self, service: ServiceKey, reports: _ReportsByService) -> dict[ClusterName, object]:
+        """Return the parts of a service's reports that select its checks."""
+        return {
+            cluster: (
+                report.served.public,
+                report.hosts,
+                report.exposure and (report.exposure.since, report.exposure.ready_http_hosts),
+            )
+            for cluster, report in reports.get(service, Map()).items()
+            if report.hosts or service in self._checked_services
+        }
 
     def _with_host_services(self, world: World) -> World:
         """Regroup the reports as the planner does, because a vote names the service that it plans."""
@@ -211,7 +222,7 @@ class TargetChecker:
         world = self._with_host_services(world)
         stored = (votes[self._name] for votes in world.target_votes.values() if self._name in votes)
         own_votes = chain(stored, self.saved_votes.values())
-        self._changed_services |= self._ingress_votes.update(self._ingresses, own_votes)
+        self._changed_services |= self._ingress_votes.update(self._wanted_ingresses(world), own_votes)
         checks_by_key = {
             (service, check.target_key): check
             for service, checks in wanted_checks(world, self._name).items()

@@ -48,6 +48,16 @@ def test_a_dead_cluster_whose_load_balancer_responds_503_loses_every_host(servic
     assert fleet.served_by("eu") == services
 
 
+@pytest.mark.parametrize(("namespaces", "shared"), [(1, True), (10, True), (10, False)])
+def test_many_hosts_fail_over_nearly_as_fast_as_one(namespaces, shared):
+    def failover_s(hosts):
+        fleet = IngressFleet([f"team{each % namespaces}/app{each}" for each in range(hosts)], shared=shared)
+        fleet.kill("eu")
+        return next(second for second in range(1, 60) if fleet.run(1) or not fleet.served_by("eu"))
+
+    assert failover_s(30) <= 1.5 * failover_s(1)
+
+
 def test_a_silent_agent_alone_moves_nothing():
     fleet = IngressFleet(ONE_NAMESPACE)
     fleet.change(stopped=frozenset({"eu"}))

@@ -19,13 +19,16 @@ from gtm.store.fold import restore_world
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.waiting import cancel_and_wait
+from gtm.witness.local_gateways import LocalGatewayProbes
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.registry import WitnessView
 from gtm.witness.settings import WitnessTiming
+from gtm.witness.targets import gateway_listener_targets
+from gtm.witness.votes import WitnessProbeResult
 from tests.support.checked_servers import Ca, server_context
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.waiting import until, until_answered
-from tests.unit.witness.worlds import cluster, puts
+from tests.unit.witness.worlds import cluster, puts, witness, world
 
 WEB, HOST, HERE = ServiceKey("shop", "web"), "www.shop.test", "127.0.0.1"
 QUICK = WitnessTiming(probe_interval_s=0.02, heartbeat_interval_s=0.05)
@@ -145,6 +148,17 @@ async def test_an_address_outside_the_allowed_networks_gets_no_request(ingress):
     await ingress.restart_witness(CheckSettings(allowed_networks=("127.0.0.2/32",)))
     await until(lambda: ingress.connections > 20)
     assert ingress.requests == []
+
+
+@pytest.mark.parametrize(("port", "fails"), [(80, False), (443, True)])
+def test_a_dns_node_does_not_fail_its_own_sites_port_80_that_nobody_has_reached(port, fails):
+    gateway = balancer("192.0.2.1", port)
+    state = world([cluster("eu"), witness("dns", "eu")], {"eu": [gateway]})
+    (target,) = gateway_listener_targets("eu", gateway, "eu.test", "")
+    probes = LocalGatewayProbes("dns", QUICK, {})
+    for _ in range(QUICK.unhealthy_threshold):
+        probes.apply_round(state, {target: WitnessProbeResult(False, is_ignored_until_first_reply=True)})
+    assert (gateway.name in probes.results["eu"]) == fails
 
 
 @pytest.mark.parametrize(
