@@ -14,7 +14,7 @@ from gtm.installer.tie_breaker.record import (
     machine_addresses,
     recorded_machine,
 )
-from gtm.installer.values import override_errors, release_values, with_initial_cluster
+from gtm.installer.values import agent_values, override_errors, release_values, with_initial_cluster
 from gtm.model.errors import ConfigError, GuardRefused
 
 FleetState = Mapping[str, ClusterInstallState]
@@ -202,7 +202,9 @@ def describe_plan(fleet: FleetFile, state_by_cluster: FleetState, plan: FleetMem
             elif state.workload_values(MANAGER) and state.workload_values(AGENT):
                 yield f"{spec.name}: add an etcd member"
             else:
-                yield f"{spec.name}: install {', '.join([*parts, 'the agent'])} and gateways"
+                has_gateways = AGENT.with_defaults(agent_values(fleet, spec, {}))["gateway"]["enabled"]
+                suffix = " and gateways" if has_gateways else ""
+                yield f"{spec.name}: install {', '.join([*parts, 'the agent'])}{suffix}"
         else:
             yield from _describe_upgrade(
                 spec.name,

@@ -125,6 +125,7 @@ class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A host that an Ingress or HTTPRoute serves at one external load balancer."""
 
     host: str
+    """The host name, which is never a wildcard."""
     gateway: GatewayName
     """The load balancer's name in the cluster's profile, which has its addresses and port."""
     tls: bool = False
@@ -135,6 +136,7 @@ class BackendHealth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The pods of a Service that an Ingress or route sends requests to."""
 
     name: ServiceName
+    """The Service's namespace and name."""
     localities: tuple[LocalityHealth, ...] = ()
     """Empty if the Service has no pods, apart from starting and terminating ones."""
 
@@ -143,7 +145,9 @@ class HostGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Hosts that have the same load balancers and backends."""
 
     hosts: tuple[str, ...]
+    """The host names, sorted."""
     gateways: tuple[GatewayName, ...] = ()
+    """The load balancers' names in the cluster's profile."""
     backends: tuple[ServiceName, ...] = ()
     """Empty if no pods serve the hosts, as with a redirect. They are up while a load balancer is."""
 
@@ -160,6 +164,7 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     host_groups: tuple[HostGroup, ...] = ()
     """The load balancers and backends of each host. Older agents omit this field and `backends`."""
     backends: tuple[BackendHealth, ...] = ()
+    """The pods of each backend Service, sorted by name."""
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from gtm.installer.values import agent_values
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
+from gtm_agent.settings import AgentSettings
 from tests.integration.manager.stage import WEB, open_stage, running
 from tests.support.command import Command
 from tests.support.kubernetes import needs
@@ -70,6 +71,21 @@ async def test_load_balancers_with_host_names(test_fleet, tmp_path):
     without_quorum = await gtm("--yes", "--forget=us")
     assert without_quorum.code == 3
     assert "removes 1 of 2 etcd members (us), which would break etcd's quorum" in without_quorum.err
+
+
+async def test_agents_without_gateways_read_ingresses_and_routes(test_fleet, tmp_path):
+    values = {"agent": {"gateway": {"enabled": False}, "hosts": ["ingress", "gateway"]}}
+    path = test_fleet.write(["eu"], values=values)
+    gtm = partial(Command(tmp_path), "fleet", "apply", "-f", str(path), "--no-wait", timeout_s=300)
+    await gtm("--timeout=1s")
+    await test_fleet.assign_addresses(["eu"])
+    result = await gtm(f"--resources-out={tmp_path / 'resources.yaml'}")
+    assert result.code == 0, result.err
+
+    assert "edge-gateway" not in await test_fleet.objects("eu", "services")
+    agent = yaml.safe_load((await test_fleet.objects("eu", "configmaps"))["edge-agent"]["data"]["agent.yaml"])
+    settings = AgentSettings.model_validate(agent)
+    assert (settings.gateways, settings.sources[0].kubernetes.hosts) == ((), ("ingress", "gateway"))
 
 
 @pytest.mark.timeout(1200)
