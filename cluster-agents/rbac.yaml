@@ -22,7 +22,7 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # Events on objects that cannot be exported as requested.
+  # Events on objects that cannot be exported as requested, or whose hosts DNS does not serve.
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
