@@ -55,7 +55,13 @@ class HostClaimIndex:
 def index_host_claims(world: World, previous: HostClaimIndex | None) -> HostClaimIndex:
     """Return the index for a state, reusing the unchanged parts of `previous`."""
     old = previous.world if previous else world
-    documents = changed_keys(world.documents, old.documents) | changed_keys(world.created, old.created)
+    documents = changed_keys(world.documents, old.documents)
+    # The ages of implicit services are computed again for each change, so identity says nothing about them.
+    documents.update(
+        key
+        for key in changed_keys(world.created, old.created)
+        if world.created.get(key) != old.created.get(key)
+    )
     if previous is None or any(key.kind in _FLEET_WIDE_KINDS for key in documents):
         previous = HostClaimIndex(world=world, zones=ZoneIndex(world))
         edited, reported, owners = set(world.global_services()), set(), set()
@@ -79,6 +85,8 @@ def index_host_claims(world: World, previous: HostClaimIndex | None) -> HostClai
             if not by_host[host]:
                 del by_host[host]
             changed_hosts.add(host)
+    if not changed_hosts:
+        return replace(previous, world=world)
     claims_by_host = by_host.finish()
     below = _hosts_below(previous, world, claims_by_host, owners)
     index = HostClaimIndex(
@@ -107,7 +115,7 @@ def _hosts_below(
 
 
 def _with_foreign_hosts(index: HostClaimIndex, changed_hosts: Collection[str]) -> HostClaimIndex:
-    if not changed_hosts or not (index.world.host_owners or index.foreign_hosts):
+    if not (index.world.host_owners or index.foreign_hosts):
         return index
     foreign = {
         service: {host: owner for host, owner in hosts.items() if host not in changed_hosts}

@@ -186,6 +186,13 @@ def test_a_second_service_of_the_owner_takes_over_at_once(contested: Fleet) -> N
     assert (contested.answering(), contested.reasons("shop/zweb")) == ("shop", {HOST: "Served"})
 
 
+def test_opting_into_one_service_for_each_host_moves_no_host(contested: Fleet) -> None:
+    writes = contested.host_writes
+    contested.apply(zone(servicePerHost=True))
+    assert (contested.answering(), contested.host_writes) == ("shop", writes)
+    assert contested.cycle.plan.services["shop/shop-example-com"].hosts == (HOST,)
+
+
 def test_an_owner_survives_a_restart_from_the_state_file(contested: Fleet) -> None:
     contested.world, contested.cycle = load_world(dump_world(contested.world)), Cycle()
     contested.plan()
@@ -280,7 +287,10 @@ def test_the_status_agrees_with_dns_beside_static_records(
 def test_resources_with_default_routing_can_be_applied() -> None:
     routing = {"strategy": "weighted", "weights": {"eu": 1}}
     documents = [zone(defaultRouting=routing), publication(defaultRouting=routing)]
-    assert not prepare(Fleet().cycle.world, documents).failed_checks
+    fleet = Fleet()
+    fleet.heartbeat("eu")
+    fleet.heartbeat("us")
+    assert not prepare(fleet.cycle.world, documents).failed_checks
 
 
 def test_the_nearest_origin_gives_the_default_routing() -> None:
