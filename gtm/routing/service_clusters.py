@@ -11,7 +11,7 @@ from gtm.health.fleet import gateways_with_listener
 from gtm.health.rotation_status import usable_gateways
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
-from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind, Target
+from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind
 from gtm.model.reason import Reason
 from gtm.routing.inputs.service import EndpointCounts, ServiceInputs
 
@@ -68,17 +68,18 @@ def unreachable_last_resorts(
         if route.outcome is None:
             continue
         is_dns = route.source.kind is SourceKind.CLIENTS
-        for entry in (*route.targets, *route.fallbacks):
-            if (cluster := last_resorts.get(entry.cluster, clusters.get(entry.cluster))) is None:
-                continue
-            gateways = service.cluster_views[entry.cluster].verdict.gateways
-            has_addresses = cluster.public_gateways or cluster.addresses or cluster.cnames
-            if is_dns and isinstance(entry, Target) and not has_addresses:
+        if not is_dns and route.outcome.reason is not Reason.UNREACHABLE_LAST_RESORT:
+            continue
+        fallbacks = () if is_dns else [fallback.cluster for fallback in route.fallbacks]
+        for name in clusters.keys() & {*route.weights, *fallbacks}:
+            cluster = last_resorts.get(name, clusters[name])
+            gateways = service.cluster_views[name].verdict.gateways
+            if is_dns and not (cluster.public_gateways or cluster.addresses or cluster.cnames):
                 public = gateways_with_listener(gateways, Side.PUBLIC)
-                last_resorts[entry.cluster] = replace(cluster, public_gateways=public)
-            elif entry.because.reason is Reason.UNREACHABLE_LAST_RESORT and not cluster.ingress_gateways:
+                last_resorts[name] = replace(cluster, public_gateways=public)
+            elif not is_dns and not cluster.ingress_gateways:
                 ingress = gateways_with_listener(gateways, Side.INGRESS)
-                last_resorts[entry.cluster] = replace(cluster, ingress_gateways=ingress)
+                last_resorts[name] = replace(cluster, ingress_gateways=ingress)
     return last_resorts
 
 

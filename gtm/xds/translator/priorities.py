@@ -222,7 +222,8 @@ def _replace_ineligible_targets(route: Route, clusters_with_endpoints: Collectio
 
 def _keep_last_resorts(route: Route, clusters_with_endpoints: Collection[ClusterName]) -> Route:
     """Fall back to the clusters behind failed links, if no cluster of the route has the subset or port."""
-    if any(entry.cluster in clusters_with_endpoints for entry in (*route.targets, *route.fallbacks)):
+    listed = (*route.weights, *(fallback.cluster for fallback in route.fallbacks))
+    if any(name in clusters_with_endpoints for name in listed):
         return route
     last_resorts = (
         Fallback(cluster=entry.cluster, because=Because(Reason.UNREACHABLE_LAST_RESORT, entry.because.values))
