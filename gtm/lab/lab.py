@@ -108,8 +108,8 @@ class Lab:
         self._control = ControlServer(self.processes, self.paths.data_dir / "control.sock")
 
     async def __aenter__(self) -> Self:
-        check_binaries()
         check_round_trip(self.round_trip_s)
+        check_binaries()
         _create_lab_dir(self.paths.root)
         self._reaper = start_reaper(self._token, self.paths.root)
         try:

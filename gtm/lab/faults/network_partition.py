@@ -44,6 +44,7 @@ class NetworkPartitioner:
 
     def __init__(self, topology: Topology, lab_id: str) -> None:
         self._subnets = topology.subnet_by_site
+        self._client_addresses = ", ".join(cluster.client_address for cluster in topology.clusters)
         self._lab_id = lab_id
         self._cut_count = 0
         first_group_id = _FIRST_GROUP_ID + (int(lab_id[:6], 16) << 4)
@@ -64,9 +65,12 @@ class NetworkPartitioner:
         return partial(kill, await load_owned_tables(self._rules(table, cluster, peer_clusters), table))
 
     def crossing_matches(self) -> list[str]:
-        """Return nftables expressions for the packets that a site's processes address to another site."""
+        """Return nftables expressions for the packets that a site's processes address to another site.
+
+        External clients have addresses in the sites' subnets, but belong to no site.
+        """
         return [
-            f"meta skgid {group} ip daddr {subnet}"
+            f"meta skgid {group} ip daddr {subnet} ip daddr != {{ {self._client_addresses} }}"
             for site, group in self._group_id_by_site.items()
             for other_site, subnet in self._subnets.items()
             if other_site != site

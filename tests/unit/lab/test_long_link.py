@@ -129,6 +129,17 @@ async def test_other_traffic_passes_with_its_usual_segments_while_the_link_drops
         assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) > 1460
 
 
+async def test_the_response_to_an_external_client_does_not_cross_the_link(sites):
+    await sites.link.set_loss(1.0)
+    with client(sites, "", socket.SOCK_DGRAM) as sender, client(sites, "us", socket.SOCK_DGRAM) as server:
+        server.bind(sites.address)
+        sender.bind(("127.0.10.100", 0))
+        await connect(sites, sender)
+        echo = asyncio.create_task(echo_time_s(sender))
+        server.sendto(*await asyncio.get_running_loop().sock_recvfrom(server, 1))
+        await asyncio.wait_for(echo, 90)
+
+
 async def test_a_shell_that_reuses_the_port_of_a_site_does_not_cross_the_link(sites):
     loop = asyncio.get_running_loop()
     with client(sites, "us", socket.SOCK_DGRAM) as server:
