@@ -25,6 +25,7 @@ import aiohttp
 import grpc
 
 from gtm.model.syntax.quantity import parse_duration
+from gtm.telemetry.log import configure_logging
 from tests.benchmarks.distance_backend import GRPC_METHOD
 from tests.benchmarks.distance_lab import (
     DOWNLOADS,
@@ -263,6 +264,7 @@ def _run(arguments: Sequence[str] | None) -> dict[str, float]:
         help=f"{REMOTE} runs only in us; {STANDBY} has failed over from eu to us",
     )
     options = parser.parse_args(arguments)
+    configure_logging("error")
     with network_with(options.congestion_control), tempfile.TemporaryDirectory() as directory:
         return asyncio.run(_measure(Path(directory), options))
 

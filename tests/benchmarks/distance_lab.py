@@ -59,13 +59,17 @@ class DistanceLab(DefaultSettingsLab):
             documents += [_global_service(name) for name in (REMOTE, STANDBY, DOWNLOADS, GRPC)]
         for site, names in (("eu", [STANDBY]), ("us", [REMOTE, STANDBY, DOWNLOADS, GRPC])):
             with edited_yaml(self.paths.services(site)) as (exports,):
-                exports["services"] += [self._export(site, name) for name in names]
+                # The lab is ready only when its shop has endpoints.
+                exports["services"] = [self._export(site, name) for name in ("web", "checkout", *names)]
 
     def _export(self, site: str, name: str) -> dict:
         port = self._grpc_port if name == GRPC else self._http_port
         endpoint = {"address": _ADDRESSES[site], "port": port, "zone": "a"}
         probe = {"probe": {"http": "/0", "rise": 1}} if name == STANDBY else {}
         return {"namespace": "shop", "name": name, "port": 80, "endpoints": [endpoint], **probe}
+
+    async def start_backend(self, *_: object) -> None:
+        """The shop's backends would only use CPU time."""
 
     async def start_agent(self, cluster: ClusterLayout) -> None:
         site = cluster.name

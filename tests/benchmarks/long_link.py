@@ -4,7 +4,7 @@
     python -m tests.benchmarks.long_link [--seconds 3] [--window-mib 8]
 
 It needs root. The lab's long link delays the packets between the two Envoys of each pair, for a round trip
-of 160 ms. The figures therefore include HTTP/2 flow control, the kernel's windows and CUBIC.
+of 160 ms. The figures therefore include HTTP/2 flow control and the kernel's windows.
 
 gtm runs with default settings, and with `streamWindowMib`. The control uses mutual TLS, HTTP/2 and Envoy's
 default windows. Uploads have no Content-Length. The receiver measures the rate after slow start.
@@ -42,6 +42,8 @@ from tests.support.ports import free_port
 ROUND_TRIP_S = 0.16
 SECONDS, WINDOW_MIB = 3.0, 8
 _WARM_UP_S = 3.0
+_CONGESTION_CONTROL = "reno"
+"""CUBIC leaves slow start early when a busy machine delays some packets, so its rates vary between runs."""
 _CHUNK = bytes(1 << 16)
 _MAX_CHUNKS = 1 << 14
 """Ends each transfer after 1 GiB."""
@@ -307,7 +309,7 @@ def _report(rates: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
 
 
 def ratios() -> dict[str, float]:
-    with network_with("cubic"):
+    with network_with(_CONGESTION_CONTROL):
         return _report(asyncio.run(_measure(SECONDS, WINDOW_MIB)))
 
 
@@ -316,7 +318,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=SECONDS)
     parser.add_argument("--window-mib", type=int, default=WINDOW_MIB)
     given = parser.parse_args()
-    with network_with("cubic"):
+    with network_with(_CONGESTION_CONTROL):
         _report(asyncio.run(_measure(given.seconds, given.window_mib)))
 
 
