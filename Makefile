@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -93,6 +93,9 @@ fuzz-api: setup ## Fuzz the HTTP API for FUZZ_SECONDS (default 60; installs Sche
 
 endurance: setup ## Disconnect a cluster from etcd and the managers for MINUTES (default 60) and count failed requests
 	@$(BIN)/python -m tests.endurance.cut_off --minutes $${MINUTES:-60}
+
+distance: setup ## Check that a quiet fleet stays quiet on long links (needs root); ARGS="--round-trip 300ms --loss 0.5%"
+	@PATH="$$PATH:/usr/sbin" $(BIN)/python -m tests.endurance.distance $(ARGS)
 
 kubernetes-tools: ## Install the Kubernetes API server and Helm for tests (needs micromamba or Go)
 	@.ci/setup kubernetes
