@@ -43,6 +43,9 @@ from gtm.xds.resources.tls import transport_socket
 
 PEER_CONNECTION_S = 3600.0
 """The maximum duration of a connection between gateways. In-flight requests can still finish."""
+_PEER_HANDSHAKE_S = 15.0
+"""A TLS 1.3 client sends requests before the server has finished the handshake. If a blackout begins just
+then, the server must wait at least as long as the client's pool does, or those requests fail."""
 _AUTHORITY = "%REQ(:AUTHORITY)%"
 _Append = base_pb2.HeaderValueOption
 
@@ -75,6 +78,7 @@ def build_ingress_listener(
     )
     manager = _peer_manager(context)
     listener = _listener(ListenerName.INGRESS, manager, transport_socket.ingress_downstream_socket())
+    listener.filter_chains[0].transport_socket_connect_timeout.CopyFrom(proto_duration(_PEER_HANDSHAKE_S))
     listener.filter_chains[0].filter_chain_match.server_names.append(gateway_host(cluster))
     for partner in partners:
         if partner.callers:

@@ -1012,4 +1012,4 @@ Listener:
             disable_stateful_session_resumption: true
             disable_stateless_session_resumption: true
             require_client_certificate: true
-        transport_socket_connect_timeout: 5s
+        transport_socket_connect_timeout: 15s
