@@ -126,12 +126,17 @@ class _HostAndPortClaims(NamedTuple):
 
 
 def translate_services(
-    world: World, client_localities: tuple[str, ...] = (), memo: Memo | None = None
+    world: World,
+    client_localities: tuple[str, ...] = (),
+    memo: Memo | None = None,
+    foreign_hosts: Mapping[str, Mapping[str, str]] | None = None,
 ) -> tuple[list[Service], list[str]]:
     """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls."""
     memo = memo or Memo()
     by_kind = DocumentsByKind(world, memo)
     documents = services_of(by_kind, memo)
+    if foreign_hosts:
+        documents = memo.call("", _without_foreign_hosts, documents, foreign_hosts)
     claims = memo.call("", _resolve_claims, _conflicting_services(documents, memo))
     public_hosts = memo.map_items(_public_hosts, documents, claims.public_hosts)
     indexes, fleet_settings = _index_policies(world, by_kind, client_localities, memo)
@@ -149,6 +154,19 @@ def translate_services(
     services = memo.map_items(add_destination_settings, services, services)
     services = add_session_persistence(services, routes.http_routes, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflict_messages)
+
+
+def _without_foreign_hosts(
+    documents: Mapping[ServiceKey, GlobalService], foreign_hosts: Mapping[str, Mapping[str, str]]
+) -> dict[ServiceKey, GlobalService]:
+    """Remove the hosts that another namespace owns, because its clients may arrive at the same gateways."""
+    result = dict(documents)
+    for name, foreign in foreign_hosts.items():
+        if (document := documents.get(ServiceKey.parse(name))) and document.spec.hosts:
+            hosts = tuple(host for host in document.spec.hosts if host not in foreign)
+            spec = document.spec.model_copy(update={"hosts": hosts})
+            result[document.service] = document.model_copy(update={"spec": spec})
+    return result
 
 
 def _conflicting_services(documents: Mapping[ServiceKey, GlobalService], memo: Memo) -> list[GlobalService]:

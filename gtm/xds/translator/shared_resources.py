@@ -107,6 +107,7 @@ class CatalogConfigInputs:
     any_routes_by_host: bool = False
     dns_only_clusters: frozenset[ClusterName] = frozenset()
     has_old_manager: bool = False
+    foreign_hosts: Mapping[str, Mapping[str, str]] | None = None
 
 
 def read_catalog(
@@ -115,6 +116,7 @@ def read_catalog(
     previous_reports: ReportsByServiceAndCluster | None = None,
     client_ranges: ClientAddressRanges | None = None,
     gateways: FleetGatewayInventory | None = None,
+    foreign_hosts: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Catalog:
     """Build the catalog for `world`. Return `previous_catalog` itself if nothing in it has changed.
 
@@ -131,6 +133,7 @@ def read_catalog(
         any_routes_by_host=gateways.any_routes_by_host,
         dns_only_clusters=gateways.dns_only_clusters,
         has_old_manager=has_old_manager(world),
+        foreign_hosts=foreign_hosts,
     )
     if previous_catalog is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
@@ -173,7 +176,9 @@ def _rebuild_catalog(
     client_localities = read_client_localities(
         world.client_map(), client_ranges, previous_catalog.client_localities if previous_catalog else None
     )
-    ir_services, conflicts = translate_services(world, client_localities.locality_names, memo)
+    ir_services, conflicts = translate_services(
+        world, client_localities.locality_names, memo, inputs.foreign_hosts
+    )
     untrusted = [
         name
         for name in world.clusters()
@@ -283,6 +288,7 @@ def _same_inputs(
         and old.any_routes_by_host == current_inputs.any_routes_by_host
         and old.dns_only_clusters == current_inputs.dns_only_clusters
         and old.has_old_manager == current_inputs.has_old_manager
+        and old.foreign_hosts == current_inputs.foreign_hosts
         and old.documents is current_inputs.documents
         and old.creation_revisions is current_inputs.creation_revisions
         and old.bundle_json_by_cluster is current_inputs.bundle_json_by_cluster

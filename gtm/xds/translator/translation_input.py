@@ -116,6 +116,7 @@ def prepare_translation(
         previous_input.reports if previous_input else {},
         client_ranges,
         summary,
+        plan.foreign_hosts or None,
     )
     gateways = (
         previous_input.gateway_addresses
