@@ -159,6 +159,13 @@ spec:
                     items:
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+              ingressCheck:
+                description: How witnesses check the load balancers of exported Ingresses and HTTPRoutes. The default, `HTTP`,
+                  requests up to three hosts at each address. `TCP` only connects.
+                type: string
+                enum:
+                - HTTP
+                - TCP
           status:
             description: Observed state of the resource.
             type: object

@@ -205,6 +205,270 @@ spec:
                     type: string
                     pattern: ^/
                     maxLength: 4096
+              clusterHosts:
+                description: Publish the hosts of exported Ingresses and routes, without listing them in a GlobalService.
+                  The default is the setting of the DnsZone with this origin, or else false.
+                type: boolean
+              namespaces:
+                description: Namespaces whose hosts are published. The default is the setting of the DnsZone with this origin,
+                  or else all namespaces.
+                type: array
+                minItems: 1
+                items:
+                  type: string
+                  pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+              servicePerHost:
+                description: Whether the exported Ingresses and routes of a namespace form one service for each host, whatever
+                  their names. The default is false.
+                type: boolean
+              defaultRouting:
+                description: Routing of the exported Ingresses and routes in this zone that have no GlobalService. The `defaultRouting`
+                  of a DnsZone with the same or a longer origin takes precedence.
+                type: object
+                properties:
+                  strategy:
+                    description: 'How traffic is split among the clusters in rotation. `nearest`: the nearest cluster. `zone`:
+                      evenly within the caller''s zone, then its region, then everywhere. `spray`: evenly across all clusters.
+                      `weighted`: by `weights`. `failover`: the first available cluster in `order`. `istioLocality`: Istio''s
+                      locality failover by sub-zone, zone, region, then everywhere; the service''s DestinationRule supplies
+                      the locality settings unless they are set here. Default: nearest.'
+                    type: string
+                    enum:
+                    - nearest
+                    - zone
+                    - spray
+                    - weighted
+                    - failover
+                    - istioLocality
+                  localityFailover:
+                    description: 'For `istioLocality`: maps each region to its preferred failover region (DestinationRule
+                      `failover`).'
+                    type: object
+                    additionalProperties:
+                      type: string
+                  failoverPriority:
+                    description: 'For `istioLocality`: labels that caller and cluster should share, most important first,
+                      as `key` or `key=value` (DestinationRule `failoverPriority`). A cluster has the labels of its Cluster
+                      resource plus `topology.istio.io/cluster`, `topology.istio.io/network` (by default the cluster name),
+                      `topology.kubernetes.io/region`, `topology.kubernetes.io/zone` and `topology.istio.io/subzone`.'
+                    type: array
+                    items:
+                      type: string
+                      pattern: ^[A-Za-z0-9][A-Za-z0-9._/-]*(=[A-Za-z0-9._-]*)?$
+                      maxLength: 400
+                  distribute:
+                    description: 'For `istioLocality`: percentages by locality (DestinationRule `distribute`). Unlisted clusters
+                      get no traffic, even as fallbacks, unless `localityFailover` or `failoverPriority` ranks them.'
+                    type: array
+                    items:
+                      description: Traffic split for callers in one locality. A locality is `region`, `region/zone` or `region/zone/sub-zone`,
+                        and its last part may be `*`.
+                      type: object
+                      required:
+                      - from
+                      - to
+                      properties:
+                        from:
+                          description: Locality of the callers. The first matching entry applies.
+                          type: string
+                          pattern: ^(\*|[^*/]+(/[^*/]+)?(/\*|/[^*/]+)?)$
+                          maxLength: 400
+                        to:
+                          description: Percentage of requests per locality, split among its clusters by endpoint count. The
+                            sum must be 100.
+                          type: object
+                          minProperties: 1
+                          additionalProperties:
+                            type: integer
+                            minimum: 1
+                            maximum: 100
+                  weights:
+                    description: 'For `weighted` only: the weight of each cluster. A cluster with no weight or 0 is only a
+                      fallback.'
+                    type: object
+                    additionalProperties:
+                      type: integer
+                      minimum: 0
+                      maximum: 1000000
+                  order:
+                    description: 'For `failover`: the clusters in priority order. For other strategies: the order of fallbacks.'
+                    type: array
+                    items:
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                  maxFallbacks:
+                    description: How many other clusters a gateway keeps as fallbacks. Each costs about 20 KiB in Envoy. The
+                      default is 6.
+                    type: integer
+                    minimum: 1
+                    maximum: 100
+                  failback:
+                    description: 'When a recovered cluster receives traffic again: immediately, manually, or after a delay.
+                      Default: auto.'
+                    x-kubernetes-preserve-unknown-fields: true
+                  ramp:
+                    description: How fast traffic returns to a recovered cluster.
+                    type: object
+                    properties:
+                      step:
+                        description: 'Fraction of the full share that each step adds or removes. Default: 10%.'
+                        pattern: ^\s*\d+(\.\d+)?%\s*$
+                        x-kubernetes-preserve-unknown-fields: true
+                      every:
+                        description: 'Time between two steps. Default: 5s.'
+                        type: string
+                        pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  dwell:
+                    description: Minimum time that a cluster stays out of rotation, unless no other is in rotation. The default
+                      is none.
+                    type: string
+                    pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  changeBudget:
+                    description: Limits how much traffic a new plan may move at once. By default there is no limit.
+                    type: object
+                    properties:
+                      most:
+                        description: 'Largest fraction of all traffic that moves in one step. Default: 10%.'
+                        pattern: ^\s*\d+(\.\d+)?%\s*$
+                        x-kubernetes-preserve-unknown-fields: true
+                      every:
+                        description: 'Time between two steps. Default: 30s.'
+                        type: string
+                        pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  minimumClusters:
+                    description: Reject unforced overrides that would leave fewer clusters in rotation. The default is 1.
+                    type: integer
+                    minimum: 2
+                    maximum: 1000
+                  waitPeriod:
+                    description: After an override on one cluster is set or ends, reject unforced overrides on other clusters
+                      for this long. By default there is no wait.
+                    type: string
+                    pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  policy:
+                    description: Restrictions on where requests may be served, and the penalty for crossing regions.
+                    type: object
+                    properties:
+                      allowedRegions:
+                        description: Only clusters in these regions serve the service. The default is all regions.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 253
+                          minLength: 1
+                      forbiddenRegions:
+                        description: Clusters in these regions never serve the service.
+                        type: array
+                        items:
+                          type: string
+                          maxLength: 253
+                          minLength: 1
+                      allowedClusters:
+                        description: Only these clusters serve the service. The default is all clusters.
+                        type: array
+                        items:
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                      forbiddenClusters:
+                        description: These clusters never serve the service.
+                        type: array
+                        items:
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                      residency:
+                        description: 'Data residency: maps a caller''s region to the regions that may serve it. Other callers
+                          are unrestricted.'
+                        type: object
+                        additionalProperties:
+                          type: array
+                          items:
+                            type: string
+                            maxLength: 253
+                            minLength: 1
+                      regionCrossing:
+                        description: 'Extra round-trip time accepted to stay in the caller''s region. Values above 250ms act
+                          like 250ms. Default: 0ms.'
+                        type: string
+                        pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                  allDown:
+                    description: 'What to do when no cluster is in rotation: use all clusters anyway (`failOpen`), return
+                      an empty answer (`noData`), or return fixed addresses or a CNAME. Default: failOpen.'
+                    x-kubernetes-preserve-unknown-fields: true
+                  healthyThreshold:
+                    description: Fraction of a cluster's endpoints or targets that must be healthy for it to keep its whole
+                      share. Below that, its share shrinks in proportion. With 0, one is enough. The default is 0 for targets
+                      and 71 % for the endpoints that agents report.
+                    pattern: ^\s*\d+(\.\d+)?%\s*$
+                    x-kubernetes-preserve-unknown-fields: true
+                  withoutQuorum:
+                    description: 'What a DNS node does when no quorum can decide: drop the targets that fail its own checks,
+                      as long as another one passes (`localChecks`), or keep its answers (`hold`). The default is `localChecks`,
+                      except for `failover` services without `targets`, which may have a single writer.'
+                    type: string
+                    enum:
+                    - localChecks
+                    - hold
+                  grayFailure:
+                    description: What to do about a cluster whose requests fail or are slow although its health checks pass.
+                      The default is to raise an alert.
+                    type: object
+                    properties:
+                      action:
+                        description: '`alert` raises an alert. `shift` also lowers the cluster''s share in steps. `ignore`
+                          does neither. Default: alert.'
+                        type: string
+                        enum:
+                        - alert
+                        - shift
+                        - ignore
+                      errorRate:
+                        description: 'A cluster is impaired by errors only if more than this fraction of its requests fail.
+                          Default: 5%.'
+                        pattern: ^\s*\d+(\.\d+)?%\s*$
+                        x-kubernetes-preserve-unknown-fields: true
+                      latency:
+                        description: 'A cluster is impaired by latency only if its 90th percentile is above this value. Default:
+                          50ms.'
+                        type: string
+                        pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                      factor:
+                        description: 'How many times worse than the other clusters'' the error rate or the latency must be.
+                          Default: 3.0.'
+                        type: number
+                        minimum: 1.5
+                        maximum: 1000
+                      minRequests:
+                        description: 'A cluster with fewer requests in its sample is never impaired. A sample covers at most
+                          5 minutes. Default: 20.'
+                        type: integer
+                        minimum: 1
+                        maximum: 1000000
+                      trickle:
+                        description: 'The fraction of its share that a shifted cluster keeps, so that its recovery can be
+                          seen. Default: 5%.'
+                        pattern: ^\s*\d+(\.\d+)?%\s*$
+                        x-kubernetes-preserve-unknown-fields: true
+                      maxImpaired:
+                        description: 'No traffic shifts while more than this fraction of the clusters in rotation is impaired.
+                          One impaired cluster is never too many. Default: 50%.'
+                        pattern: ^\s*\d+(\.\d+)?%\s*$
+                        x-kubernetes-preserve-unknown-fields: true
+                      failureStatuses:
+                        description: Further statuses that count as failures, such as `[401, 404]`, `[400-404]` or `[4xx]`.
+                          A 5xx always counts. Signals from Prometheus have no statuses.
+                        type: array
+                        maxItems: 64
+                        items:
+                          x-kubernetes-preserve-unknown-fields: true
+                  singleActive:
+                    description: 'Send all traffic to one cluster: the one that `gtm switchover` names (`manual`), or whose
+                      health check passes (`healthCheck`). With `leader`, gateways run that check, and the database must fence
+                      itself.'
+                    type: string
+                    enum:
+                    - manual
+                    - healthCheck
+                    - leader
               clientLocality:
                 description: The client locality whose DNS answers are published. The default is the ClientMap's `default`,
                   or else `unlocated`, which gets all healthy sites.
