@@ -45,6 +45,10 @@ class LoadBalancer:
 
     async def stop(self) -> None:
         """Close the ports and all connections."""
+        # asyncio leaks a connection if its server closes between the accept and the next turn of the loop.
+        for server in self._servers:
+            asyncio.get_running_loop().remove_reader(server.sockets[0])
+        await asyncio.sleep(0)
         while self._servers:
             self._servers.pop().close()
         for writer in self._connections.values():
@@ -58,7 +62,7 @@ class LoadBalancer:
         self._connections[asyncio.current_task()] = writer
         try:
             with suppress(OSError, EOFError, asyncio.LimitOverrunError, asyncio.CancelledError):
-                if port == HTTPS:
+                if port == HTTPS and self._servers:
                     await writer.start_tls(self._tls)
                 while self._servers:
                     writer.write(self._respond(port, await reader.readuntil(b"\r\n\r\n")))
