@@ -34,9 +34,14 @@ END
     rm -rf python
 fi
 
+# conda-forge's Traefik needs the system's dynamic loader, so it does not start in an empty image.
 if ! have gtm.test/traefik:3; then
     [ -x traefik/bin/traefik ] || micromamba create -y -q -p "$PWD/traefik" -c conda-forge traefik=3.7.1
-    tar -C traefik/bin -c traefik | docker import --change 'ENTRYPOINT ["/traefik"]' - gtm.test/traefik:3 >/dev/null
+    docker build --quiet --tag gtm.test/traefik:3 --file - traefik/bin <<END
+FROM $debian
+COPY traefik /
+ENTRYPOINT ["/traefik"]
+END
 fi
 
 [ -x kubernetes/bin/kubeadm ] || micromamba create -y -q -p "$PWD/kubernetes" -c conda-forge cni-plugins \
