@@ -141,14 +141,9 @@ def replan(
     )
     planned |= _plan_services(fleet, keys_to_replan, removal_candidates)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
-    same_ceilings = (
-        plan_cache is not None
-        and plan_cache.were_ceilings_checked
-        and plan_cache.fleet.ceilings == fleet.ceilings
-    )
     constrained = (
         ()
-        if removals_only or (same_ceilings and not keys_to_replan and not deleted)
+        if removals_only or (_has_checked_ceilings(plan_cache, fleet) and not keys_to_replan and not deleted)
         else _replan_under_ceilings(fleet, planned)
     )
     changed = frozenset(keys_to_replan) | frozenset(constrained) | deleted
@@ -326,6 +321,15 @@ def _assemble_plan(
         clusters={name: view.verdict for name, view in fleet.cluster_views.items()},
         next_change_at=min(times, default=None),
         foreign_hosts=hosts.foreign_hosts or msgspec.UNSET,
+    )
+
+
+def _has_checked_ceilings(plan_cache: PlanCache | None, fleet: FleetInputs) -> bool:
+    """Return whether the cached plans were checked against the fleet's current ceilings."""
+    return (
+        plan_cache is not None
+        and plan_cache.were_ceilings_checked
+        and plan_cache.fleet.ceilings == fleet.ceilings
     )
 
 

@@ -13,7 +13,8 @@ from gtm.model.world import World
 from gtm.policy.finding import describe_rules
 from gtm.policy.load import load_documents
 from gtm.xds.resource import CLUSTER
-from tests.support.records import envoy_filter, heartbeat, service_entry
+from tests.support.istio_records import envoy_filter, service_entry
+from tests.support.records import heartbeat
 
 SERVICE = """---
 apiVersion: gtm.internal/v1alpha1
