@@ -118,6 +118,8 @@ class World:
     profiles: Map[ClusterName, ClusterProfile] = field(default_factory=Map)
     services: Map[ServiceKey, Map[ClusterName, ServiceReport]] = field(default_factory=Map)
     """The service reports, by service and then by cluster."""
+    stored_services: Map[ServiceKey, Map[ClusterName, ServiceReport]] | None = None
+    """The reports as the agents wrote them, if a planner has regrouped `services` by host."""
     endpoints: Map[ServiceKey, Map[ClusterAndShard, HeadlessEndpointShard]] = field(default_factory=Map)
     """The endpoint shards, by service and then by (cluster, shard)."""
     loads: Map[ClusterName, Map[ShardName, LoadReport]] = field(default_factory=Map)

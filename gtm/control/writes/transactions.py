@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.control.writes import audit_log, audit_store
+from gtm.control.writes._renamed_services import check_renamed_services
 from gtm.control.writes.active_records import (
     ActiveRecordChanges,
     check_single_active_deletions,
@@ -157,8 +158,11 @@ def guard_documents(
 def check_not_emptying(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
 ) -> list[str]:
-    """Return the failed safety checks of a change: an unsafe or bulk deletion, or no active cluster left."""
+    """Return the failed safety checks of a change: an unsafe or bulk deletion, an unsafe rename of a service,
+    or no active cluster left.
+    """
     failed_checks = list(check_single_active_deletions(world, keys_to_delete))
+    failed_checks += check_renamed_services(world, documents_to_write, keys_to_delete)
     if _would_be_pending(world, keys_to_delete):
         failed_checks.append(
             f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, more than 30 % of "

@@ -213,6 +213,7 @@ def _with_implied_services(world: World, implicit_services: ImplicitServiceState
         documents=implicit_services.all_documents,
         created=implicit_services.create_revisions,
         services=reports,
+        stored_services=None if reports is world.services else world.services,
     )
     previous.share_caches(full_world)
     return full_world
