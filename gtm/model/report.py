@@ -165,6 +165,9 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The load balancers and backends of each host. Older agents omit this field and `backends`."""
     backends: tuple[BackendHealth, ...] = ()
     """The pods of each backend Service, sorted by name."""
+    legacy_counts: tuple[LocalityHealth, ...] | None = None
+    """The counts that an older agent would report, if they differ. Empty if it would not report the service.
+    They apply until all agents of the service are upgraded."""
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.model.report import BackendHealth, Exposure, HostGroup, HttpHost
+from gtm.model.report import BackendHealth, Exposure, HostGroup, HttpHost, LocalityHealth
 from gtm_agent.services import DiscoveredService, HostRoute
 
 _MAX_HTTP_HOSTS = 10
@@ -13,7 +13,10 @@ _MAX_HTTP_HOSTS = 10
 
 
 def describe_exposure(
-    service: DiscoveredService, backends: tuple[BackendHealth, ...], public_gateways: Sequence[str]
+    service: DiscoveredService,
+    backends: tuple[BackendHealth, ...],
+    public_gateways: Sequence[str],
+    legacy_counts: tuple[LocalityHealth, ...] | None,
 ) -> Exposure | None:
     """Add the state of each host to the service's exposure. Only `public_gateways` have addresses."""
     if service.exposed_hosts is None or not service.host_routes:
@@ -45,6 +48,7 @@ def describe_exposure(
             for (gateways, names), hosts in groups.items()
         ),
         backends=backends,
+        legacy_counts=legacy_counts,
     )
 
 

@@ -18,7 +18,7 @@ terminating pods are not counted, so that deploying and scaling move no traffic.
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache
@@ -133,6 +133,9 @@ def summarize(
     is empty.
     """
     backends = _backend_health(service, evaluated_endpoints, default_region)
+    legacy_counts = (
+        _legacy_counts(service, evaluated_endpoints, default_region) if service.host_routes else None
+    )
     if service.has_only_hosts:
         evaluated_endpoints = _lasting_endpoints(evaluated_endpoints)
         localities = list(least_healthy(backends, default_region))
@@ -141,6 +144,8 @@ def summarize(
             # With no endpoints at all, the cluster would not even be a last resort.
             evaluated_endpoints = _lasting_endpoints(evaluated_endpoints) or evaluated_endpoints
         localities = _count_by_locality(evaluated_endpoints, default_region)
+    if legacy_counts == tuple(localities):
+        legacy_counts = None
     for name, labels in sorted(labels_by_subset.items()):
         members = [
             evaluated
@@ -167,7 +172,7 @@ def summarize(
         ),
         generation=service.static_source_generation,
         export=service.export or msgspec.UNSET,
-        exposure=describe_exposure(service, backends, served.public) or msgspec.UNSET,
+        exposure=describe_exposure(service, backends, served.public, legacy_counts) or msgspec.UNSET,
         doubt=next(
             (
                 evaluated.inconclusive_reason[:_MAX_REASON]
@@ -199,6 +204,18 @@ def _lasting_endpoints(endpoints: Sequence[EvaluatedEndpoint]) -> Sequence[Evalu
     ]
 
 
+def _legacy_counts(
+    service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
+) -> tuple[LocalityHealth, ...]:
+    """Count as older agents do: with starting and terminating pods, and an ALB action as an empty backend."""
+    if not service.has_only_hosts:
+        return tuple(_count_by_locality(evaluated_endpoints, default_region))
+    backends = _count_by_backend(service, service.backing_services, evaluated_endpoints, default_region)
+    if service.has_alb_action:
+        backends += (BackendHealth(name=""),)
+    return least_healthy(backends, default_region) if backends else ()
+
+
 def _backend_health(
     service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
 ) -> tuple[BackendHealth, ...]:
@@ -210,8 +227,18 @@ def _backend_health(
     if not names:
         return ()
     others = filter(None, (_evaluate_endpoint(other, None) for other in service.other_backend_endpoints))
+    lasting = _lasting_endpoints([*evaluated_endpoints, *others])
+    return _count_by_backend(service, names, lasting, default_region)
+
+
+def _count_by_backend(
+    service: DiscoveredService,
+    names: Iterable[str],
+    evaluated_endpoints: Sequence[EvaluatedEndpoint],
+    default_region: str,
+) -> tuple[BackendHealth, ...]:
     by_backend: dict[str, list[EvaluatedEndpoint]] = {}
-    for evaluated in _lasting_endpoints([*evaluated_endpoints, *others]):
+    for evaluated in evaluated_endpoints:
         by_backend.setdefault(evaluated.endpoint.backing_service or str(service.key), []).append(evaluated)
     return tuple(
         BackendHealth(

@@ -16,7 +16,7 @@ from gtm.model.document import DnsPublication
 from gtm.model.document_base import LABEL
 from gtm.model.hosts.host_services import HostServices, group_by_host, host_service_name
 from gtm.model.ids import ServiceKey
-from gtm.model.report import Exposure
+from gtm.model.report import Exposure, LocalityHealth
 from gtm.policy.multicluster.implicit_services import ImplicitServiceState, add_implicit_services
 from tests.support.dns import addresses, ask
 from tests.support.ingress_clusters import (
@@ -217,11 +217,71 @@ def test_upgrading_the_standby_first_does_not_move_a_host_with_an_empty_backend(
     assert EU in before
 
 
-def reports_of_older_agent(cluster):
+def reports_of_older_agent(cluster, healthy=0, total=1):
+    """Older agents count every pod, and an empty backend or an ALB action as one unhealthy endpoint."""
     return {
-        key: replace(report, exposure=Exposure(since=report.exposure.since, hosts=report.hosts))
+        key: replace(
+            report,
+            localities=(LocalityHealth(total=total, healthy=healthy),),
+            exposure=Exposure(since=report.exposure.since, hosts=report.hosts),
+        )
         for key, report in cluster.reports().items()
     }
+
+
+def shares(rules, **reports_by_cluster):
+    plans = first_cycle(fleet_world(reports_by_cluster, rules)).plan.services
+    (plan,) = (plan for plan in plans.values() if SHOP in plan.hosts)
+    return plan.client_routes()[0].weights
+
+
+@both_modes
+@pytest.mark.parametrize(
+    ("backends_by_host", "pods", "older_counts"),
+    [
+        ({SHOP: ["action:ssl-redirect", "web"]}, (), (0, 1)),
+        ({SHOP: ["action:redirect"]}, (), (0, 1)),
+        ({SHOP: ["web"], ADMIN: ["action:login"]}, (), (0, 1)),
+        ({SHOP: ["web"], ADMIN: ["missing"]}, (), (0, 1)),
+        ({SHOP: ["web"]}, ("unready",) * 4, (2, 6)),
+        ({SHOP: ["web"]}, ("terminating",) * 4, (2, 6)),
+    ],
+    ids=["action", "only-action", "other-hosts-action", "other-hosts-empty", "starting", "terminating"],
+)
+def test_the_shares_stay_until_all_agents_are_upgraded(fleet, rules, backends_by_host, pods, older_counts):
+    fleet.ingress("web", backends_by_host)
+    for cluster in fleet.clusters:
+        cluster.reports()  # Only pods that appear after the first report are new.
+        cluster.pods("web", "ready", "ready", *pods)
+    old_eu, old_us = (reports_of_older_agent(cluster, *older_counts) for cluster in fleet.clusters)
+    eu, us = fleet.eu.reports(), fleet.us.reports()
+    before = shares(rules, eu=old_eu, us=old_us)
+    assert shares(rules, eu=old_eu, us=us) == before
+    assert shares(rules, eu=eu, us=old_us) == before
+    assert shares(rules, eu=eu, us=us) == {"eu": 100}
+
+
+@both_modes
+@pytest.mark.parametrize("kind", ["ExternalName", "redirect"])
+def test_an_object_without_pods_takes_no_host_from_an_older_agent(fleet, rules, kind):
+    fleet.us.ingress("web", {SHOP: ["web"]})
+    if kind == "redirect":
+        fleet.eu.gateway("public", EU)
+        rule = {"filters": [{"type": "RequestRedirect", "requestRedirect": {"hostname": ADMIN}}]}
+        fleet.eu.route("web", SHOP, ["public"], rule, EXPORTED)
+    else:
+        fleet.eu.service("keda", type="ExternalName", externalName="keda.example.net")
+        fleet.eu.ingress("web", {SHOP: ["keda"]})
+    assert shares(rules, eu=fleet.eu.reports(), us=reports_of_older_agent(fleet.us, 2, 2)) == {"us": 100}
+    assert shares(rules, eu=fleet.eu.reports(), us=fleet.us.reports()) == {"eu": 100}
+
+
+@both_modes
+def test_a_host_still_fails_over_between_older_and_upgraded_agents(fleet, rules):
+    fleet.ingress("web", {SHOP: ["web"]})
+    assert shares(rules, eu=reports_of_older_agent(fleet.eu, 0, 2), us=fleet.us.reports()) == {"us": 100}
+    fleet.eu.pods("web", "unready", "unready")
+    assert shares(rules, eu=fleet.eu.reports(), us=reports_of_older_agent(fleet.us, 2, 2)) == {"us": 100}
 
 
 @both_modes

@@ -27,9 +27,13 @@ class _Action(msgspec.Struct, frozen=True, rename="camel"):
     forward_config: _ForwardConfig = _ForwardConfig()
 
 
+def is_action(backend: BackendService) -> bool:
+    return backend.port.name == _PORT_NAME
+
+
 def services_behind(ingress: Ingress, backend: BackendService) -> list[tuple[str, int | str]]:
     """Return the name and port of the backend's Service, or of the Services that its action forwards to."""
-    if backend.port.name != _PORT_NAME:
+    if not is_action(backend):
         return [(backend.name, backend.port.number or backend.port.name)]
     annotation = (ingress.metadata.annotations or {}).get(_ANNOTATION_PREFIX + backend.name, "")
     try:

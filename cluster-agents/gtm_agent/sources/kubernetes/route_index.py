@@ -85,6 +85,7 @@ class GlobalServiceHosts:
     probe: ProbeSpec | None
     signal_queries: SignalQueries | None = None
     host_routes: tuple[HostRoute, ...] = ()
+    has_alb_action: bool = False
 
 
 class RouteIndex:
@@ -179,10 +180,13 @@ class RouteIndex:
 
     def exported_hosts(self, key: ServiceKey, *, has_service_export: bool) -> GlobalServiceHosts | None:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
-        served = [
-            (entry, routes)
+        exported = [
+            (kind, entry)
             for (kind, _), entry in sorted(self._entries_by_service.get(key, {}).items())
-            if entry.is_exported(has_service_export) and (routes := tuple(self._host_routes(kind, entry)))
+            if entry.is_exported(has_service_export) and entry.parsed_route.hosts
+        ]
+        served = [
+            (entry, routes) for kind, entry in exported if (routes := tuple(self._host_routes(kind, entry)))
         ]
         if not served:
             return None
@@ -205,6 +209,7 @@ class RouteIndex:
             probe=next((entry.probe for entry in entries if entry.probe), None),
             signal_queries=next((entry.signal_queries for entry in entries if entry.signal_queries), None),
             host_routes=host_routes,
+            has_alb_action=any(entry.parsed_route.has_alb_action for _, entry in exported),
         )
 
     def _host_routes(self, object_kind: str, entry: _RouteIndexEntry) -> Iterator[HostRoute]:

@@ -28,7 +28,7 @@ from gtm_agent.kubernetes.ingress_types import (
     ParentRef,
 )
 from gtm_agent.services import LoadBalancerAddress
-from gtm_agent.sources.kubernetes._alb_actions import services_behind
+from gtm_agent.sources.kubernetes._alb_actions import is_action, services_behind
 from gtm_agent.sources.kubernetes.annotations import published_addresses
 
 HTTP, HTTPS = 80, 443
@@ -61,6 +61,7 @@ class RouteHostsAndBackends:
     tls_load_balancers: tuple[LoadBalancerAddress, ...] = ()
     needs_no_backend: bool = False
     """Whether the load balancer responds by itself, for example with a redirect."""
+    has_alb_action: bool = False
 
 
 def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
@@ -94,6 +95,7 @@ def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
         },
         tls_load_balancers=tuple(sorted(balancers)) if has_tls else (),
         needs_no_backend=any(path.service for path in all_paths),
+        has_alb_action=any(is_action(path.service) for path in all_paths if path.service),
     )
 
 
