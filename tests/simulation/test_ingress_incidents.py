@@ -14,6 +14,7 @@ from gtm.routing.target_status import target_statuses
 from gtm.store import keys
 from tests.simulation.ingress_fleet import IngressFleet
 from tests.support.fleet_records import cluster_document
+from tests.support.ingress_clusters import IngressCluster
 
 ONE_NAMESPACE = ["shop/a", "shop/b", "shop/c", "shop/d"]
 TWO_NAMESPACES = ["shop/a", "shop/b", "shop/c", "wiki/a"]
@@ -81,6 +82,43 @@ def test_a_namespace_that_breaks_its_many_hosts_moves_no_neighbour():
     fleet.errors |= {("eu", f"{name}.bad.example.com"): "HTTP 503" for name in "abcde"}
     fleet.run(30)
     assert fleet.served_by("us") == ["bad/a", "bad/b"]
+
+
+@pytest.mark.parametrize(("broken", "moved"), [("ab", "ab"), ("abc", "abcd")])
+def test_an_unchecked_neighbour_moves_only_if_all_three_checked_namespaces_fail(broken, moved):
+    fleet = IngressFleet(["a/a", "b/a", "c/a"])
+    fleet.export("d/a", since=LATER)
+    fleet.run(20)
+    fleet.errors |= {("eu", f"a.{name}.example.com"): "HTTP 503" for name in broken}
+    fleet.run(30)
+    assert fleet.served_by("us") == [f"{name}/a" for name in moved]
+
+
+@pytest.mark.parametrize(("replaced", "dies_after_s"), [("a", 0), ("ab", 0), ("abc", 15)])
+def test_a_dead_cluster_is_removed_after_its_checked_hosts_were_replaced(replaced, dies_after_s):
+    fleet = IngressFleet([f"{name}/a" for name in "abcdef"])
+    for name in replaced:
+        fleet.export(f"{name}/a", ready=False)
+    fleet.run(dies_after_s)
+    fleet.kill("eu")
+    fleet.run(20)
+    assert {"d/a", "e/a", "f/a"} <= set(fleet.served_by("us")) - set(fleet.served_by("eu"))
+
+
+@pytest.mark.parametrize("order", [("us", "ap", "eu"), ("eu", "us", "ap")], ids="-".join)
+def test_a_host_with_an_alb_action_stays_on_the_primary_during_and_after_an_upgrade(order):
+    fleet, key = IngressFleet([], failback="manual"), ServiceKey("shop", "a")
+    fleet.export("shop/a", ready=False)
+    fleet.run(60)
+    for name in order:
+        cluster = IngressCluster(f"10.{fleet.scenario.names.index(name)}.0.1")
+        cluster.pods("a", "ready", "ready")
+        cluster.ingress("a", {SHOP_A: ["action:ssl-redirect", "a"]}, tls=[{"hosts": [SHOP_A]}])
+        fleet.store.put(keys.service_report(name, key), cluster.report("a"))
+        for _ in range(40):
+            fleet.run(1)
+            assert fleet.cycle.plan.services["shop/a"].client_routes()[0].weights == {"eu": 100}
+    assert fleet.cycle.plan.services["shop/a"].clusters["eu"].healthy == 2
 
 
 def test_new_hosts_that_never_pass_neither_fail_nor_prevent_a_failover():

@@ -5,7 +5,6 @@ import asyncio
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry
 
 from gtm.checks.settings import CheckSettings
 from gtm.health.target_checks import service_checks
@@ -14,71 +13,17 @@ from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile, Served
 from gtm.model.world import World
 from gtm.store import keys
-from gtm.store.codec import decode, encode
+from gtm.store.codec import encode
 from gtm.store.fold import restore_world
-from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from gtm.witness.local_gateways import LocalGatewayProbes
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.registry import WitnessView
-from gtm.witness.settings import WitnessTiming
 from gtm.witness.targets import gateway_listener_targets
 from gtm.witness.votes import WitnessProbeResult
+from tests.support.checked_ingress import HERE, HOST, QUICK, WEB, Ingress
 from tests.support.checked_servers import Ca, server_context
 from tests.support.ingress_records import balancer, ingress_report
-from tests.support.waiting import until, until_answered
-from tests.unit.witness.worlds import cluster, puts, witness, world
-
-WEB, HOST, HERE = ServiceKey("shop", "web"), "www.shop.test", "127.0.0.1"
-QUICK = WitnessTiming(probe_interval_s=0.02, heartbeat_interval_s=0.05)
-
-
-class Ingress:
-    """Responds with `status`, a redirect target and a body that never ends."""
-
-    def __init__(self):
-        self.status, self.requests, self.port, self.connections = 200, [], 0, 0
-        self.store, self.tasks = MemoryStore(), []
-
-    async def handle(self, reader, writer):
-        self.connections += 1
-        try:
-            self.requests.append((await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")[:2])
-            writer.write(f"HTTP/1.1 {self.status} X\r\nLocation: /login\r\n\r\nendless".encode())
-            await reader.read()
-        except (asyncio.IncompleteReadError, ConnectionError):
-            pass  # a TCP check
-        finally:
-            writer.close()
-
-    async def export(self, *hosts, tls=False):
-        gateway = balancer(HERE, self.port)
-        report = Put(keys.service_report("us", WEB), encode(ingress_report(gateway, *hosts, tls=tls)))
-        await self.store.commit([], [*puts([cluster("eu"), cluster("us")], {"us": [gateway]}, {}), report])
-
-    async def restart_witness(self, checks=None):
-        await self.stop_witness()
-        registry = CollectorRegistry()
-        view = WitnessView("eu", self.store, registry)
-        loop = WitnessLoop("eu", "eu", self.store, None, lambda: view.world, QUICK, registry, (), (), checks)
-        self.tasks = [asyncio.create_task(view.run()), asyncio.create_task(loop.run())]
-
-    async def stop_witness(self):
-        for task in self.tasks:
-            await cancel_and_wait(task)
-
-    async def gets_vote(self, *, healthy, service=WEB):
-        found = []
-
-        async def has_vote():
-            for entry in (await self.store.list(keys.target_votes("eu", service))).entries:
-                votes = (results[HERE] for results in decode(entry.key, entry.value).targets.values())
-                found.extend(vote for vote in votes if vote.healthy == healthy)
-            return found
-
-        await until_answered(has_vote)
-        return found[0]
+from tests.support.waiting import until
+from tests.unit.witness.worlds import cluster, witness, world
 
 
 @pytest.fixture
