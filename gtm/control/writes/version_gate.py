@@ -6,8 +6,9 @@ That process would keep planning without the resource, so replicas would route d
 
 from collections.abc import Iterable, Iterator
 
-from gtm.model.document import ClientMap, Cluster, Document, GlobalService, Witness
+from gtm.model.document import ClientMap, Cluster, DnsPublication, DnsZone, Document, GlobalService, Witness
 from gtm.model.geography.areas import FEATURE
+from gtm.model.hosts import ownership
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
@@ -23,9 +24,13 @@ def processes_without(world: World, feature: str) -> list[str]:
 def check_running_processes(world: World, documents: Iterable[Document]) -> Iterator[Finding]:
     """Yield an error for each changed resource that a running process cannot use, even if it is forced."""
     old = processes_without(world, FEATURE)
+    without_host_rules = processes_without(world, ownership.FEATURE)
     for document in documents:
         if world.documents.get(document.key) == document:
             continue
+        for name in _new_host_rules(document) if without_host_rules else ():
+            message = f"these processes are too old for {name}: {', '.join(without_host_rules)}"
+            yield finding_on(Severity.ERROR, document, f"spec.{name}", message, "upgrade them first")
         for path, usage in _new_usages(document) if old else ():
             message = f"these processes are too old for {usage}: {', '.join(old)}"
             yield finding_on(Severity.ERROR, document, path, message, "upgrade them first")
@@ -33,6 +38,19 @@ def check_running_processes(world: World, documents: Iterable[Document]) -> Iter
         if lacks_trust_domain and document.metadata.name in world.profiles:
             message = "is missing, but the cluster has an agent"
             yield finding_on(Severity.ERROR, document, "spec.trustDomain", message, "add its trust domain")
+
+
+def _new_host_rules(document: Document) -> list[str]:
+    """Return the fields for discovered hosts that a zone or publication sets and older releases reject."""
+    if not isinstance(document, DnsZone | DnsPublication):
+        return []
+    fields: dict[str, object] = {
+        "servicePerHost": document.spec.service_per_host,
+        "defaultRouting": document.spec.default_routing,
+    }
+    if isinstance(document, DnsPublication):
+        fields |= {"clusterHosts": document.spec.cluster_hosts, "namespaces": document.spec.namespaces}
+    return [name for name, value in fields.items() if value is not None]
 
 
 def _new_usages(document: Document) -> Iterator[tuple[str, str]]:
