@@ -51,6 +51,7 @@ from gtm.lab.process import LabError
 from gtm.lab.readiness import unsteady_reasons
 from gtm.model.errors import GtmError
 from gtm.model.ids import ServiceKey
+from gtm.model.syntax.quantity import parse_duration
 from gtm.store import keys
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Delete
@@ -273,13 +274,15 @@ def log(text: str) -> None:
     print(f"  {time.strftime('%T')} {text}", file=sys.stderr)
 
 
-async def run(schedule: Sequence[str], services: int, trials: list[Trial]) -> None:
+async def run(schedule: Sequence[str], services: int, trials: list[Trial], round_trip_s: float = 0.0) -> None:
     """Run a trial for each fault in `schedule`. Results go into `trials`, where they survive an error."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     with tempfile.TemporaryDirectory(prefix="gtm-failover-") as folder:
-        async with DefaultTimersLab(Path(folder) / "lab", log, services) as lab, AsyncExitStack() as stack:
+        lab = DefaultTimersLab(Path(folder) / "lab", log, services)
+        lab.round_trip_s = round_trip_s
+        async with lab, AsyncExitStack() as stack:
             survivor = ApiClient([lab.topology.managers[1].api_address], lab.paths.operator)
             store = Speaker(lab).store
             stack.push_async_callback(store.close)
@@ -366,6 +369,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--trials", type=int, help=f"trials for each fault (default: {defaults})")
     parser.add_argument("--faults", default=",".join(FAULTS), help="default: %(default)s")
     parser.add_argument("--services", type=int, default=10, help="default: %(default)s")
+    parser.add_argument("--round-trip", type=parse_duration, default=0.0, help="between sites; needs root")
     parser.add_argument("--json", type=Path, help="write every trial's samples to this file")
     given = parser.parse_args()
     given.faults = list(dict.fromkeys(given.faults.split(",")))
@@ -393,7 +397,7 @@ def main() -> int:
     trials: list[Trial] = []
     try:
         with suppress(KeyboardInterrupt, asyncio.CancelledError):
-            asyncio.run(run(schedule, given.services, trials))
+            asyncio.run(run(schedule, given.services, trials, given.round_trip))
     finally:
         print(json.dumps(on), "", *table(trials), sep="\n")
         if given.json:

@@ -187,11 +187,12 @@ class Call(NamedTuple):
     ended: float
     method: str
     cluster: str
+    round_trip_s: float = 0.0
 
     @property
     def prompt(self) -> bool:
-        """Whether it succeeded within SLOW_S."""
-        return bool(self.cluster) and self.ended - self.sent <= SLOW_S
+        """Whether it succeeded within SLOW_S, beyond the three round trips of a new connection."""
+        return bool(self.cluster) and self.ended - self.sent <= SLOW_S + 3 * self.round_trip_s
 
 
 class Answer(NamedTuple):
@@ -229,7 +230,7 @@ async def load(lab: DefaultTimersLab) -> AsyncIterator[dict[str, Traffic]]:
             async with http.request(method, url, headers=headers) as response:
                 await response.read()
                 cluster = response.headers[CLUSTER_HEADER] if response.status == 200 else ""
-        traffic[name].calls.append(Call(sent, time.monotonic(), method, cluster))
+        traffic[name].calls.append(Call(sent, time.monotonic(), method, cluster, lab.round_trip_s))
 
     async def look_up(name: str, sent: float) -> None:
         reply = await resolver.query(f"{name}.{DNS_ORIGIN}")
