@@ -12,10 +12,11 @@ from dataclasses import dataclass, field
 import msgspec
 
 from gtm.control.views.fleet import ApiJsonObject
+from gtm.model.hosts.ownership import SYNC_SOURCE
 from gtm.model.ids import DocumentKey
 from gtm.policy.loader.generated_manifests import without_nulls
 
-SOURCE = "gtm.internal/source"
+SOURCE = SYNC_SOURCE
 """Resource annotation that names the cluster from which it is synced."""
 COPIES = "gtm.internal/copies"
 """Resource annotation that holds a `Copy` for each cluster, as JSON."""

@@ -30,7 +30,7 @@ from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.client_answer import ServesAnswers, with_served_ttl
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
-from gtm.control.views.outage import explain_outage, mark_stale_clusters, single_active_rows
+from gtm.control.views.outage import explain_outage, mark_stale_clusters, quorum_facts_of, single_active_rows
 from gtm.control.views.readiness import observer_of
 from gtm.control.views.share_history import ShareHistory
 from gtm.control.writes.transactions import overrides_lock_text
@@ -160,7 +160,10 @@ class FleetHandlers:
 
     async def shares(self, request: web.Request) -> web.Response:
         """List each cluster's share of each service, with its endpoint counts."""
-        rows = await asyncio.to_thread(fleet.share_views, self._manager.world, await self._explained_plan())
+        observes = quorum_facts_of(self._manager).observes_by_default
+        rows = await asyncio.to_thread(
+            fleet.share_views, self._manager.world, await self._explained_plan(), observe_by_default=observes
+        )
         return json_response(*paginate(request, rows, lambda row: str(row["service"])))
 
     async def gateways(self, request: web.Request) -> web.Response:

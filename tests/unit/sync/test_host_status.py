@@ -59,6 +59,12 @@ def test_the_status_of_a_host_agrees_with_dns(given, reason):
     assert status["summary"].startswith("Served" if is_answered else f"Not served: {HOST} ")
 
 
+def test_a_fleet_in_observe_mode_serves_no_host():
+    cycle = next_cycle(Cycle(), world(zone(), service()))
+    (row,) = share_views(cycle.world, cycle.plan, observe_by_default=True)
+    assert [(host["served"], host["reason"]) for host in row["hosts"]] == [(False, "Observed")]
+
+
 def test_a_long_list_of_hosts_keeps_the_one_that_is_not_served():
     hosts = (*(f"h{number}.example.com" for number in range(150)), "z.example.org")
     status = status_of(next_cycle(Cycle(), world(zone(), service(), eu=report(*EU, hosts=hosts))))
