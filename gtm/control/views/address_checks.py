@@ -79,7 +79,7 @@ class CheckTable:
                     list(_gateway_statuses(cluster, verdict, cluster_vantages, voting_witnesses)),
                 )
         for key, document in world.global_services().items():
-            if not (document.spec.targets or document.spec.health_check):
+            if not (document.spec.targets or document.spec.health_check or key in world.target_votes):
                 continue
             votes = world.target_votes.get(key)
             ledger = world.service_ledgers.get(key)

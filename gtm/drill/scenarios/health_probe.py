@@ -76,7 +76,8 @@ def _checked_requests(
     requests = set()
     for cluster in _serving_clusters(service, site):
         targets = [target for target in spec.targets or () if target.cluster == cluster]
-        gateways = [] if targets else [each for each in plan.clusters[cluster].gateways if each.ports.public]
+        own = service.clusters[cluster].public_gateways if cluster in service.clusters else ()
+        gateways = [] if targets else [each for each in plan.clusters[cluster].gateways if each.name in own]
         is_checked = all(target.check and not target.check_address for target in targets)
         if not (is_checked and (targets or gateways) and all(each.is_foreign for each in gateways)):
             return f"its health check does not go to the addresses that clients use in {cluster}"
