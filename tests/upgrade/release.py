@@ -25,6 +25,7 @@ COMMITS = {
     "0.3.0": "68dac489",
     "0.4.0": "dfba9bff",
     "0.5.0": "96d9b79e",
+    "0.6.0": "23587000",
 }
 """The commit of each release, oldest first."""
 DEADLINE_S = 180.0
