@@ -79,6 +79,12 @@ def _cluster_lost_incident(
 
 
 def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVerdict) -> Incident:
+    reaction = "Its last report stays in effect, so no traffic moves."
+    if failing := _services_with_failed_checks(plan, cluster):
+        reaction = (
+            "Its last report stays in effect. "
+            f"Failed health checks keep it out of rotation for {abbreviate_names(failing)}."
+        )
     return Incident(
         id=f"agent-silent/{cluster}",
         kind="agent-silent",
@@ -88,10 +94,22 @@ def _heartbeat_lost_incident(plan: RoutingPlan, cluster: str, verdict: ClusterVe
         services=services_in(plan, cluster),
         clusters=(cluster,),
         effect=f"gtm would not see the backends of {cluster} fail.",
-        reaction="Its last report stays in effect, so no traffic moves.",
+        reaction=reaction,
         next_step=f"Restart the agent, or move traffic with `gtm drain {cluster} --reason agent-silent`."
         + _single_active_note(plan, cluster),
     )
+
+
+def _services_with_failed_checks(plan: RoutingPlan, cluster: str) -> list[str]:
+    return [
+        name
+        for name in services_in(plan, cluster)
+        if any(
+            entry.cluster == cluster and entry.because.reason in (Reason.NO_HEALTHY, Reason.UNREACHABLE)
+            for route in plan.services[name].client_routes()
+            for entry in route.excluded
+        )
+    ]
 
 
 def _single_active_note(plan: RoutingPlan, cluster: str) -> str:

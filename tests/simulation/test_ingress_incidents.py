@@ -6,6 +6,7 @@ from collections import defaultdict
 import pytest
 
 from gtm.control.diagnostics.doctor import DoctorInput, balancers
+from gtm.incidents.clusters import cluster_incidents
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import replan
@@ -57,6 +58,15 @@ def test_many_hosts_fail_over_nearly_as_fast_as_one(namespaces, shared):
         return next(second for second in range(1, 60) if fleet.run(1) or not fleet.served_by("eu"))
 
     assert failover_s(30) <= 1.5 * failover_s(1)
+
+
+def test_the_incident_of_a_silent_agent_names_the_services_that_checks_have_moved():
+    fleet = IngressFleet(["shop/a"])
+    fleet.kill("eu")
+    fleet.run(30)
+    incidents = cluster_incidents(fleet.cycle.world, fleet.cycle.plan)
+    (silent,) = (incident for incident in incidents if incident.id == "agent-silent/eu")
+    assert silent.reaction.endswith("Failed health checks keep it out of rotation for shop/a.")
 
 
 def test_a_silent_agent_alone_moves_nothing():
