@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Incidents of a service that health checks have left without a cluster to use."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
@@ -19,9 +19,19 @@ def is_passive(service: ServicePlan, cluster: str) -> bool:
     return service.active.cluster != cluster if service.active else False
 
 
+def _routes_with_traffic(service: ServicePlan) -> Sequence[Route]:
+    """A service without hosts has routes for DNS clients too, but only clusters call it."""
+    callers = [route for route in service.routes if route.source.kind is SourceKind.CLUSTER]
+    return service.routes if service.hosts or not callers else callers
+
+
 def fail_open_clusters(service: ServicePlan) -> list[str]:
     """Return the unhealthy clusters that get a service's traffic because no cluster is in rotation."""
-    routes = [route for route in service.routes if route.outcome and route.outcome.reason is Reason.FAIL_OPEN]
+    routes = [
+        route
+        for route in _routes_with_traffic(service)
+        if route.outcome and route.outcome.reason is Reason.FAIL_OPEN
+    ]
     return sorted({target.cluster for route in routes for target in route.targets})
 
 
@@ -60,6 +70,16 @@ def all_down_answer(service: ServicePlan) -> str:
     return answer if answer and any(counts.has_targets for counts in service.clusters.values()) else ""
 
 
+def _serves_any_source(plan: RoutingPlan, service: ServicePlan) -> bool:
+    """A lost cluster keeps a route to its own endpoints, which does not count."""
+    return any(
+        route.source.kind is SourceKind.CLIENTS
+        or plan.clusters[route.source.name].liveness is not Liveness.LOST
+        for route in _routes_with_traffic(service)
+        if route.targets
+    )
+
+
 def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each service that has no cluster in rotation, or has lost most at once."""
     for name, service in plan.services.items():
@@ -96,7 +116,7 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
                 next_step += " Otherwise drain those clusters, if the rest can carry the traffic."
         elif answer := all_down_answer(service):
             summary = f"{name} is down: no cluster is in rotation, so DNS answers with {answer}"
-        elif failures and service.clusters and not any(route.targets for route in service.routes):
+        elif failures and service.clusters and not _serves_any_source(plan, service):
             summary = f"{name} is down: no cluster is in rotation"
         else:
             continue
