@@ -85,7 +85,9 @@ def evaluate_rotation(
         out_reason = _vote_withdrawal_reason(cluster_view, side, source_cluster) or _no_usable_gateway_reason(
             cluster_view, report, side
         )
-    if out_reason is None and (down := overrides.down(side)) is not None:
+    # Gateways may still use a cluster whose reason is a failed link, so force-down replaces that reason.
+    may_be_used = out_reason is None or out_reason.reason is Reason.LINK_DOWN
+    if may_be_used and (down := overrides.down(side)) is not None:
         out_reason = _override_reason(Reason.FORCED_DOWN, cluster_view, down)
     if out_reason is not None or report is None:
         is_last_resort = side is not None and _is_only_unreachable(

@@ -10,7 +10,8 @@ from functools import lru_cache
 
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 
-from gtm.model.ids import ClusterName
+from gtm.model.document import Cluster as ClusterResource
+from gtm.model.ids import ClusterName, DocumentKey
 from gtm.model.locality import Locality
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, Resource, make_resource
@@ -25,12 +26,20 @@ _TIMEOUT_S = 12.0
 
 def clusters_with_long_timeout(catalog: Catalog, caller: ClusterName) -> Iterator[Resource]:
     """Yield the Envoy clusters that replace the shared ones in the assignment of `caller`."""
+    inactive = {name for name in catalog.locality_by_cluster if not _is_active(catalog, name)}
     for parts in catalog.services.values():
         destinations = _permitted_exporters(catalog, parts, caller)
+        if inactive:
+            destinations = tuple(name for name in destinations if name not in inactive)
         if len(destinations) != 1 or destinations[0] == caller or _keeps_its_timeout(parts.service):
             continue
         variants = (variant.egress_cluster for variant in parts.subset_and_port_parts)
         yield from map(_with_long_timeout, (parts.egress_cluster, *variants, *parts.sticky_session_clusters))
+
+
+def _is_active(catalog: Catalog, name: ClusterName) -> bool:
+    resource = catalog.inputs.documents.get(DocumentKey("Cluster", "", name))
+    return isinstance(resource, ClusterResource) and resource.spec.state == "active"
 
 
 def _permitted_exporters(

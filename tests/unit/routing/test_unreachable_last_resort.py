@@ -3,15 +3,17 @@
 
 import pytest
 from immutables import Map
+from msgspec.structs import replace
 
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.services import down_incidents
 from gtm.model.document import Routing
-from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
+from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, Withdrawal
 from gtm.model.override import Action
 from gtm.routing.compute import compute_plan
 from tests.support.fleet_records import WEB
-from tests.unit.routing.worlds import cluster_source, override, plan, reasons, shares, world
+from tests.unit.routing.worlds import cluster_source, facts, override, plan, reasons, shares, world
 
 FAILED = Withdrawal(at=1.0)
 LINK_DOWN = ClusterLedger(links={"eu": FAILED})
@@ -62,6 +64,29 @@ def test_unhealthy_endpoints_behind_a_failed_link_follow_all_down(all_down, expe
 )
 def test_a_cluster_that_is_out_for_another_reason_is_no_last_resort(fleet):
     assert shares(fleet, EU) == {}
+
+
+def test_a_forced_down_cluster_is_not_reported_as_only_behind_a_failed_link():
+    """Gateways use a cluster with the reason `link-down` as the last resort of a subset."""
+    fleet = world(cluster_ledgers=Map({"us": LINK_DOWN}), overrides=override(Action.FORCE_DOWN, "us"))
+    assert reasons(fleet, EU)["us"] == "forced-down"
+
+
+@pytest.mark.parametrize(("exporters", "is_down"), [(("eu", "us"), False), (("us",), True)])
+def test_a_service_without_hosts_is_down_only_if_its_callers_have_no_cluster(exporters, is_down):
+    ledgers = Map({"us": ClusterLedger(lost=FAILED)})
+    fleet = world(Routing(), healthy={"eu": 10, "us": 10}, cluster_ledgers=ledgers)
+    service = fleet.global_services()[WEB]
+    service = service.model_copy(update={"spec": service.spec.model_copy(update={"hosts": ()})})
+    reports = {name: fleet.services[WEB][name] for name in exporters}
+    reports = {name: replace(each, served=replace(each.served, public=())) for name, each in reports.items()}
+    fleet = fleet.evolve(
+        documents=fleet.documents.set(service.key, service),
+        services=Map({WEB: Map(reports)}),
+        service_ledgers=facts(out={"us/ingress": OutOfRotation(at=1.0, reason="lost")}),
+    )
+    summaries = [incident.summary for incident in down_incidents(fleet, compute_plan(fleet)[0])]
+    assert summaries == (["shop/web is down: no cluster is in rotation"] if is_down else [])
 
 
 def test_a_healthy_cluster_behind_a_failed_link_is_preferred_to_failed_local_endpoints():

@@ -9,7 +9,14 @@ from gtm.model.reason import Reason
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.xds.resource import CLUSTER, ENDPOINT
 from gtm.xds.snapshot import build_snapshot
-from tests.support.gateway_world import Fleet, gateway, policy_document, route, service_document
+from tests.support.gateway_world import (
+    Fleet,
+    cluster_document,
+    gateway,
+    policy_document,
+    route,
+    service_document,
+)
 from tests.support.pki import cluster_trust_domain, make_pki
 
 NAMES = ("ap", "eu", "us")
@@ -62,6 +69,12 @@ def test_a_second_cluster_counts_even_while_it_is_unhealthy(snapshot_of, exporte
 )
 def test_a_cluster_that_the_policy_rules_out_does_not_count(snapshot_of, policy):
     assert connect_timeouts(snapshot_of("eu", ("ap", "us"), routing={"policy": policy})) == {12}
+
+
+def test_a_cluster_that_is_still_joining_does_not_count(snapshot_of):
+    active = cluster_document("ap", cluster_trust_domain("ap"))
+    joining = active.model_copy(update={"spec": active.spec.model_copy(update={"state": "joining"})})
+    assert connect_timeouts(snapshot_of("eu", ("ap", "us"), policies=(joining,))) == {12}
 
 
 def test_a_connect_timeout_in_a_destination_rule_stays_in_effect(snapshot_of):
