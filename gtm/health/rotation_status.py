@@ -40,6 +40,8 @@ class InRotationStatus:
     `is_dns_last_resort`: they are out only because their public gateways fail health checks.
     `is_gateway_last_resort` is the same for other clusters' gateways, and excludes a lost cluster.
     `is_only_link_down` means that its agent is alive, and that only the calling cluster cannot reach it.
+    `fails_ingress_check` means that only the default HTTP check of its ingress keeps it out, and
+    `is_agent_silent` is set only for such a cluster.
     """
 
     is_in_rotation: bool
@@ -48,6 +50,8 @@ class InRotationStatus:
     is_dns_last_resort: bool = False
     is_gateway_last_resort: bool = False
     is_only_link_down: bool = False
+    fails_ingress_check: bool = False
+    is_agent_silent: bool = False
 
 
 IN = InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
@@ -151,6 +155,8 @@ def all_failing_status(cluster_view: ClusterView, destinations: ClusterDestinati
         is_in_rotation=False,
         is_usable_when_all_down=any(address.address_or_cname for address in destinations.all),
         because=out_reason,
+        fails_ingress_check=bool(ingresses),
+        is_agent_silent=bool(ingresses) and cluster_view.verdict.liveness is not Liveness.FRESH,
     )
 
 

@@ -50,6 +50,44 @@ def plan_with_local_results(
     if resource is None or resource.spec.without_quorum == "hold":
         return None
     service = fleet.service_inputs(key)
+    return _narrowed_plan(service, fleet, local_results) or _plan_by_tcp_checks(service, fleet, local_results)
+
+
+def _plan_by_tcp_checks(
+    service: ServiceInputs, fleet: FleetInputs, local_results: ServiceLocalCheckResults
+) -> ServicePlan | None:
+    """Leave an unreachable cluster even if the ingresses of all others fail the default HTTP check."""
+    other_checks = {
+        name: destinations
+        for name, destinations in service.destinations_by_cluster.items()
+        if not any(address.has_ingress_check for address in destinations.all)
+    }
+    if len(other_checks) == len(service.destinations_by_cluster):
+        return None
+    without_http = dataclasses.replace(service, destinations_by_cluster=other_checks)
+    unreachable = {
+        name
+        for name in service.cluster_names
+        if False in _own_results(without_http, name, local_results).values()
+    }
+    if not unreachable:
+        return None
+    shared_plan = _plan(service, fleet)
+    if unreachable.isdisjoint(_clusters_in_use(shared_plan)):
+        return None
+    return _narrowed_plan(without_http, fleet, local_results, shared_plan)
+
+
+def _clusters_in_use(plan: ServicePlan) -> set[str]:
+    return {target.cluster for route in plan.routes if _is_client_route(route) for target in route.targets}
+
+
+def _narrowed_plan(
+    service: ServiceInputs,
+    fleet: FleetInputs,
+    local_results: ServiceLocalCheckResults,
+    shared_plan: ServicePlan | None = None,
+) -> ServicePlan | None:
     own_results = {
         name: results
         for name in service.cluster_names
@@ -62,10 +100,8 @@ def plan_with_local_results(
     }
     if not failing:
         return None
-    shared_plan = _plan(service, fleet)
-    in_use = {
-        target.cluster for route in shared_plan.routes if _is_client_route(route) for target in route.targets
-    }
+    shared_plan = shared_plan or _plan(service, fleet)
+    in_use = _clusters_in_use(shared_plan)
     routes = dict(enumerate(shared_plan.routes))
     clusters = dict(shared_plan.clusters)
     pending_rows = {row for row, route in routes.items() if _is_client_route(route)}

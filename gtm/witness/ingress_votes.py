@@ -18,6 +18,8 @@ _PROBE_INTERVALS_PER_CHECK = 2.5
 """The requests reach applications, so they are less frequent than the TCP checks."""
 _TIMEOUT_S = 10.0
 """A slow page must not move traffic. The TCP check notices an unreachable address much sooner."""
+_WILDCARD_LABEL = "gtm-health-check"
+"""A common label such as `www` could be another application's host."""
 _ANY_BUT_GATEWAY_ERRORS = HealthCheckExpect(status=("200-501", "505-599"))
 _PASS = AddressVote(True)
 _PASSED_EARLIER = AddressVote(True, provisional=True)
@@ -80,15 +82,14 @@ class _IngressVotes:
 
     def result(self, key: _CheckKey) -> AddressVote | None:
         """Return the last result of a check, or None if it has never passed."""
-        target = self.checks[key]
-        return self._results.get(f"{target.check.host} {target.host}", {}).get(target.port)
+        return self._results.get(_host_and_address(key), {}).get(self.checks[key].port)
 
     def record(self, key: _CheckKey, result: AddressVote) -> Collection[ServiceKey]:
         """Take a result after rise and fall, and return the services whose votes may have changed."""
         target, before = self.checks[key], self.result(key)
         if result == before or (before is None and not result.healthy):
             return ()
-        name = f"{target.check.host} {target.host}"
+        name = _host_and_address(key)
         self._results[name] = self._results.get(name, {}) | {target.port: result}
         ingress = self._ingresses[target.host]
         self._evaluate(ingress)
@@ -130,9 +131,10 @@ class _IngressVotes:
         elif len(failures) == len(ingress.requested) or any(result == _PASS for _, result in results):
             # Otherwise only the choice of hosts has changed, which must not bring back a dead address.
             self._failed_addresses.pop(address, None)
-        self._host_results[address] = {}
-        for each, result in results:
-            self._host_results[address].setdefault(each.service, {})[each.host] = result
+        self._host_results[address] = {
+            service: {each.host: result for each, result in results if each.host in hosts}
+            for service, hosts in (ingress.hosts_by_service.items() if results else ())
+        }
 
     def _host_failure(self, service: ServiceKey, address: str) -> str:
         """A host that fails everywhere is ignored beside one that passes, which must still fail over."""
@@ -166,13 +168,17 @@ class _IngressVotes:
                         yield key, CheckTarget(check, address, port)
 
 
+def _host_and_address(key: _CheckKey) -> HostAndAddress:
+    return key[1].rpartition(" ")[0]
+
+
 @lru_cache(maxsize=1 << 12)
 def _default_check(host: str, timing: WitnessTiming, *, uses_tls: bool) -> HealthCheck | None:
     """Return None for a reported host that is not valid in a request."""
     try:
         return HealthCheck(
             protocol="HTTPS" if uses_tls else "HTTP",
-            host=host,
+            host=host.replace("*", _WILDCARD_LABEL),
             tls=HealthCheckTls(insecure_skip_verify=True) if uses_tls else None,
             expect=_ANY_BUT_GATEWAY_ERRORS,
         ).model_copy(

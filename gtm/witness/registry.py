@@ -37,6 +37,7 @@ _CACHED_KINDS = _SELECTS_WATCHES | {
     StoreKeyKind.BUNDLE,
     StoreKeyKind.SERVICE,
     StoreKeyKind.TARGET_VOTES,
+    StoreKeyKind.HOST_OWNER,
 }
 
 

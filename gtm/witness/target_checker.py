@@ -52,6 +52,7 @@ class _CheckSelectionInputs(NamedTuple):
     profiles: object
     cluster_ledgers: object
     service_reports: object
+    host_owners: object
 
 
 class TargetChecker:
@@ -179,6 +180,7 @@ class TargetChecker:
             or inputs.documents is not before.documents
             or inputs.profiles is not before.profiles
             or inputs.cluster_ledgers is not before.cluster_ledgers
+            or inputs.host_owners is not before.host_owners
             or any(
                 self._check_inputs(key, world.services) != self._check_inputs(key, old_reports)
                 for key in changed_keys(world.services, old_reports)
@@ -367,7 +369,9 @@ class TargetChecker:
 
 
 def _inputs_of(world: World) -> _CheckSelectionInputs:
-    return _CheckSelectionInputs(world.documents, world.profiles, world.cluster_ledgers, world.services)
+    return _CheckSelectionInputs(
+        world.documents, world.profiles, world.cluster_ledgers, world.services, world.host_owners
+    )
 
 
 def _has_external_gateway(world: World) -> bool:

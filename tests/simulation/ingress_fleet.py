@@ -6,10 +6,14 @@ A load balancer accepts every connection, and responds 503 when its cluster is d
 
 from dataclasses import replace
 
+from gtm.control.diagnostics.doctor import DoctorInput, balancers
 from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
+from gtm.model.ledger import HostOwner
 from gtm.model.report import ClusterProfile
+from gtm.routing.compute import replan
+from gtm.routing.simulation.losses import after_loss
 from gtm.store import codec, keys
 from tests.simulation import resources
 from tests.simulation.fleet import ControlPlane
@@ -114,6 +118,16 @@ class IngressFleet(ControlPlane):
                 self.cycle, LocalCheckResults(votes=votes, connected=self.conditions.etcd_up)
             )
         return [name for name in self.services if cluster in plan.services[name].client_routes()[0].weights]
+
+    def own(self, host, namespace):
+        self.store.put(keys.host_owner(host), HostOwner(namespace=namespace))
+
+    def warnings(self):
+        """Return what `gtm whatif --without eu` and `gtm doctor` say about eu."""
+        world = self.cycle.world
+        whatif = after_loss(world, replan(None, world), ["eu"]).undetected_loss_warnings
+        doctor = balancers(DoctorInput(world=world, now_s=0, heartbeat_s=5))
+        return [*whatif, *(problem for problem, _ in doctor if " eu " in problem)]
 
     def _start(self, name, _kind):
         self.processes[name] = IngressWitness(name, self)

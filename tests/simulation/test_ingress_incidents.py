@@ -5,12 +5,9 @@ from collections import defaultdict
 
 import pytest
 
-from gtm.control.diagnostics.doctor import DoctorInput, balancers
 from gtm.incidents.clusters import cluster_incidents
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import WitnessHeartbeat
-from gtm.routing.compute import replan
-from gtm.routing.simulation.losses import after_loss
 from gtm.routing.target_status import target_statuses
 from gtm.store import keys
 from tests.simulation.ingress_fleet import IngressFleet
@@ -23,19 +20,11 @@ SHOP_A, WIKI_A = "a.shop.example.com", "a.wiki.example.com"
 LATER = "2026-06-01T00:00:00Z"
 
 
-def warnings(fleet):
-    """Return what `gtm whatif --without eu` and `gtm doctor` say about eu."""
-    world = fleet.cycle.world
-    whatif = after_loss(world, replan(None, world), ["eu"]).undetected_loss_warnings
-    doctor = balancers(DoctorInput(world=world, now_s=0, heartbeat_s=5))
-    return [*whatif, *(problem for problem, _ in doctor if " eu " in problem)]
-
-
 @pytest.mark.parametrize("services", [ONE_NAMESPACE, TWO_NAMESPACES])
 def test_a_dead_cluster_whose_load_balancer_responds_503_loses_every_host(services):
     fleet = IngressFleet(services)
     assert fleet.served_by("eu") == services
-    assert warnings(fleet) == []
+    assert not any("only a TCP check" in warning for warning in fleet.warnings())
     fleet.kill("eu")
     fleet.run(20)
     assert fleet.served_by("us") == services
@@ -210,7 +199,7 @@ def test_a_host_that_fails_in_every_cluster_does_not_affect_the_other_host_of_it
 )
 def test_an_ingress_without_tls_is_checked_on_both_ports(before, after, moves):
     fleet = IngressFleet(["shop/a"], port=80, errors={("eu", port): error for port, error in before.items()})
-    assert (fleet.served_by("eu"), warnings(fleet)) == (["shop/a"], [])
+    assert (fleet.served_by("eu"), fleet.warnings()) == (["shop/a"], [])
     fleet.errors |= {("eu", port): error for port, error in after.items()}
     fleet.run(20)
     assert fleet.served_by("us") == ["shop/a"] * moves
@@ -230,8 +219,8 @@ def test_until_http_has_passed_whatif_and_doctor_say_that_a_503_goes_unnoticed()
     fleet = IngressFleet(ONE_NAMESPACE, errors={"eu": "timeout after 10s"})
     fleet.run(20)
     assert fleet.served_by("eu") == ONE_NAMESPACE
-    assert "shop/a and 3 more: the ingress of eu has only a TCP check" in warnings(fleet)[0]
-    assert len(warnings(fleet)) == 2
+    assert "shop/a and 3 more: the ingress of eu has only a TCP check" in fleet.warnings()[0]
+    assert len(fleet.warnings()) == 2
 
 
 def test_ingress_check_tcp_stops_the_requests_and_ends_their_failures():
@@ -245,7 +234,7 @@ def test_ingress_check_tcp_stops_the_requests_and_ends_their_failures():
     fleet.run(90)
     assert fleet.served_by("eu") == ["shop/a"]
     assert {address for address, _ in fleet.requests} == {"10.1.0.1", "10.2.0.1"}
-    assert "its ingressCheck is TCP" in warnings(fleet)[0]
+    assert "its ingressCheck is TCP" in fleet.warnings()[0]
 
 
 def test_http_votes_move_nothing_while_an_older_planner_runs():
@@ -254,7 +243,7 @@ def test_http_votes_move_nothing_while_an_older_planner_runs():
     fleet.errors["eu"] = "HTTP 503"
     fleet.run(30)
     assert fleet.served_by("eu") == ["shop/a"]
-    assert "too old" in warnings(fleet)[0]
+    assert "too old" in fleet.warnings()[0]
     fleet.store.put(keys.heartbeat("old"), None)
     fleet.run(1)
     assert fleet.served_by("us") == ["shop/a"]

@@ -24,7 +24,7 @@ from gtm.control.diagnostics.service_health import (
     unhealthy_target_problems,
 )
 from gtm.control.diagnostics.standbys import recovery_problems, services_with_standby
-from gtm.health.ingress_checks import _addresses_with_votes, tcp_only_warning
+from gtm.health.ingress_checks import _addresses_with_votes, _single_namespace_warnings, tcp_only_warning
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
@@ -313,8 +313,11 @@ def balancers(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         ):
             problem = f"no automatic failover if {name} goes down: no witness reaches its load balancers"
             yield problem, f"allow witnesses at other sites to connect to {cluster_gateways[0].name}"
-        elif warning := tcp_only_warning(fleet.world, name):
+            continue
+        if warning := tcp_only_warning(fleet.world, name):
             yield warning, "let witnesses at other sites request the hosts over HTTP, or add a healthCheck"
+        for warning in _single_namespace_warnings(fleet.world, name):
+            yield warning, "add a healthCheck to the GlobalService of each of these services"
 
 
 def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

@@ -137,9 +137,10 @@ def route_source(route_inputs: RouteInputs) -> Route:
     keeps_split = not in_rotation and (
         rules.uses_order or rules.uses_weights or route_inputs.service_has_targets
     )
+    has_failing_ingress = any(candidate.rotation_status.fails_ingress_check for candidate in ordered)
     if route_inputs.is_in_panic:
         chosen = panic_candidates(route_inputs.candidates)
-        if keeps_split:
+        if keeps_split and not has_failing_ingress:
             shares = _fail_open_shares(
                 route_inputs, [candidate for candidate in chosen if candidate.was_last_in_rotation] or chosen
             )
@@ -163,9 +164,8 @@ def route_source(route_inputs: RouteInputs) -> Route:
             waterfall(drained),
             lambda candidate: reason_for(Reason.LAST_RESORT, candidate),
         )
-    all_down = route_all_down(
-        route_inputs, ordered, partial(_fail_open_shares, route_inputs) if keeps_split else None
-    )
+    split_traffic = partial(_fail_open_shares, route_inputs) if keeps_split or has_failing_ingress else None
+    all_down = route_all_down(route_inputs, ordered, split_traffic)
     return with_unreachable_clusters(route_inputs, ordered, all_down)
 
 
@@ -197,20 +197,24 @@ def _has_zero_weight(route_inputs: RouteInputs, candidate: RoutingCandidate) -> 
 
 def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Return the strategy's shares if these candidates, in cost order, were healthy and had no others."""
-    healthy = tuple(
-        replace(
-            member,
-            rank=FallbackTier.ABLE,
-            allowed_share_percent=member.undrained_percent or 100,
-            healthy_capacity_percent=100,
-            degraded_capacity_percent=0,
-            healthy_endpoint_count=member.endpoint_count,
-        )
-        for member in candidates
-    )
+    healthy = tuple(map(_as_if_healthy, candidates))
     healthy_inputs = replace(route_inputs, candidates=healthy)
     ordered = in_failover_order(healthy_inputs)
     return STRATEGIES[route_inputs.routing.strategy].build_route(healthy_inputs, ordered, ordered).weights
+
+
+def _as_if_healthy(candidate: RoutingCandidate) -> RoutingCandidate:
+    able = replace(
+        candidate, rank=FallbackTier.ABLE, allowed_share_percent=candidate.undrained_percent or 100
+    )
+    if candidate.rotation_status.fails_ingress_check:
+        return able  # its pods are not in doubt, so their readiness still limits its share
+    return replace(
+        able,
+        healthy_capacity_percent=100,
+        degraded_capacity_percent=0,
+        healthy_endpoint_count=candidate.endpoint_count,
+    )
 
 
 def share_reason(

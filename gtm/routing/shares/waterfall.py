@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from gtm.model.document import Routing
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Source, Target
-from gtm.model.reason import FAILED_INGRESS, Because, Reason
+from gtm.model.reason import Because, Reason
 from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.envoy_lb import availability, distribute_load
 from gtm.routing.inputs.service import DEFAULT_FACTOR
+from gtm.routing.shares._last_resorts import _best_failing_ingresses, _dns_last_resort
 from gtm.routing.shares.rounding import apportion
 
 _ABLE = FallbackTier.ABLE
@@ -271,12 +272,9 @@ def route_all_down(
 
     `split_traffic` divides the traffic among the clusters that served last, if it is given.
     """
-    policy = route_inputs.routing.all_down
-    if policy == "noData" and any(
-        candidate.because and FAILED_INGRESS in candidate.because.values
-        for candidate in route_inputs.candidates
-    ):
-        policy = "failOpen"  # nobody asked for the default HTTP check, so it must not empty an answer
+    failing_ingresses = _best_failing_ingresses(route_inputs.candidates)
+    # Nobody asked for the default HTTP check, so it must not empty an answer or replace it with a fallback.
+    policy = "failOpen" if failing_ingresses else route_inputs.routing.all_down
     if policy == "noData":
         return route_of(
             route_inputs, ordered_candidates, {}, _all_down_reason, Because(Reason.ALL_DOWN_NO_DATA)
@@ -294,7 +292,8 @@ def route_all_down(
         candidate for candidate in usable_candidates if candidate.phase is not ClusterRotationPhase.DRAINED
     ]
     healthy = [candidate for candidate in undrained if candidate.phase is ClusterRotationPhase.HELD]
-    chosen = healthy or undrained or usable_candidates or _dns_last_resort(route_inputs.candidates)
+    chosen = healthy or failing_ingresses or undrained or usable_candidates
+    chosen = chosen or _dns_last_resort(route_inputs.candidates)
     shares: Mapping[str, int]
     if split_traffic is not None and chosen:
         shares = split_traffic(
@@ -310,16 +309,6 @@ def route_all_down(
         lambda candidate: reason_for(Reason.FAIL_OPEN, candidate),
         outcome,
     )
-
-
-def _dns_last_resort(candidates: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
-    """Return the last resort of DNS. The checks may be wrong, and an empty answer fails every client."""
-    unreachable = [
-        candidate
-        for candidate in candidates
-        if candidate.rotation_status.is_dns_last_resort and candidate.undrained_percent > 0
-    ]
-    return [candidate for candidate in unreachable if candidate.was_last_in_rotation] or unreachable
 
 
 def route_of(

@@ -10,6 +10,7 @@ from gtm.checks.settings import CheckSettings
 from gtm.health.target_checks import service_checks
 from gtm.model.document import DnsZone, GlobalService
 from gtm.model.ids import ServiceKey
+from gtm.model.ledger import HostOwner
 from gtm.model.report import ClusterProfile, Served
 from gtm.model.world import World
 from gtm.store import keys
@@ -81,9 +82,28 @@ async def test_https_sends_the_host_as_sni_and_accepts_a_private_certificate(ing
     assert HOST in names
 
 
-async def test_a_wildcard_host_is_not_requested(ingress):
-    await ingress.export("*.shop.test", HOST)
+async def test_a_wildcard_is_requested_with_a_name_that_it_covers(ingress):
+    await ingress.export("*.shop.test")
     await ingress.restart_witness()
+    await ingress.gets_vote(healthy=True)
+    assert {host for _, host in ingress.requests} == {"Host: gtm-health-check.shop.test"}
+
+
+async def test_a_host_is_requested_only_as_its_owner_reports_it(ingress):
+    """The owner offers no request for its second host, as with an ExternalName backend."""
+    gateway, sleeping = balancer(HERE, ingress.port), "keda.shop.test"
+    await ingress.export(HOST)
+    owner = ingress_report(gateway, sleeping, ready=False)
+    rival = ingress_report(gateway, sleeping, tls=False, since="2020-01-01T00:00:00Z")
+    records = {
+        keys.host_owner(sleeping): HostOwner(namespace="shop"),
+        keys.service_report("us", ServiceKey("shop", "keda")): owner,
+        keys.service_report("us", ServiceKey("rival", "web")): rival,
+    }
+    await ingress.store.commit([], [Put(key, encode(record)) for key, record in records.items()])
+    await ingress.restart_witness()
+    await ingress.gets_vote(healthy=True)
+    ingress.requests.clear()
     await until(lambda: len(ingress.requests) > 5)
     assert {host for _, host in ingress.requests} == {f"Host: {HOST}"}
 

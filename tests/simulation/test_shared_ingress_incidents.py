@@ -1,0 +1,158 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents in which services or clusters share an ingress address, and so share its HTTP checks."""
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
+from gtm.model.ids import ServiceKey
+from gtm.model.report import ClusterProfile, LocalityHealth
+from gtm.model.vote import AddressVote
+from gtm.store import keys
+from tests.simulation.ingress_fleet import IngressFleet
+from tests.support.ingress_records import balancer, host_of, ingress_report
+
+CHECKED, BYSTANDER = ["a/a", "b/a", "c/a"], "z/a"
+EVERYWHERE, STANDBYS = ("eu", "us", "ap"), ("us", "ap")
+SPRAY = {"strategy": "spray", "order": ()}
+SHOP_A, OLDER = "a.shop.example.com", "2020-01-01T00:00:00Z"
+
+
+def fleet_with_broken_neighbours(broken_in, clusters=EVERYWHERE, **routing):
+    fleet = IngressFleet([*CHECKED, BYSTANDER], clusters, **routing)
+    for name in CHECKED:
+        fleet.errors |= {(cluster, host_of(ServiceKey.parse(name))): "HTTP 503" for cluster in broken_in}
+    fleet.run(40)
+    return fleet
+
+
+def change_report(fleet, cluster, name, **changes):
+    key = ServiceKey.parse(name)
+    report = fleet.store.world.services[key][cluster]
+    fleet.store.put(keys.service_report(cluster, key), replace(report, **changes))
+
+
+def weights(fleet, name):
+    return fleet.cycle.plan.services[name].client_routes()[0].weights
+
+
+@pytest.mark.parametrize("broken_in", [EVERYWHERE, STANDBYS], ids=["everywhere", "standbys"])
+@pytest.mark.parametrize("loss", ["pods", "cluster"])
+@pytest.mark.parametrize(
+    ("routing", "survivors"),
+    [({}, {"us"}), (SPRAY, {"us", "ap"}), ({"allDown": {"addresses": ["192.0.2.9"]}}, {"us"})],
+    ids=["failover", "spray", "fallback-address"],
+)
+def test_a_service_fails_over_although_its_neighbours_fail_every_other_address(
+    broken_in, loss, routing, survivors
+):
+    fleet = fleet_with_broken_neighbours(broken_in, **routing)
+    assert "eu" in weights(fleet, BYSTANDER)
+    if loss == "pods":
+        change_report(fleet, "eu", BYSTANDER, localities=(LocalityHealth(total=2, healthy=0),))
+    else:
+        fleet.kill("eu")
+    fleet.run(40)
+    assert weights(fleet, BYSTANDER).keys() == survivors
+
+
+def test_a_service_with_few_ready_pods_spills_over_although_its_neighbours_fail_every_address():
+    fleet = fleet_with_broken_neighbours(EVERYWHERE)
+    change_report(fleet, "eu", BYSTANDER, localities=(LocalityHealth(total=10, healthy=1),))
+    fleet.run(5)
+    assert weights(fleet, BYSTANDER) == {"eu": 14, "us": 86}
+
+
+@pytest.mark.parametrize(("closed", "answered"), [("eu", "us"), ("us", "eu")])
+def test_without_etcd_a_dns_node_leaves_a_closed_port_although_neighbours_fail_everywhere(closed, answered):
+    both = ("eu", "us")
+    fleet = fleet_with_broken_neighbours(both, both, withoutQuorum="localChecks")
+    results = LocalCheckResults(
+        votes={str(service): vote for service, vote in fleet.processes["dns-us"].votes.items()},
+        gateways={
+            name: {f"10.{index}.0.1:443": AddressVote(name != closed)} for index, name in enumerate(both)
+        },
+        connected=False,
+    )
+    plan, _ = narrow_plan(fleet.cycle, results)
+    assert plan.services[BYSTANDER].client_routes()[0].weights == {answered: 100}
+
+
+@pytest.mark.parametrize("rival", ["rival/a", "shop/older"])
+def test_a_host_fails_over_although_an_older_service_lists_it(rival):
+    fleet = IngressFleet(["shop/a"])
+    fleet.export(rival, "old.example.com", SHOP_A, since=OLDER)
+    fleet.run(20)
+    fleet.errors["eu", SHOP_A] = "HTTP 503"
+    fleet.run(30)
+    assert "shop/a" in fleet.served_by("us")
+
+
+def test_a_rival_claim_does_not_make_the_hosts_of_one_namespace_span_namespaces():
+    fleet = IngressFleet(["shop/a", "shop/b", "shop/c", "shop/d"])
+    fleet.own(SHOP_A, "shop")
+    fleet.export("rival/a", SHOP_A, since=OLDER)
+    fleet.run(20)
+    fleet.errors |= {("eu", f"{name}.shop.example.com"): "HTTP 503" for name in "abc"}
+    fleet.run(30)
+    assert fleet.served_by("eu") == ["shop/d"]
+
+
+def test_an_address_that_two_clusters_report_is_checked_for_both_with_three_hosts():
+    fleet = IngressFleet(["shop/a"])
+    shared = balancer("10.0.0.1")
+    fleet.store.put(keys.profile("us"), ClusterProfile(gateways=(balancer("10.1.0.1"), shared)))
+    for name in CHECKED:
+        key = ServiceKey.parse(name)
+        fleet.store.put(keys.service_report("us", key), ingress_report(shared, host_of(key), since=OLDER))
+    fleet.run(20)
+    checks = fleet.processes["dns-ap"]._targets._ingress_votes.checks.values()
+    assert sum(check.host == "10.0.0.1" for check in checks) == 3
+    fleet.errors["eu", SHOP_A] = "HTTP 503"
+    fleet.run(30)
+    assert fleet.served_by("us") == ["shop/a"]
+
+
+def test_whatif_and_doctor_report_a_host_that_cannot_be_requested():
+    fleet = IngressFleet(["shop/a"], shared=False)
+    fleet.export("shop/keda")
+    for cluster in EVERYWHERE:
+        exposure = fleet.store.world.services[ServiceKey("shop", "keda")][cluster].exposure
+        change_report(fleet, cluster, "shop/keda", exposure=replace(exposure, ready_http_hosts=()))
+    fleet.run(20)
+    whatif, doctor = fleet.warnings()
+    assert whatif == doctor
+    assert whatif.startswith("shop/keda: the ingress of eu has only a TCP check, because gtm can request no")
+
+
+def test_a_wildcard_alone_on_its_load_balancer_fails_over():
+    fleet = IngressFleet([])
+    fleet.export("shop/a", "*.shop.example.com")
+    fleet.run(20)
+    assert {host for _, host in fleet.requests} == {"gtm-health-check.shop.example.com"}
+    assert fleet.warnings() == []
+    fleet.kill("eu")
+    fleet.run(20)
+    assert fleet.served_by("us") == ["shop/a"]
+
+
+def test_doctor_names_the_services_that_a_dead_ingress_controller_would_not_move():
+    fleet = IngressFleet([f"shop/{name}" for name in "abcde"])
+    (warning,) = fleet.warnings()
+    assert warning.startswith(
+        "shop/d and 1 more: no failover if the ingress controller of eu stops behind 10.0.0.1"
+    )
+    for name in "de":
+        fleet.export(f"shop/{name}", spec={"healthCheck": {"protocol": "HTTPS"}})
+    fleet.run(20)
+    assert fleet.warnings() == []
+    fleet.errors["eu"] = "HTTP 502"
+    fleet.run(60)
+    assert fleet.served_by("eu") == []
+
+
+def test_doctor_accepts_many_hosts_of_one_service_because_they_move_together():
+    fleet = IngressFleet([])
+    fleet.export("shop/a", *(f"{name}.example.com" for name in "abcde"))
+    fleet.run(20)
+    assert fleet.warnings() == []
