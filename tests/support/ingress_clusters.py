@@ -10,6 +10,7 @@ from immutables import Map
 from gtm.kubernetes.objects import ObjectChange
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import DnsZone, Document, GlobalService
+from gtm.model.hosts.ownership import FEATURE
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, Served, ServiceReport
 from gtm.model.vote import WitnessHeartbeat
@@ -142,13 +143,16 @@ def fleet_world(
         ]
         profiles[cluster] = ClusterProfile(gateways=tuple(gateways))
     clusters = [cluster_document(name, f"{name}.test") for name in reports_by_cluster]
+    heartbeats = {
+        name: WitnessHeartbeat(instance=name, sequence=1, features=(FEATURE,)) for name in reports_by_cluster
+    }
     return World(
         position=Position(1, 1),
         clock=1000.0,
         documents=Map({document.key: document for document in (*clusters, *documents)}),
         profiles=Map(profiles),
         services=Map({key: Map(reports) for key, reports in services.items()}),
-        heartbeats=Map({name: WitnessHeartbeat(instance=name, sequence=1) for name in reports_by_cluster}),
+        heartbeats=Map(heartbeats),
     )
 
 
