@@ -27,10 +27,22 @@ def _carry_forward(previous: Cycle, world: World) -> Cycle | None:
     if previous.world is not before:  # it has implied services
         full_world = previous.world.evolve(**{name: getattr(world, name) for name in _ADVANCING_FIELDS})
     plan = msgspec.structs.replace(previous.plan, position=world.position, plan_time=world.clock)
+    claims = replace(cache.host_claims, world=full_world) if cache.host_claims else None
     cache = replace(
-        cache, fleet=replace(cache.fleet, world=full_world), plan=plan, were_ceilings_checked=False
+        cache,
+        fleet=replace(cache.fleet, world=full_world),
+        plan=plan,
+        were_ceilings_checked=False,
+        host_claims=claims,
     )
-    return replace(previous, world=full_world, stored_world=world, plan=plan, plan_cache=cache)
+    return replace(
+        previous,
+        world=full_world,
+        stored_world=world,
+        plan=plan,
+        plan_cache=cache,
+        host_writes=replace(previous.host_writes, index=claims),
+    )
 
 
 def _only_time_passed(before: World, after: World) -> bool:
