@@ -69,7 +69,8 @@ def test_a_drill_without_requests_says_so_in_its_first_line():
         for lines in results(report).values():
             assert lines[0] == "passed: no request was measured"
             assert "went is unknown" in " ".join(lines)
-            assert "this drill" not in " ".join(lines)
+            # Beside a service's real traffic, the drill has a row that gives its own rates as unknown.
+            assert not re.search(r"this drill(?!(\W*unknown){3})", " ".join(lines))
     assert drain_report([]).summary[0] == "passed: no request was measured"
     assert verdict_line(drain_report([], Outcome.ABORTED, "stop")) == "aborted: stop; no request was measured"
     assert len(released_reports()) >= 4
