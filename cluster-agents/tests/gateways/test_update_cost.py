@@ -104,8 +104,10 @@ def removal_lines(services: int, set_endpoint_count) -> int:
 
 @pytest.mark.parametrize("change", [UpdatePath.report_peer_endpoints, UpdatePath.set_local_endpoints])
 async def test_a_removal_runs_no_line_for_each_other_service(change) -> None:
-    # A few lines depend on which of the two fleets filled the process-wide caches.
-    assert removal_lines(103, change) - removal_lines(3, change) < 50
+    # The fleet that fills the process-wide caches runs other lines than later fleets, so it is not measured.
+    removal_lines(203, change)
+    # `changed_keys` caches its results only for large maps, so both fleets are large enough for that.
+    assert removal_lines(203, change) - removal_lines(103, change) < 50
 
 
 async def test_a_report_scans_all_reports_once_and_its_ack_visits_no_service() -> None:
