@@ -11,7 +11,7 @@ from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import Export
-from gtm.model.report import Exposure, ServicePort
+from gtm.model.report import BackendPath, Exposure, ServicePort
 from gtm_agent.signal_settings import SignalQueries
 
 
@@ -86,6 +86,9 @@ class HostRoute:
     backing_services: tuple[str, ...]
     tls_load_balancers: tuple[LoadBalancerAddress, ...] = ()
     allows_http_checks: bool = False
+    paths: tuple[BackendPath, ...] = ()
+    optional_services: frozenset[str] = frozenset()
+    """The `backing_services` that count only if no other backend does."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

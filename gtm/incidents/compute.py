@@ -30,7 +30,7 @@ from gtm.incidents.request_failures import (
     error_incidents,
     impairment_incidents,
 )
-from gtm.incidents.resources import resource_incidents, unknown_cluster_incidents
+from gtm.incidents.resources import _findings_in_effect, resource_incidents, unknown_cluster_incidents
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
 from gtm.incidents.services import down_incidents
@@ -100,7 +100,7 @@ def compute_incidents(
         *stored(lockout_incidents(world, observe_by_default=process_facts.observes_by_default)),
         *unknown_cluster_incidents(world, plan),
         *location_incidents(world, plan),
-        *resource_incidents(process_facts.resource_findings, blocked),
+        *resource_incidents(_findings_in_effect(world, process_facts.resource_findings), blocked),
         *stored(blocked.values()),  # Each replaces an earlier incident with its id, which names no cause.
         *dns_incidents(world, process_facts),
         *removed_name_incidents(world),

@@ -125,7 +125,7 @@ class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A host that an Ingress or HTTPRoute serves at one external load balancer."""
 
     host: str
-    """The host name, which is never a wildcard."""
+    """The host name, which may be a wildcard."""
     gateway: GatewayName
     """The load balancer's name in the cluster's profile, which has its addresses and port."""
     tls: bool = False
@@ -139,10 +139,22 @@ class BackendHealth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The Service's namespace and name."""
     localities: tuple[LocalityHealth, ...] = ()
     """Empty if the Service has no pods, apart from starting and terminating ones."""
+    is_optional: bool = False
+    """Whether the Service is a canary, solves an ACME challenge, or is new and has not been ready yet.
+    It counts only if no other backend does."""
+
+
+class BackendPath(msgspec.Struct, frozen=True, kw_only=True, order=True):
+    """A path that leads to a backend. Clusters that name a backend differently still share its path."""
+
+    path: str
+    """The path, without a trailing slash or `*`. The root path is empty."""
+    backend: ServiceName
+    """The Service's namespace and name."""
 
 
 class HostGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Hosts that have the same load balancers and backends."""
+    """Hosts that have the same load balancers, backends and paths."""
 
     hosts: tuple[str, ...]
     """The host names, sorted."""
@@ -150,6 +162,8 @@ class HostGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The load balancers' names in the cluster's profile."""
     backends: tuple[ServiceName, ...] = ()
     """Empty if no pods serve the hosts, as with a redirect. They are up while a load balancer is."""
+    paths: tuple[BackendPath, ...] = ()
+    """The first few paths of each backend, sorted."""
 
 
 class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -160,7 +174,8 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     hosts: tuple[str, ...] = ()
     """Hosts that the controllers serve, sorted. A wildcard matches one or more labels."""
     ready_http_hosts: tuple[HttpHost, ...] = ()
-    """The hosts whose backends all have a ready pod, sorted. Witnesses request some of them."""
+    """The hosts that have a ready backend, and ready pods behind `/` if they route that path, sorted.
+    Witnesses request some of them."""
     host_groups: tuple[HostGroup, ...] = ()
     """The load balancers and backends of each host. Older agents omit this field and `backends`."""
     backends: tuple[BackendHealth, ...] = ()

@@ -71,17 +71,22 @@ class IngressCluster:
     def ingress(
         self, name: str, backends_by_host: Mapping[str, Sequence[str]], annotations=None, address="", **spec
     ) -> None:
-        """Export an Ingress. A backend such as `action:login` is an ALB action."""
+        """Export an Ingress. With `address=None`, it has no status.
+
+        A backend such as `api /api` has a path, and `action:login` is an ALB action.
+        """
 
         def path(backend: str) -> dict:
+            backend, _, prefix = backend.partition(" ")
             port = {"name": "use-annotation"} if backend.startswith("action:") else {"number": 80}
-            return {"backend": {"service": {"name": backend.removeprefix("action:"), "port": port}}}
+            service = {"name": backend.removeprefix("action:"), "port": port}
+            return {"path": prefix or "/", "backend": {"service": service}}
 
         rules = [
             {"host": host, "http": {"paths": list(map(path, backends))}}
             for host, backends in backends_by_host.items()
         ]
-        status = {"loadBalancer": {"ingress": [{"ip": address or self.address}]}}
+        status = {} if address is None else {"loadBalancer": {"ingress": [{"ip": address or self.address}]}}
         self.inventory.route_index.update_ingresses(
             _changes(Ingress, name, EXPORTED, annotations, spec={"rules": rules} | spec, status=status)
         )

@@ -75,6 +75,19 @@ async def a_host_that_responds_502_fails_over_without_its_neighbour(fleet, port)
 
 
 @case()
+async def a_host_with_an_idle_path_fails_over_when_it_responds_503(fleet):
+    async with App(fleet, zone=PER_HOST) as app:
+        eu, us = await app.deploy()
+        for site in (us, eu):
+            await site.backend("idle", pods=0)
+            await site.change_ingress("web", {app.host: "web", f"{app.host}/old": "idle"})
+        await until_processed(fleet)
+        await app.until_requested(eu)
+        eu.balancer.status = 503
+        await app.until_answered(us)
+
+
+@case()
 async def a_dead_ingress_controller_moves_all_of_its_hosts(fleet):
     """Five hosts share the address, which is more than a witness requests."""
     async with AsyncExitStack() as stack:

@@ -1,15 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes each host of a service for its report: load balancers, backends and readiness. Pure."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.model.report import BackendHealth, Exposure, HostGroup, HttpHost, LocalityHealth
+from gtm.model.report import BackendHealth, BackendPath, Exposure, HostGroup, HttpHost, LocalityHealth
 from gtm_agent.services import DiscoveredService, HostRoute
 
 _MAX_HTTP_HOSTS = 10
 """The limit for each load balancer in one report. Witnesses request only a few hosts."""
+_MAX_PATHS = 10
+"""The limit for each backend of a host. One shared path is enough to match a backend between clusters."""
 
 
 def describe_exposure(
@@ -29,14 +32,23 @@ def describe_exposure(
         balancer.name in public_gateways for balancer in service.load_balancers or ()
     )
     ready = {backend.name for backend in backends if any(count.healthy for count in backend.localities)}
-    groups: dict[tuple[tuple[str, ...], tuple[str, ...]], list[str]] = {}
+    optional = {name for route in service.host_routes for name in route.optional_services} - {
+        name
+        for route in service.host_routes
+        for name in route.backing_services
+        if name not in route.optional_services
+    }
+    groups: dict[tuple[tuple[str, ...], tuple[str, ...], tuple[BackendPath, ...]], list[str]] = {}
     http_hosts: dict[str, list[HttpHost]] = {}
     for host, routes in sorted(routes_by_host.items()):
         declared = {balancer.name for route in routes for balancer in route.load_balancers}
         gateways = tuple(name for name in public_gateways if keeps_previous or name in declared)
         names = tuple(sorted({name for route in routes for name in route.backing_services}))
-        groups.setdefault((gateways, names), []).append(host)
-        if ready.issuperset(names):
+        paths = tuple(_first_paths(routes))
+        groups.setdefault((gateways, names, paths), []).append(host)
+        # The source has checked the readiness of the pods behind `/`, but not their probes.
+        failing_roots = {entry.backend for entry in paths if not entry.path} - ready - optional
+        if not (ready.isdisjoint(names) or failing_roots):
             for http_host in _http_hosts(host, routes, gateways):
                 http_hosts.setdefault(http_host.gateway, []).append(http_host)
     limited = [http_host for hosts in http_hosts.values() for http_host in hosts[:_MAX_HTTP_HOSTS]]
@@ -44,17 +56,23 @@ def describe_exposure(
         service.exposed_hosts,
         ready_http_hosts=tuple(sorted(limited, key=lambda entry: (entry.host, entry.gateway))),
         host_groups=tuple(
-            HostGroup(hosts=tuple(hosts), gateways=gateways, backends=names)
-            for (gateways, names), hosts in groups.items()
+            HostGroup(hosts=tuple(hosts), gateways=gateways, backends=names, paths=paths)
+            for (gateways, names, paths), hosts in groups.items()
         ),
-        backends=backends,
+        backends=tuple(replace(backend, is_optional=backend.name in optional) for backend in backends),
         legacy_counts=legacy_counts,
     )
 
 
+def _first_paths(routes: Sequence[HostRoute]) -> Iterator[BackendPath]:
+    counts = Counter[str]()
+    for entry in sorted({entry for route in routes for entry in route.paths}):
+        counts[entry.backend] += 1
+        if counts[entry.backend] <= _MAX_PATHS:
+            yield entry
+
+
 def _http_hosts(host: str, routes: Sequence[HostRoute], gateways: Sequence[str]) -> Iterator[HttpHost]:
-    if host.startswith("*"):
-        return
     uses_tls: dict[str, bool] = {}
     for route in routes:
         for balancer in route.load_balancers if route.allows_http_checks else ():

@@ -33,6 +33,7 @@ class HttpIngressPath(msgspec.Struct, frozen=True, gc=False):
     """An entry of `http.paths`."""
 
     backend: IngressBackend = IngressBackend()
+    path: str = ""
 
 
 class HttpIngressPaths(msgspec.Struct, frozen=True):
@@ -155,11 +156,26 @@ class _RouteFilter(msgspec.Struct, frozen=True, rename="camel", gc=False):
     request_redirect: _RequestRedirect | None = None
 
 
+class _PathMatch(msgspec.Struct, frozen=True, gc=False):
+    """`path` of a match."""
+
+    value: str = "/"
+
+
+class RouteMatch(msgspec.Struct, frozen=True, rename="camel"):
+    """An entry of `matches`. Only the presence of `headers` and `query_params` matters."""
+
+    path: _PathMatch = _PathMatch()
+    headers: tuple[object, ...] | None = None
+    query_params: tuple[object, ...] | None = None
+
+
 class KubeRouteRule(msgspec.Struct, frozen=True, rename="camel"):
     """An entry of `rules`."""
 
     backend_refs: tuple[BackendRef, ...] | None = None
     filters: tuple[_RouteFilter, ...] | None = None
+    matches: tuple[RouteMatch, ...] | None = None
 
 
 class RouteSpec(msgspec.Struct, frozen=True, rename="camel"):

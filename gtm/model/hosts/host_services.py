@@ -189,14 +189,13 @@ def _merge(all_reports: Sequence[ServiceReport]) -> ServiceReport:
     backends: dict[str, BackendHealth] = {}
     for backend in (backend for report in reports for backend in backends_of(report)):
         known = backends.setdefault(backend.name, backend)
-        if least_healthy([known, backend], "") is backend.localities:
-            backends[backend.name] = backend
+        worse = backend if least_healthy([known, backend], "") is backend.localities else known
+        backends[backend.name] = replace(worse, is_optional=known.is_optional and backend.is_optional)
     counts = [BackendHealth(name="", localities=report.service_wide_counts) for report in reports]
     http_hosts = {entry for exposure in exposures for entry in exposure.ready_http_hosts}
     gateways = {name for report in reports for name in report.served.public}
     # An open port 80 must not keep an address in DNS while its port 443 is closed.
     gateways -= {name.removesuffix(":443") + ":80" for name in gateways if name.endswith(":443")}
-    is_ready = all(report.healthy for report in reports)
     return replace(
         first,
         localities=first.localities if first.export else least_healthy(counts, region_of(first)),
@@ -204,7 +203,7 @@ def _merge(all_reports: Sequence[ServiceReport]) -> ServiceReport:
         exposure=Exposure(
             since=min(exposure.since for exposure in exposures),
             hosts=tuple(sorted({host for exposure in exposures for host in exposure.hosts})),
-            ready_http_hosts=tuple(sorted(http_hosts, key=astuple)) if is_ready else (),
+            ready_http_hosts=tuple(sorted(http_hosts, key=astuple)),
             host_groups=tuple(group for exposure in exposures for group in exposure.host_groups),
             backends=tuple(backends[name] for name in sorted(backends)),
         ),

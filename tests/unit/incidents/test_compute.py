@@ -21,7 +21,7 @@ from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
 from gtm.incidents.wording import FILE_REJECTED, alert_text, describe_traffic_split
-from gtm.model.document import Routing
+from gtm.model.document import HTTPRoute, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action, Override
@@ -242,6 +242,19 @@ def test_a_host_that_is_claimed_twice_and_a_probe_without_a_result():
         "signal-empty/eu",
         "signal-empty/us",
     }
+
+
+@pytest.mark.parametrize("is_external_gateway", [True, False])
+def test_a_route_that_gateways_cannot_serve_is_an_incident_only_with_gateways(is_external_gateway):
+    world = with_agent(
+        targets.fleet(targets.service()), "fra", targets.FRA1, connect_only=is_external_gateway
+    )
+    rule = {"backendRefs": [{"group": "gateway.envoyproxy.io", "kind": "Backend", "name": "s3"}]}
+    spec = {"parentRefs": [{"name": "public"}], "hostnames": ["files.shop.test"], "rules": [rule]}
+    route = HTTPRoute.model_validate({"metadata": {"namespace": "shop", "name": "files"}, "spec": spec})
+    world = world.evolve(documents=world.documents.set(route.key, route))
+    ids = [incident.id for incident in settled(world, resource_findings=routing_findings(world))]
+    assert ("resource-warning/HTTPRoute/shop/files" in ids) != is_external_gateway
 
 
 def test_rollouts():

@@ -7,61 +7,34 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from immutables import Map
-from msgspec.structs import replace
 
-from gtm.dns.answer_table.service_inputs import service_dns
-from gtm.dns.table import compile_table
-from gtm.manager.outputs.dns import compile_zones
 from gtm.model.document import DnsPublication
 from gtm.model.document_base import LABEL
 from gtm.model.hosts.host_services import HostServices, group_by_host, host_service_name
 from gtm.model.ids import ServiceKey
-from gtm.model.report import Exposure, LocalityHealth
 from gtm.policy.multicluster.implicit_services import ImplicitServiceState, add_implicit_services
-from tests.support.dns import addresses, ask
+from tests.support.host_fleet import (
+    ADMIN,
+    BY_HOST,
+    BY_OBJECT,
+    EU,
+    SHOP,
+    US,
+    Fleet,
+    answers,
+    both_modes,
+    reports_of_older_agent,
+    shares,
+)
 from tests.support.ingress_clusters import (
-    EU_FIRST,
     EXPORTED,
-    IngressCluster,
     first_cycle,
     fleet_world,
     global_service,
     zone,
 )
 
-EU, US = "192.0.2.1", "198.51.100.1"
-SHOP, ADMIN = "shop.example.com", "admin.example.com"
-BY_OBJECT, BY_HOST = zone(defaultRouting=EU_FIRST), zone(defaultRouting=EU_FIRST, servicePerHost=True)
 US_FIRST = {"strategy": "failover", "order": ["us", "eu"]}
-both_modes = pytest.mark.parametrize("rules", [BY_OBJECT, BY_HOST], ids=["by-object", "by-host"])
-
-
-class Fleet:
-    def __init__(self) -> None:
-        self.eu, self.us = self.clusters = IngressCluster(EU), IngressCluster(US)
-        for cluster in self.clusters:
-            cluster.pods("web", "ready", "ready")
-            cluster.pods("admin", "ready")
-
-    def ingress(self, name, backends_by_host) -> None:
-        for cluster in self.clusters:
-            cluster.ingress(name, backends_by_host)
-
-    def world(self, *documents):
-        return fleet_world({"eu": self.eu.reports(), "us": self.us.reports()}, *documents)
-
-    def answers(self, host, *documents) -> set[str]:
-        return answers(self.world(*documents), host)
-
-    def services(self, *documents) -> set[str]:
-        return set(first_cycle(self.world(*documents)).plan.services)
-
-
-def answers(world, host) -> set[str]:
-    cycle = first_cycle(world)
-    services = service_dns(cycle.world.global_services().values())
-    table = compile_table(compile_zones(cycle.world)[0], cycle.plan, services=services)
-    return {address for draw in range(12) for address in addresses(ask(table, host, "A", draw=draw))}
 
 
 @pytest.fixture
@@ -215,24 +188,6 @@ def test_upgrading_the_standby_first_does_not_move_a_host_with_an_empty_backend(
     before = answers(fleet_world({"eu": eu, "us": us}, rules), SHOP)
     assert answers(fleet_world({"eu": eu, "us": fleet.us.reports()}, rules), SHOP) == before
     assert EU in before
-
-
-def reports_of_older_agent(cluster, healthy=0, total=1):
-    """Older agents count every pod, and an empty backend or an ALB action as one unhealthy endpoint."""
-    return {
-        key: replace(
-            report,
-            localities=(LocalityHealth(total=total, healthy=healthy),),
-            exposure=Exposure(since=report.exposure.since, hosts=report.hosts),
-        )
-        for key, report in cluster.reports().items()
-    }
-
-
-def shares(rules, **reports_by_cluster):
-    plans = first_cycle(fleet_world(reports_by_cluster, rules)).plan.services
-    (plan,) = (plan for plan in plans.values() if SHOP in plan.hosts)
-    return plan.client_routes()[0].weights
 
 
 @both_modes

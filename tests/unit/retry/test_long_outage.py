@@ -245,7 +245,7 @@ async def kubernetes_credential_plugin(outage):
 
 @scenario(cap_s=5)
 async def kubernetes_status_writer(outage):
-    inventory = SimpleNamespace(errors={}, errors_by_object=dict, empty_backends_by_object=dict)
+    inventory = SimpleNamespace(errors={}, errors_by_object=dict, warnings_by_object=dict)
     writer = ExportStatusWriter(None, inventory, str)
     writer._write = outage.raising(ConnectionRefusedError)
     writer.collect_errors()

@@ -3,6 +3,9 @@
 
 A pod is starting if it was not ready when it appeared, until it is ready or its grace period ends. A pod that
 is not ready when the agent starts has failed, unless the previous run saved it as starting.
+
+A backend that was added to a host has the same grace period, until it has a ready pod. It is kept beside the
+addresses of its pods, as `host:` and the host name.
 """
 
 import time
@@ -14,6 +17,7 @@ from gtm_agent.health._saved_addresses import SavedAddresses
 from gtm_agent.kubernetes.core_types import EndpointSlice
 
 GRACE_PERIOD_S = 300.0
+_HOST = "host:"
 
 
 class StartingPods:
@@ -27,15 +31,23 @@ class StartingPods:
     ) -> None:
         self._grace_period_s = grace_period_s
         self.saved = SavedAddresses(path)
-        self._monotonic_s = monotonic_s
+        self.monotonic_s = monotonic_s
         self._deadlines: dict[ServiceKey, dict[str, float]] = {}
         self._is_listed = False
 
     def addresses(self, service: ServiceKey) -> Collection[str]:
         return self._deadlines.get(service, ())
 
+    def add_backend(self, service: ServiceKey, host: str) -> None:
+        if self._grace_period_s:
+            deadline = self.monotonic_s() + self._grace_period_s
+            self._set(service, {_HOST + host: deadline} | self._deadlines.get(service, {}))
+
+    def is_new_backend(self, service: ServiceKey, host: str) -> bool:
+        return _HOST + host in self.addresses(service)
+
     def update(
-        self, service: ServiceKey, before: Iterable[EndpointSlice], after: Iterable[EndpointSlice]
+        self, service: ServiceKey, before: Iterable[EndpointSlice], after: Collection[EndpointSlice]
     ) -> None:
         """Apply a change of a Service's slices."""
         if not self._grace_period_s:
@@ -47,11 +59,15 @@ class StartingPods:
             if endpoint.conditions and endpoint.conditions.ready is False
             for address in endpoint.addresses[:1]
         }
+        known = self.addresses(service) if self._is_listed else self.saved.get(str(service))
+        hosts = {name for name in known if name.startswith(_HOST)}
+        if hosts and unready == _all_addresses(after):
+            unready |= hosts
         if not self._is_listed:
-            added = unready.intersection(self.saved.get(str(service)))
+            added = unready.intersection(known)
         else:
             added = unready and unready - _all_addresses(before)
-        deadline = self._monotonic_s() + self._grace_period_s
+        deadline = self.monotonic_s() + self._grace_period_s
         deadlines = dict.fromkeys(added, deadline) | self._deadlines.get(service, {})
         self._set(service, {address: deadlines[address] for address in unready & deadlines.keys()})
 
@@ -65,7 +81,7 @@ class StartingPods:
                 self.saved.set(name, ())
             for service, deadlines in list(self._deadlines.items()):
                 self._set(service, deadlines)
-        now = self._monotonic_s()
+        now = self.monotonic_s()
         expired = {
             service for service, deadlines in self._deadlines.items() if min(deadlines.values()) <= now
         }
@@ -75,7 +91,7 @@ class StartingPods:
 
     def seconds_until_expiry(self) -> float | None:
         first = min((min(deadlines.values()) for deadlines in self._deadlines.values()), default=None)
-        return None if first is None else max(0.0, first - self._monotonic_s())
+        return None if first is None else max(0.0, first - self.monotonic_s())
 
     def _set(self, service: ServiceKey, deadlines: Mapping[str, float]) -> None:
         if deadlines:

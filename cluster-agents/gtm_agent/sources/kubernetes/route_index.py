@@ -6,7 +6,7 @@ ServiceExport named after its GlobalService. The label `"false"` on the object o
 GlobalService has the object's namespace and name. An annotation can set another name, to combine objects.
 
 A route never uses a Gateway that is labelled `"false"`. A route that only a Gateway exports uses only its
-exported Gateways.
+exported Gateways. The temporary objects of cert-manager's HTTP-01 solver are never exported.
 """
 
 import re
@@ -18,11 +18,12 @@ import msgspec
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.document_base import LABEL
 from gtm.model.ids import ServiceKey
-from gtm.model.report import Exposure, ServicePort
+from gtm.model.report import BackendPath, Exposure, ServicePort
 from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.services import HostRoute, LoadBalancerAddress, ProbeSpec
 from gtm_agent.signal_settings import SignalQueries
+from gtm_agent.sources.kubernetes._released_addresses import ReleasedAddresses
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     address_errors,
@@ -44,6 +45,7 @@ from gtm_agent.sources.kubernetes.route_parser import (
 EXPORT = "gtm.internal/export"
 SERVICE = "gtm.internal/service"
 """Annotation that names the object's GlobalService in the same namespace. The default is its own name."""
+_ACME_SOLVER = "acme.cert-manager.io/http01-solver"
 
 RouteObjectKey = tuple[str, ServiceKey]
 """Kind and name of an object."""
@@ -98,7 +100,13 @@ class RouteIndex:
         self,
         service_exports: Container[ServiceKey] = (),
         is_external_name: Callable[[ServiceKey], bool] = lambda _: False,
+        has_ready_pod: Callable[[ServiceKey], bool] = lambda _: True,
+        monotonic_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
+        self._has_ready_pod = has_ready_pod
+        self.released_addresses = ReleasedAddresses(monotonic_s)
+        self._unaccepted: set[RouteObjectKey] = set()
+        """The objects that still had no address when those of their predecessor expired."""
         self._service_exports = service_exports
         self._is_external_name = is_external_name
         self._entries_by_host: dict[tuple[str, str], dict[RouteObjectKey, _RouteIndexEntry]] = {}
@@ -146,6 +154,11 @@ class RouteIndex:
 
     def pop_changed_services(self) -> set[ServiceKey]:
         """Return the GlobalServices affected by changes since the last call."""
+        for host in self.released_addresses.pop_expired():
+            for object_key, entry in self._entries_by_host.get(host, {}).items():
+                self._changed_services.add(entry.global_service)
+                if not (entry.parsed_route.load_balancers or self._has_address(*host)):
+                    self._unaccepted.add(object_key)
         touched, self._changed_services = self._changed_services, set()
         return touched
 
@@ -170,10 +183,10 @@ class RouteIndex:
             if entry.global_service == key and entry.is_exported(key in self._service_exports)
         ]
 
-    def backends_by_object(self, key: ServiceKey) -> dict[KubeEventSubject, tuple[BackendServiceRef, ...]]:
-        """Return the backends, apart from ExternalNames, of each exported object of a GlobalService."""
+    def exported_objects(self, key: ServiceKey) -> dict[KubeEventSubject, RouteHostsAndBackends]:
+        """Return the exported objects of a GlobalService that have hosts."""
         return {
-            KubeEventSubject(*object_key, entry.object_uid): self._pod_backends(entry.parsed_route.backends)
+            KubeEventSubject(*object_key, entry.object_uid): entry.parsed_route
             for object_key, entry in self._entries_by_service.get(key, {}).items()
             if entry.parsed_route.hosts and entry.is_exported(key in self._service_exports)
         }
@@ -182,8 +195,10 @@ class RouteIndex:
         """Combine a GlobalService's objects. `has_service_export` means that a ServiceExport has its name."""
         exported = [
             (kind, entry)
-            for (kind, _), entry in sorted(self._entries_by_service.get(key, {}).items())
-            if entry.is_exported(has_service_export) and entry.parsed_route.hosts
+            for (kind, name), entry in sorted(self._entries_by_service.get(key, {}).items())
+            if entry.is_exported(has_service_export)
+            and entry.parsed_route.hosts
+            and (kind, name) not in self._unaccepted
         ]
         served = [
             (entry, routes) for kind, entry in exported if (routes := tuple(self._host_routes(kind, entry)))
@@ -217,30 +232,64 @@ class RouteIndex:
         if not (parsed.backends or parsed.needs_no_backend):
             return
         has_pods = bool(self._pod_backends(parsed.backends))
+        namespace = entry.global_service.namespace
         for host in parsed.hosts:
             # An object without pods is always healthy, so it must not compete with one that can fail.
-            if not has_pods and self._is_served_by_pods(entry.global_service.namespace, host):
+            if not has_pods and self._is_served_by_pods(namespace, host):
                 continue
             backends = parsed.backends_by_host.get(host, parsed.backends)
             pod_backends = self._pod_backends(backends)
+            names = tuple(str(backend.service) for backend in pod_backends)
+            released = self.released_addresses.get((namespace, host))
+            addresses = released if released and not self._has_address(namespace, host) else parsed
+            paths = {
+                BackendPath(path=path.path, backend=str(backend.service))
+                for path in parsed.paths_by_host[host]
+                for backend in self._pod_backends(path.backends)
+            }
             yield HostRoute(
                 host=host,
-                load_balancers=parsed.load_balancers_by_host.get(host, parsed.load_balancers),
-                tls_load_balancers=parsed.tls_load_balancers,
-                backing_services=tuple(str(backend.service) for backend in pod_backends),
+                load_balancers=addresses.load_balancers_of(host),
+                tls_load_balancers=addresses.tls_load_balancers,
+                backing_services=names,
                 # A check through an ExternalName would keep an application from scaling to zero with KEDA.
-                allows_http_checks=object_kind in {"Ingress", "HTTPRoute"} and pod_backends == backends,
+                allows_http_checks=object_kind in {"Ingress", "HTTPRoute"}
+                and pod_backends == backends
+                and self._can_request_root(namespace, host),
+                paths=tuple(sorted(paths)),
+                optional_services=frozenset(names).difference(
+                    str(backend.service) for backend in parsed.required_backends(host)
+                ),
             )
+
+    def _can_request_root(self, namespace: str, host: str) -> bool:
+        """Return whether the response to `GET /` would tell the truth about the ingress.
+
+        Without ready pods behind it, that request fails at a working ingress. A load balancer's own response
+        passes in front of a dead one.
+        """
+        roots = [
+            path
+            for parsed in self._exported_routes(namespace, host)
+            for path in parsed.paths_by_host[host]
+            if path.is_root
+        ]
+        services = {backend.service for path in roots for backend in path.backends}
+        return all(map(self._has_ready_pod, services)) if services else not roots
 
     def _pod_backends(self, backends: Iterable[BackendServiceRef]) -> tuple[BackendServiceRef, ...]:
         return tuple(backend for backend in backends if not self._is_external_name(backend.service))
 
     def _is_served_by_pods(self, namespace: str, host: str) -> bool:
-        return any(
-            entry.is_exported(entry.global_service in self._service_exports)
-            and self._pod_backends(entry.parsed_route.backends)
-            for entry in self._entries_by_host[namespace, host].values()
-        )
+        return any(self._pod_backends(parsed.backends) for parsed in self._exported_routes(namespace, host))
+
+    def _has_address(self, namespace: str, host: str) -> bool:
+        return any(parsed.load_balancers_of(host) for parsed in self._exported_routes(namespace, host))
+
+    def _exported_routes(self, namespace: str, host: str) -> Iterator[RouteHostsAndBackends]:
+        for entry in self._entries_by_host[namespace, host].values():
+            if entry.is_exported(entry.global_service in self._service_exports):
+                yield entry.parsed_route
 
     def error_messages(self, key: ServiceKey, *, has_service_export: bool = False) -> tuple[str, ...]:
         """Return the messages of `object_errors`."""
@@ -304,7 +353,10 @@ class RouteIndex:
         before = self._entries.pop(object_key, None)
         if before is not None:
             self._changed_services.add(before.global_service)
+            was_exported = before.is_exported(before.global_service in self._service_exports)
             for host in before.parsed_route.hosts:
+                if was_exported and before.parsed_route.load_balancers_of(host):
+                    self.released_addresses.add((before.global_service.namespace, host), before.parsed_route)
                 others = self._entries_by_host[before.global_service.namespace, host]
                 del others[object_key]
                 self._changed_services.update(other.global_service for other in others.values())
@@ -313,6 +365,8 @@ class RouteIndex:
             self._entries_by_service[before.global_service].pop(object_key)
             for backend in before.parsed_route.backends:
                 self._services_by_backend[backend.service].pop(object_key, None)
+        if parsed_route is None or parsed_route.load_balancers:
+            self._unaccepted.discard(object_key)
         if kube_object is None or parsed_route is None:
             return
         own_label = _export_label(kube_object)
@@ -325,6 +379,8 @@ class RouteIndex:
         self._changed_services.add(after.global_service)
         for host in after.parsed_route.hosts:
             self._entries_by_host.setdefault((after.global_service.namespace, host), {})[object_key] = after
+            if self._has_address(after.global_service.namespace, host):
+                self.released_addresses.discard((after.global_service.namespace, host))
         for backend in parsed_route.backends:
             self._services_by_backend.setdefault(backend.service, {})[object_key] = after.global_service
 
@@ -342,8 +398,10 @@ def _with_address_annotation_of(previous_gateway: KubeGateway, gateway: KubeGate
 
 
 def _export_label(kube_object: KubernetesObject | None) -> bool | None:
-    value = (kube_object.metadata.labels or {}).get(EXPORT) if kube_object else None
-    return None if value is None else value == "true"
+    labels = (kube_object.metadata.labels if kube_object else None) or {}
+    if labels.get(_ACME_SOLVER) == "true":
+        return False
+    return labels[EXPORT] == "true" if EXPORT in labels else None
 
 
 def _missing_host_or_backend(parsed_route: RouteHostsAndBackends) -> Iterator[str]:

@@ -19,13 +19,14 @@ from gtm.model.document.gateway_api.http_route import CONTROLLER_NAME
 from gtm.model.document_base import HOST
 from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.ingress_types import (
+    HttpIngressPath,
     Ingress,
-    IngressBackend,
     IngressLoadBalancerAddress,
     KubeGateway,
     KubeGatewayListener,
     KubeRoute,
     ParentRef,
+    RouteMatch,
 )
 from gtm_agent.services import LoadBalancerAddress
 from gtm_agent.sources.kubernetes._alb_actions import is_action, services_behind
@@ -34,6 +35,9 @@ from gtm_agent.sources.kubernetes.annotations import published_addresses
 HTTP, HTTPS = 80, 443
 _USES_TLS = {"HTTP": False, "HTTPS": True, "TLS": True}
 """The listener protocols that route by host name, and whether each uses TLS."""
+_CANARY = "nginx.ingress.kubernetes.io/canary"
+_ACME_CHALLENGES = "/.well-known/acme-challenge"
+_MAX_PATH_LENGTH = 100
 KubeGatewaysByKey = Mapping[ServiceKey, KubeGateway]
 
 
@@ -43,6 +47,25 @@ class BackendServiceRef:
 
     service: ServiceKey
     port: int | str
+
+
+@dataclass(frozen=True, slots=True)
+class RoutedPath:
+    """A path and its backends. A path without backends is answered by the load balancer."""
+
+    path: str
+    backends: tuple[BackendServiceRef, ...]
+    is_canary: bool = False
+
+    @property
+    def is_optional(self) -> bool:
+        """Whether the host works without these backends."""
+        return self.is_canary or self.path.startswith(_ACME_CHALLENGES)
+
+    @property
+    def is_root(self) -> bool:
+        """Whether a health check's `GET /` may go here. That includes patterns such as `/(.*)`."""
+        return not (self.is_canary or any(map(str.isalnum, self.path)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,23 +85,34 @@ class RouteHostsAndBackends:
     needs_no_backend: bool = False
     """Whether the load balancer responds by itself, for example with a redirect."""
     has_alb_action: bool = False
+    paths_by_host: Mapping[str, tuple[RoutedPath, ...]] = field(default_factory=dict)
+
+    def load_balancers_of(self, host: str) -> tuple[LoadBalancerAddress, ...]:
+        return self.load_balancers_by_host.get(host, self.load_balancers)
+
+    def required_backends(self, host: str) -> Iterator[BackendServiceRef]:
+        for path in self.paths_by_host[host]:
+            if not path.is_optional:
+                yield from path.backends
 
 
 def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
     spec = ingress.spec
-    paths_by_host: dict[str, list[IngressBackend]] = {}
+    paths_by_host: dict[str, list[HttpIngressPath]] = {}
     for rule in spec.rules or ():
         paths = paths_by_host.setdefault(_canonical_host(rule.host), [])
-        paths += [path.backend for path in (rule.http.paths if rule.http else ())]
+        paths += rule.http.paths if rule.http else ()
     all_paths = [path for paths in paths_by_host.values() for path in paths]
     if spec.default_backend:
         for host in (host for tls in spec.tls or () for host in tls.hosts or ()):
             paths_by_host.setdefault(_canonical_host(host), [])
         if not _backend_services(ingress, all_paths):
-            all_paths.append(spec.default_backend)
-            paths_by_host = {host: [*paths, spec.default_backend] for host, paths in paths_by_host.items()}
+            default = HttpIngressPath(spec.default_backend)
+            all_paths.append(default)
+            paths_by_host = {host: [*paths, default] for host, paths in paths_by_host.items()}
     hosts, errors = _valid_hosts(filter(None, paths_by_host))
     has_tls = bool(spec.tls)
+    is_canary = (ingress.metadata.annotations or {}).get(_CANARY, "").lower() == "true"
     balancers = {
         LoadBalancerAddress(address, _port(load_balancer, has_tls))
         for load_balancer in ingress.status.load_balancer.ingress or (IngressLoadBalancerAddress(),)
@@ -94,17 +128,28 @@ def read_ingress(ingress: Ingress) -> RouteHostsAndBackends:
             host: _backend_services(ingress, paths_by_host[host]) for host in hosts if paths_by_host[host]
         },
         tls_load_balancers=tuple(sorted(balancers)) if has_tls else (),
-        needs_no_backend=any(path.service for path in all_paths),
-        has_alb_action=any(is_action(path.service) for path in all_paths if path.service),
+        needs_no_backend=any(path.backend.service for path in all_paths),
+        has_alb_action=any(is_action(path.backend.service) for path in all_paths if path.backend.service),
+        paths_by_host={
+            host: tuple(
+                RoutedPath(_canonical_path(path.path), _backend_services(ingress, [path]), is_canary)
+                for path in paths_by_host[host] or all_paths
+            )
+            for host in hosts
+        },
     )
 
 
-def _backend_services(ingress: Ingress, backends: Iterable[IngressBackend]) -> tuple[BackendServiceRef, ...]:
+def _canonical_path(path: str) -> str:
+    return path.rstrip("/*")[:_MAX_PATH_LENGTH]
+
+
+def _backend_services(ingress: Ingress, paths: Iterable[HttpIngressPath]) -> tuple[BackendServiceRef, ...]:
     services = {
         BackendServiceRef(ServiceKey(ingress.metadata.namespace, name), port): None
-        for backend in backends
-        if backend.service
-        for name, port in services_behind(ingress, backend.service)
+        for path in paths
+        if path.backend.service
+        for name, port in services_behind(ingress, path.backend.service)
     }
     return tuple(services)
 
@@ -143,12 +188,8 @@ def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> RouteHostsAndBa
         if _USES_TLS[best.protocol]:
             has_tls = True
             tls_balancers |= balancers
-    backends = {
-        BackendServiceRef(ServiceKey(ref.namespace or namespace, ref.name), ref.port or 0): None
-        for rule in spec.rules or ()
-        for ref in rule.backend_refs or ()
-        if ref.kind == "Service" and ref.weight
-    }
+    paths = tuple(_route_paths(route))
+    backends = {backend: None for path in paths for backend in path.backends}
     hosts, errors = _valid_hosts(balancers_by_host)
     return RouteHostsAndBackends(
         hosts=hosts,
@@ -161,7 +202,21 @@ def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> RouteHostsAndBa
         },
         tls_load_balancers=tuple(sorted(tls_balancers)),
         needs_no_backend=bool(redirect_hosts(route)),
+        paths_by_host=dict.fromkeys(hosts, paths),
     )
+
+
+def _route_paths(route: KubeRoute) -> Iterator[RoutedPath]:
+    for rule in route.spec.rules or ():
+        backends = tuple(
+            BackendServiceRef(ServiceKey(ref.namespace or route.metadata.namespace, ref.name), ref.port or 0)
+            for ref in rule.backend_refs or ()
+            if ref.kind == "Service" and ref.weight
+        )
+        for match in (rule.matches or (RouteMatch(),)) if backends else ():
+            # A plain request for the path does not reach these backends.
+            suffix = " (conditional)" if match.headers or match.query_params else ""
+            yield RoutedPath(_canonical_path(match.path.value) + suffix, backends)
 
 
 def redirect_hosts(route: KubeRoute) -> set[str]:

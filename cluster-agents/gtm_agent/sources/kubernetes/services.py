@@ -4,7 +4,7 @@
 A Service is exported by a ServiceExport of its name, or by a label on itself or its namespace.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 from typing import TypeVar
@@ -23,8 +23,9 @@ from gtm_agent.kubernetes.service_export import (
     export_conditions,
     exported_metadata,
 )
-from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices
+from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices, HostRoute
 from gtm_agent.sources.kubernetes._endpoints import pod_key, read_endpoints, slices_of_ip_family
+from gtm_agent.sources.kubernetes._new_backends import added_backends
 from gtm_agent.sources.kubernetes._service_spec import (
     HEADLESS,
     build_export,
@@ -43,7 +44,7 @@ from gtm_agent.sources.kubernetes.annotations import (
 from gtm_agent.sources.kubernetes.export_labels import ExportLabels
 from gtm_agent.sources.kubernetes.interception import exported_service, interception_errors
 from gtm_agent.sources.kubernetes.route_index import GlobalServiceHosts, RouteIndex
-from gtm_agent.sources.kubernetes.route_parser import BackendServiceRef
+from gtm_agent.sources.kubernetes.route_parser import BackendServiceRef, RouteHostsAndBackends
 
 SERVICE_NAME = "kubernetes.io/service-name"
 SOURCE_CLUSTER = "multicluster.kubernetes.io/source-cluster"
@@ -67,7 +68,7 @@ class KubernetesInventory:
         starting_pods: StartingPods | None = None,
     ) -> None:
         self._starting_pods = starting_pods or StartingPods(grace_period_s=0)
-        self._empty_backends: dict[ServiceKey, dict[KubeEventSubject, tuple[str, ...]]] = {}
+        self._warnings: dict[ServiceKey, dict[KubeEventSubject, tuple[str, ...]]] = {}
         self._external_name_domains = external_name_domains
         self._publishes_addresses = publish_load_balancers
         self.errors: dict[ServiceKey, tuple[str, ...]] = {}
@@ -83,7 +84,9 @@ class KubernetesInventory:
         self._conflicts: Mapping[ServiceKey, Sequence[ExportConflict]] = {}
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DiscoveredService] = {}
-        self.route_index = RouteIndex(self._exports, self._is_external_name)
+        self.route_index = RouteIndex(
+            self._exports, self._is_external_name, self._has_ready_pod, self._starting_pods.monotonic_s
+        )
         self._dirty_services: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()
         self._changed_pods: set[ServiceKey] = set()
@@ -120,11 +123,11 @@ class KubernetesInventory:
                     by_subject.setdefault(subject, {})[message] = None
         return {subject: tuple(messages) for subject, messages in by_subject.items()}
 
-    def empty_backends_by_object(self) -> dict[KubeEventSubject, tuple[str, ...]]:
-        """Return a warning for each empty backend of an exported Ingress or route."""
+    def warnings_by_object(self) -> dict[KubeEventSubject, tuple[str, ...]]:
+        """Return the warnings about exported Ingresses and routes that lack pods or an address."""
         return {
             subject: warnings
-            for warnings_by_object in self._empty_backends.values()
+            for warnings_by_object in self._warnings.values()
             for subject, warnings in warnings_by_object.items()
         }
 
@@ -138,7 +141,7 @@ class KubernetesInventory:
         }
         return tuple(sorted(addresses))
 
-    def slices(self, key: ServiceKey) -> Iterable[EndpointSlice]:
+    def slices(self, key: ServiceKey) -> Collection[EndpointSlice]:
         return self._slices.get(key, {}).values()
 
     def update_services(self, changes: Iterable[ObjectChange[KubeService]]) -> None:
@@ -224,6 +227,13 @@ class KubernetesInventory:
                 _set_or_remove(self._labels_by_pod, change.key, labels if change.object else None)
                 self._changed_pods.add(change.key)
 
+    def seconds_until_expiry(self) -> float | None:
+        """Return the time after which `services` may change without an update."""
+        timers = self._starting_pods, self.route_index.released_addresses
+        return min(
+            (wait for timer in timers if (wait := timer.seconds_until_expiry()) is not None), default=None
+        )
+
     def all_services(self) -> DiscoveredServices:
         """Return all desired services, even if nothing changed since the last call."""
         return self.services() or dict(self._desired)
@@ -237,15 +247,34 @@ class KubernetesInventory:
         dirty |= self.route_index.pop_changed_services() | self._starting_pods.pop_expired()
         dirty.update([user for key in dirty for user in self.route_index.services_using(key)])
         dirty.update([other for key in dirty for other in self.route_index.services_sharing_hosts(key)])
+        before = {key: self._desired.get(key) for key in dirty}
+        built = {key: self._build_desired_service(key) for key in dirty}
+        for backend, host in added_backends(before, built, self._has_ready_pod):
+            self._starting_pods.add_backend(backend, host)
         changed = False
-        for key in dirty:
-            before = self._desired.get(key)
-            after = self._build_desired_service(key)
+        for key, after in built.items():
+            if after and after.host_routes:
+                after = replace(after, host_routes=tuple(map(self._with_new_backends, after.host_routes)))
             _set_or_remove(self._desired, key, after)
-            changed |= before != after
+            changed |= before[key] != after
         self._outdated_exports |= dirty
         self._dirty_services = set()
         return dict(self._desired) if changed else None
+
+    def _with_new_backends(self, route: HostRoute) -> HostRoute:
+        new = {
+            name
+            for name in route.backing_services
+            if self._starting_pods.is_new_backend(ServiceKey.parse(name), route.host)
+        }
+        return replace(route, optional_services=route.optional_services | new) if new else route
+
+    def _has_ready_pod(self, key: ServiceKey) -> bool:
+        return key in self._services and any(
+            endpoint.conditions is None or endpoint.conditions.ready is not False
+            for endpoint_slice in self.slices(key)
+            for endpoint in endpoint_slice.endpoints or ()
+        )
 
     def _has_changed_node_or_pod(self, key: ServiceKey) -> bool:
         """Return whether a changed node or pod backs an endpoint of the service."""
@@ -273,7 +302,12 @@ class KubernetesInventory:
             *self.route_index.error_messages(key, has_service_export=key in self._exports),
         )
         _set_or_remove(self.errors, key, errors or None)
-        _set_or_remove(self._empty_backends, key, self._empty_backend_warnings(key) or None)
+        warnings = {
+            subject: messages
+            for subject, parsed in self.route_index.exported_objects(key).items()
+            if (messages := tuple(self._object_warnings(subject.kind, parsed)))
+        }
+        _set_or_remove(self._warnings, key, warnings or None)
         if exported_hosts is None:
             return service
         if service is not None:
@@ -311,21 +345,20 @@ class KubernetesInventory:
             for endpoint in self._endpoints(backend)
         )
 
-    def _empty_backend_warnings(self, key: ServiceKey) -> dict[KubeEventSubject, tuple[str, ...]]:
-        return {
-            subject: warnings
-            for subject, backends in self.route_index.backends_by_object(key).items()
-            if (warnings := tuple(filter(None, map(self._empty_backend_warning, backends))))
-        }
-
-    def _empty_backend_warning(self, backend: BackendServiceRef) -> str | None:
-        if self._endpoints(backend):
-            return None
-        exists = backend.service in self._services
-        problem = f"has no pods for port {backend.port}" if exists else "does not exist"
-        return (
-            f"backend Service {backend.service} {problem}, so DNS prefers the clusters in which it has pods"
-        )
+    def _object_warnings(self, kind: str, parsed: RouteHostsAndBackends) -> Iterator[str]:
+        """Say only what holds in this cluster. The agent does not know which object decides a host in DNS."""
+        if not parsed.load_balancers:
+            owner = "Ingress" if kind == "Ingress" else "route's Gateway"
+            yield (
+                f"the {owner} has no address in its status, and DNS needs one; "
+                f"check its controller, or set the annotation {ADDRESS}"
+            )
+        required = {backend for host in parsed.hosts for backend in parsed.required_backends(host)}
+        for backend in filter(required.__contains__, parsed.backends):
+            if not (self._is_external_name(backend.service) or self._endpoints(backend)):
+                exists = backend.service in self._services
+                problem = f"has no pods for port {backend.port}" if exists else "does not exist"
+                yield f"backend Service {backend.service} {problem}, so its requests fail in this cluster"
 
     def _is_external_name(self, key: ServiceKey) -> bool:
         """Return whether a Service is an ExternalName, whose health the cluster does not know."""

@@ -218,7 +218,7 @@ class KubernetesSource:
             group.create_task(self._starting_pods.saved.run())
             while True:
                 self._status_writer.collect_errors()
-                await wait_for_event(self._changed, self._starting_pods.seconds_until_expiry())
+                await wait_for_event(self._changed, self._inventory.seconds_until_expiry())
                 await asyncio.sleep(BATCH_WINDOW_S)
                 self._changed.clear()
                 services = self._inventory.services()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes ServiceExport conditions, and Events for objects with validation errors or empty backends.
+"""Writes ServiceExport conditions, and Events for objects with validation errors or warnings.
 
 It writes only changes, at most once a second. A rejected write does not affect the export.
 """
@@ -65,7 +65,7 @@ class ExportStatusWriter:
         self._errors = errors
         before = self._by_object
         self._by_object = self._inventory.errors_by_object()
-        for subject, warnings in self._inventory.empty_backends_by_object().items():
+        for subject, warnings in self._inventory.warnings_by_object().items():
             self._by_object[subject] = (*self._by_object.get(subject, ()), *warnings)
         self._pending_events = {
             subject: messages

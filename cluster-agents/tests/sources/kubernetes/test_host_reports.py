@@ -40,6 +40,7 @@ def test_only_hosts_with_ready_backends_are_offered_for_http_checks(cluster):
     hosts = {SHOP: ["web"], ADMIN: ["web", "admin"], "*.example.com": ["web"], "k.example.com": ["keda"]}
     cluster.ingress("web", hosts, tls=[{"hosts": [SHOP]}])
     assert cluster.report().exposure.ready_http_hosts == (
+        HttpHost(host="*.example.com", gateway="192.0.2.1:443", tls=True),
         HttpHost(host=SHOP, gateway="192.0.2.1:443", tls=True),
     )
 
@@ -106,7 +107,7 @@ def test_a_redirect_and_an_external_name_are_served(cluster):
     cluster.ingress("web", {SHOP: ["keda"]})
     assert (counts(cluster, "old"), counts(cluster)) == ((1, 1), (1, 1))
     assert not cluster.inventory.errors
-    assert not cluster.inventory.empty_backends_by_object()
+    assert not cluster.inventory.warnings_by_object()
 
 
 def test_a_route_whose_backends_have_no_weight_is_not_served(cluster):
@@ -135,14 +136,15 @@ def test_an_empty_backend_causes_a_warning_on_its_object(cluster):
     cluster.pods("admin")
     cluster.ingress("web", {SHOP: ["web", "admin", "gone"]})
     cluster.reports()
-    ((subject, (empty, missing)),) = cluster.inventory.empty_backends_by_object().items()
+    ((subject, (empty, missing)),) = cluster.inventory.warnings_by_object().items()
     assert (subject.kind, subject.object_key.name) == ("Ingress", "web")
     assert "shop/admin has no pods" in empty
+    assert "DNS" not in empty, "the agent does not know whether this object decides the host's answers"
     assert "shop/gone does not exist" in missing
     cluster.pods("admin", "ready")
     cluster.pods("gone", "unready")
     cluster.reports()
-    assert not cluster.inventory.empty_backends_by_object()
+    assert not cluster.inventory.warnings_by_object()
 
 
 @pytest.fixture(params=["Ingress", "LoadBalancer"])
@@ -198,3 +200,25 @@ async def test_a_restarted_agent_still_tells_new_pods_from_failed_ones(tmp_path)
     await until((tmp_path / "starting.json").exists)
     saving.cancel()
     assert counts(first) == counts(start("ready", "unready", "unready")) == (1, 2)
+
+
+async def test_a_restarted_agent_still_knows_a_new_backend(tmp_path):
+    def start(*backends):
+        cluster = IngressCluster(state_file=tmp_path / "starting.json")
+        cluster.pods("web", "ready")
+        cluster.pods("api")
+        cluster.ingress("web", {SHOP: backends})
+        return cluster
+
+    def optional(cluster):
+        return [backend.name for backend in cluster.report().exposure.backends if backend.is_optional]
+
+    assert optional(start("web", "api /api")) == []
+    first = start("web")
+    first.reports()
+    first.ingress("web", {SHOP: ["web", "api /api"]})
+    assert optional(first) == ["shop/api"]
+    saving = asyncio.create_task(first.starting_pods.saved.run())
+    await until((tmp_path / "starting.json").exists)
+    saving.cancel()
+    assert optional(start("web", "api /api")) == ["shop/api"]
