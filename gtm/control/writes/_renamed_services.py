@@ -44,7 +44,7 @@ def _hosts_by_service(
     world: World, documents: dict[DocumentKey, Document], namespaces: Collection[str]
 ) -> dict[ServiceKey, set[str]]:
     stored = world.services if world.stored_services is None else world.stored_services
-    services = Map({key: reports for key, reports in stored.items() if key.namespace in namespaces})
+    services = Map((key, reports) for key, reports in stored.items() if key.namespace in namespaces)
     grouped = group_by_host(world.evolve(documents=Map(documents), services=services), HostServices())
     return {
         key: {host for report in reports.values() for host in report.hosts}
