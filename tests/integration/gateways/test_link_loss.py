@@ -129,4 +129,5 @@ async def test_concurrent_requests_get_several_connections(tmp_path):
         connections = await eu.envoy.counters("^cluster.us.*peer.upstream_cx_active$")
         requests.cancel()
         await asyncio.wait([requests])
-        assert 10 <= sum(connections.values()) <= 16
+        # Each carries at most four. The number of spare connections depends on the order of the handshakes.
+        assert 10 <= sum(connections.values()) < 40
