@@ -3,6 +3,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,31 @@ pytestmark = [
     pytest.mark.skipif(not Path(TUN_DEVICE).exists(), reason="the link needs a TUN device"),
 ]
 HOSTS = ("a.shop.test", "b.shop.test", "c.shop.test")
+
+
+@asynccontextmanager
+async def tls_server(handle, context):
+    """Yield a port, and close all connections at the end, because the link may drop a client's reset."""
+    tasks = []
+
+    async def serve(reader, writer):
+        tasks.append(asyncio.current_task())
+        transport = writer.transport
+        try:
+            with suppress(OSError, asyncio.CancelledError):
+                await writer.start_tls(context)
+                await handle(reader, writer)
+        finally:
+            transport.abort()
+
+    server = await asyncio.start_server(serve, "0.0.0.0", 0)
+    try:
+        yield server.sockets[0].getsockname()[1]
+    finally:
+        server.close()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks)
 
 
 async def verdicts(store):
@@ -44,20 +70,18 @@ async def test_a_3_s_response_on_a_300_ms_link_with_packet_loss_fails_no_check(t
     ingress, seen = Ingress(REMOTE_ADDRESS), set()
     context = server_context(Ca(tmp_path).issue("shop.test"))
     with own_network(), LossyLink() as link:
-        server = await asyncio.start_server(ingress.handle, "0.0.0.0", 0, ssl=context)
-        try:
-            ingress.port = server.sockets[0].getsockname()[1]
-            await ingress.export(*HOSTS, tls=True)
-            await ingress.restart_witness()
-            await ingress.gets_vote(healthy=True)
-            link.delay_s, link.loss, ingress.delay_s = 0.15, 0.005, 3.0
-            ingress.requests.clear()
-            async with asyncio.timeout(120):
-                # Three failures fail a host, and the fourth request follows the third result.
-                while link.dropped < 2 or fewest_requests(ingress) < 4:
-                    await asyncio.sleep(0.05)
-                    seen |= await verdicts(ingress.store)
-        finally:
-            await ingress.stop_witness()
-            server.close()
+        async with tls_server(ingress.handle, context) as ingress.port:
+            try:
+                await ingress.export(*HOSTS, tls=True)
+                await ingress.restart_witness()
+                await ingress.gets_vote(healthy=True)
+                link.delay_s, link.loss, ingress.delay_s = 0.15, 0.005, 3.0
+                ingress.requests.clear()
+                async with asyncio.timeout(120):
+                    # Three failures fail a host, and the fourth request follows the third result.
+                    while link.dropped < 2 or fewest_requests(ingress) < 4:
+                        await asyncio.sleep(0.05)
+                        seen |= await verdicts(ingress.store)
+            finally:
+                await ingress.stop_witness()
     assert seen == {("http", True), ("tcp", True)}
