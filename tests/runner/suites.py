@@ -53,14 +53,14 @@ _CPU_BOUND_JOBS = {
     "property": ["tests/property"],
 }
 _SLOW_JOBS = {
+    "integration": ["tests/integration"],
+    "agent": ["tests/integration/agent"],
     "manager": ["tests/integration/manager"],
     "gateways": ["tests/integration/gateways"],
     "applications": ["tests/applications"],
-    "agent": ["tests/integration/agent"],
     "gateway-connections": _files(
         "integration/gateways", "signals public_sds balancers tcp protocols peer_pools connections_of_rules"
     ),
-    "integration": ["tests/integration"],
     "store": ["tests/integration/store"],
     "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
     "gateway-routing": _files("integration/gateways", "traffic hosts rules changes failover_order ports")
