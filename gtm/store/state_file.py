@@ -26,7 +26,12 @@ _MAGIC = "gtm-world"
 _VERSION = 1
 _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
-_OPTIONAL_FIELDS = ("recovery_runs", "readiness", "hook_inventories", "host_owners")
+_FIELDS_BY_SECTION = {
+    "optional": ("recovery_runs", "readiness", "hook_inventories"),
+    "host_owner": ("host_owners",),
+}
+"""The kinds of record that an earlier release would report as unreadable after a rollback. Each release that
+adds a kind needs a new section of the file, because earlier releases ignore only unknown sections."""
 
 EncodedRecordText = str
 """A record in the encoding that the store uses."""
@@ -52,8 +57,10 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     lineage: Lineage = Lineage()
     rivals: tuple[Lineage, ...] = ()
     optional_records: dict[StoreKey, EncodedRecordText] = {}
-    """The kinds of record that the previous release would report as unreadable after a rollback."""
+    """The records of recovery plans."""
     optional_revisions: dict[StoreKey, StoreRevision] = {}
+    host_owner_records: dict[StoreKey, EncodedRecordText] = {}
+    host_owner_revisions: dict[StoreKey, StoreRevision] = {}
 
 
 def dump_world(world: World) -> bytes:
@@ -71,7 +78,9 @@ class WorldEncoder:
 
     def encode(self, world: World) -> bytes:
         """Return the content of the state file."""
-        world, optional = _split_optional(without_signals(world))
+        world, sections = without_signals(world), {}
+        for name, fields in _FIELDS_BY_SECTION.items():
+            world, sections[name] = _split_off(world, fields)
         self._update_parts(world)
         record_parts = [
             *self._document_parts,
@@ -91,9 +100,10 @@ class WorldEncoder:
             other_fields["calendar"] = world.calendar
         if world.lineage.id:
             other_fields |= {"lineage": world.lineage, "rivals": world.rivals}
-        if optional_records := {key: codec.encode(record).decode() for key, record in records_of(optional)}:
-            other_fields["optional_records"] = optional_records
-            other_fields["optional_revisions"] = dict(optional.revisions)
+        for name, section in sections.items():
+            if encoded := {key: codec.encode(record).decode() for key, record in records_of(section)}:
+                other_fields[f"{name}_records"] = encoded
+                other_fields[f"{name}_revisions"] = dict(section.revisions)
         records = b",".join(record_parts)
         revisions = b",".join(_json_parts(world.revisions.items()))
         others = b",".join(_json_parts(other_fields.items()))
@@ -112,12 +122,12 @@ class WorldEncoder:
         self._encoded_world = world
 
 
-def _split_optional(world: World) -> tuple[World, World]:
-    """Return the state without the records of recovery plans and host owners, and a state with only those."""
-    optional = World(**{name: getattr(world, name) for name in _OPTIONAL_FIELDS})
+def _split_off(world: World, fields: tuple[str, ...]) -> tuple[World, World]:
+    """Return the state without the records in these fields, and a state with only those."""
+    optional = World(**{name: getattr(world, name) for name in fields})
     revisions = world.revisions.mutate()
     moved = {key: revisions.pop(key) for key, _ in records_of(optional) if key in revisions}
-    rest = world.evolve(**dict.fromkeys(_OPTIONAL_FIELDS, Map()), revisions=revisions.finish())
+    rest = world.evolve(**dict.fromkeys(fields, Map()), revisions=revisions.finish())
     return rest, optional.evolve(revisions=Map(moved))
 
 
@@ -170,7 +180,7 @@ def load_world(data: bytes) -> World:
         raise RecordError(f"saved state: {error}") from error
     records_by_key: dict[str, StoreRecord] = {}
     rejected = dict(saved.rejected)
-    for key, text in (saved.records | saved.optional_records).items():
+    for key, text in (saved.records | saved.optional_records | saved.host_owner_records).items():
         try:
             records_by_key[key] = codec.decode(key, text.encode())
         except RecordError as error:
@@ -182,7 +192,7 @@ def load_world(data: bytes) -> World:
         rivals=saved.rivals,
         clock=saved.clock,
         calendar=saved.calendar,
-        revisions=Map(saved.revisions | saved.optional_revisions),
+        revisions=Map(saved.revisions | saved.optional_revisions | saved.host_owner_revisions),
         rejected=Map(rejected),
         held=Map(saved.held),
         created=Map(_by_document(saved.created)),

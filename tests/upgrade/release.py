@@ -82,7 +82,7 @@ CURRENT = Release("current", ROOT)
 def saved_records(state_dir: Path) -> dict[str, str]:
     """Return the encoded records of a node's state file, by key."""
     body = json.loads((state_dir / "world").read_text().partition("\n")[2])
-    return body["records"] | body.get("optional_records", {})
+    return body["records"] | body.get("optional_records", {}) | body.get("host_owner_records", {})
 
 
 def old_release(name: str = "0.1.0") -> Release:
