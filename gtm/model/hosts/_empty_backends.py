@@ -36,6 +36,25 @@ def ignore_empty_backends(reports: Map[ClusterName, ServiceReport]) -> Map[Clust
     return reports
 
 
+def prefer_pods(reports: Map[ClusterName, ServiceReport]) -> Map[ClusterName, ServiceReport]:
+    """Leave out the clusters whose objects have no backend with pods, while another cluster has a ready pod.
+
+    A redirect, an ALB action or an ExternalName always looks healthy, and may lead to the other cluster.
+    """
+    with_pods = {cluster: report for cluster, report in reports.items() if not _needs_no_pods(report)}
+    is_ready = any(counts.healthy for report in with_pods.values() for counts in report.service_wide_counts)
+    return Map(with_pods) if is_ready and len(with_pods) < len(reports) else reports
+
+
+def _needs_no_pods(report: ServiceReport) -> bool:
+    exposure = report.exposure
+    return (
+        isinstance(exposure, Exposure)
+        and bool(exposure.host_groups)
+        and not (exposure.backends or report.export)
+    )
+
+
 def backends_of(report: ServiceReport) -> tuple[BackendHealth, ...]:
     return report.exposure.backends if isinstance(report.exposure, Exposure) else ()
 

@@ -15,7 +15,7 @@ from msgspec.structs import astuple, replace
 
 from gtm.model.changes import changed_keys
 from gtm.model.document import Document
-from gtm.model.hosts._empty_backends import backends_of, ignore_empty_backends, region_of
+from gtm.model.hosts._empty_backends import backends_of, ignore_empty_backends, prefer_pods, region_of
 from gtm.model.hosts._older_agents import count_alike
 from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
@@ -169,7 +169,8 @@ def _combine(world: World, key: ServiceKey, parts: Map[ServiceKey, _ReportsByClu
     merged = {cluster: _merge(reports) for cluster, reports in count_alike(by_cluster).items()}
     if any(report.hosts for report in merged.values()):
         merged = {cluster: report for cluster, report in merged.items() if not _is_emptied(report)}
-    return ignore_empty_backends(Map(merged))
+    reports = ignore_empty_backends(Map(merged))
+    return prefer_pods(reports) if set(parts) == {key} else reports
 
 
 def _is_emptied(report: ServiceReport) -> bool:

@@ -216,19 +216,58 @@ def test_the_shares_stay_until_all_agents_are_upgraded(fleet, rules, backends_by
     assert shares(rules, eu=eu, us=us) == {"eu": 100}
 
 
-@both_modes
-@pytest.mark.parametrize("kind", ["ExternalName", "redirect"])
-def test_an_object_without_pods_takes_no_host_from_an_older_agent(fleet, rules, kind):
+@pytest.fixture(params=["ExternalName", "redirect", "ALB action"])
+def podless_primary(fleet, request):
     fleet.us.ingress("web", {SHOP: ["web"]})
-    if kind == "redirect":
+    if request.param == "redirect":
         fleet.eu.gateway("public", EU)
         rule = {"filters": [{"type": "RequestRedirect", "requestRedirect": {"hostname": ADMIN}}]}
         fleet.eu.route("web", SHOP, ["public"], rule, EXPORTED)
-    else:
+    elif request.param == "ExternalName":
         fleet.eu.service("keda", type="ExternalName", externalName="keda.example.net")
         fleet.eu.ingress("web", {SHOP: ["keda"]})
-    assert shares(rules, eu=fleet.eu.reports(), us=reports_of_older_agent(fleet.us, 2, 2)) == {"us": 100}
-    assert shares(rules, eu=fleet.eu.reports(), us=fleet.us.reports()) == {"eu": 100}
+    else:
+        fleet.eu.ingress("web", {SHOP: ["action:maintenance"]})
+    return fleet
+
+
+@both_modes
+def test_an_object_without_pods_takes_no_host_from_an_older_agent(podless_primary, rules):
+    eu, us = podless_primary.eu.reports(), reports_of_older_agent(podless_primary.us, 2, 2)
+    assert shares(rules, eu=eu, us=us) == {"us": 100}
+
+
+def test_an_object_without_pods_serves_only_while_no_cluster_has_a_ready_pod(podless_primary):
+    assert podless_primary.answers(SHOP, BY_OBJECT) == {US}
+    podless_primary.us.pods("web", "unready", "unready")
+    assert podless_primary.answers(SHOP, BY_OBJECT) == {EU}
+
+
+def test_an_object_without_pods_is_an_ordinary_cluster_with_a_service_per_host(podless_primary):
+    assert podless_primary.answers(SHOP, BY_HOST) == {EU}
+
+
+@both_modes
+@pytest.mark.parametrize("upgraded", ["eu", "us", "eu us"])
+def test_upgrading_does_not_move_a_host_whose_alb_actions_have_their_own_ingress(fleet, rules, upgraded):
+    fleet.ingress("actions", {SHOP: ["action:ssl-redirect"]})
+    older = {}
+    for name, cluster in {"eu": fleet.eu, "us": fleet.us}.items():
+        older[name] = reports_of_older_agent(cluster, 0, 1)
+        cluster.ingress("web", {SHOP: ["web"]})
+        older[name] = reports_of_older_agent(cluster, 2, 2) | older[name]
+    current = {name: getattr(fleet, name).reports() for name in upgraded.split()}
+    assert answers(fleet_world(older, rules), SHOP) == {EU}
+    assert answers(fleet_world(older | current, rules), SHOP) == {EU}
+
+
+@both_modes
+def test_an_ingress_with_only_alb_actions_fails_over_with_the_pods_of_its_host(fleet, rules):
+    fleet.ingress("actions", {SHOP: ["action:ssl-redirect"]})
+    fleet.ingress("web", {SHOP: ["web"]})
+    assert fleet.answers(SHOP, rules) == {EU}
+    fleet.eu.pods("web", "unready", "unready")
+    assert fleet.answers(SHOP, rules) == {US}
 
 
 @both_modes

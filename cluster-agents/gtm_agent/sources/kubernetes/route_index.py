@@ -200,8 +200,11 @@ class RouteIndex:
             and entry.parsed_route.hosts
             and (kind, name) not in self._unaccepted
         ]
+        borrowed = [pair for _, entry in exported for pair in self._behind_alb_actions(entry)]
         served = [
-            (entry, routes) for kind, entry in exported if (routes := tuple(self._host_routes(kind, entry)))
+            (entry, routes)
+            for kind, entry in (*exported, *borrowed)
+            if (routes := tuple(self._host_routes(kind, entry)))
         ]
         if not served:
             return None
@@ -226,6 +229,26 @@ class RouteIndex:
             host_routes=host_routes,
             has_alb_action=any(entry.parsed_route.has_alb_action for _, entry in exported),
         )
+
+    def _behind_alb_actions(self, entry: _RouteIndexEntry) -> Iterator[tuple[str, _RouteIndexEntry]]:
+        """Give an Ingress that has only ALB actions the backends of the other objects for its hosts.
+
+        Its service may be the one that DNS answers for the host, so it must stay, and fail with their pods.
+        """
+        if not entry.parsed_route.has_alb_action or self._pod_backends(entry.parsed_route.backends):
+            return
+        for host in entry.parsed_route.hosts:
+            for (kind, _), other in sorted(
+                self._entries_by_host[entry.global_service.namespace, host].items()
+            ):
+                parsed = other.parsed_route
+                if (
+                    other.global_service != entry.global_service
+                    and other.is_exported(other.global_service in self._service_exports)
+                    and self._pod_backends(parsed.backends)
+                ):
+                    backends = parsed.backends_by_host.get(host, parsed.backends)
+                    yield kind, replace(entry, parsed_route=replace(parsed, hosts=(host,), backends=backends))
 
     def _host_routes(self, object_kind: str, entry: _RouteIndexEntry) -> Iterator[HostRoute]:
         parsed = entry.parsed_route
