@@ -2,6 +2,7 @@
 """Implements `gtm.drill.manager_api.DrillControl` over the HTTP API, for one drill."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 
@@ -11,6 +12,7 @@ from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sou
 from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.drill.report.traffic import RequestRate
 from gtm.model.document import DrillPlanSpec
+from gtm.model.errors import ConfigError
 
 
 class ApiDrillControl:
@@ -47,8 +49,13 @@ class ApiDrillControl:
         response = await self._client.post(f"drills/{drill_id}/recovery", {"direction": direction})
         return msgspec.convert(response, type=DrillRecoveryProgress)
 
-    async def restore(self, drill_id: str) -> None:
-        await self._client.post(f"drills/{drill_id}/restore", {"reason": "the drill is over"})
+    async def restore(self, drill_id: str, *, at_once: bool = False) -> None:
+        path = f"drills/{drill_id}/restore"
+        if at_once:
+            with suppress(ConfigError):  # An older manager rejects the field, and can only ramp.
+                await self._client.post(path, {"reason": "a survivor failed", "at_once": True})
+                return
+        await self._client.post(path, {"reason": "the drill is over"})
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
         await self._client.post(f"drills/{drill_id}/report", {"outcome": outcome, "report": dict(report)})

@@ -15,6 +15,7 @@ import aiohttp
 import msgspec
 from msgspec.structs import replace
 
+from gtm.drill._context import DrillContext, has_overrides, plan_probes
 from gtm.drill.cancellation import clear_cancellation, run_uncancellable, run_until_cancelled
 from gtm.drill.detection_times import DetectionTimer
 from gtm.drill.evidence.measurability import unmeasurable_expectations
@@ -29,7 +30,7 @@ from gtm.drill.manager_api import (
     unrestored_shares,
 )
 from gtm.drill.probes import GetUnservedSources, RunnerFaultInjector, SteadyStateProbes, TrafficGenerator
-from gtm.drill.records import DRILL_TTL_S, Event, State
+from gtm.drill.records import DRILL_TTL_S, Event
 from gtm.drill.recovery.round_trip import RoundTrip
 from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
@@ -37,15 +38,16 @@ from gtm.drill.report.real_traffic import RealTrafficSampler
 from gtm.drill.report.result import Outcome, Report, Times
 from gtm.drill.switchover import SwitchoverInjector
 from gtm.drill.traffic import DrillTraffic
-from gtm.drill.undo import remove_overrides
+from gtm.drill.undo import needs_immediate_return, remove_overrides
 from gtm.model.document import DrillPlanSpec
-from gtm.model.document.drill_plan import DrainFault, HttpProvider, ProbePart, WithdrawFault, agent_fault_name
+from gtm.model.document.drill_plan import DrainFault, WithdrawFault, agent_fault_name
 from gtm.model.errors import GtmError, GuardRefused, StaleWrite
 from gtm.model.incident import Incident
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait
 
 T = TypeVar("T")
+_CountsByGateway = dict[str, measurements.GatewayCounts]
 TICK_S = 1.0
 STEADY_WITHIN_S = 15.0
 RESTORED_WITHIN_S = 300.0
@@ -117,18 +119,18 @@ class Runner:
         if spec.recovery:
             self._round_trip = RoundTrip(self._control, state.id, spec.recovery, self._record_event)
         async with aiohttp.ClientSession() as session, self._traffic.running():
-            probes = SteadyStateProbes(_plan_probes(spec), session, self._service_probe(spec))
+            probes = SteadyStateProbes(plan_probes(spec), session, self._service_probe(spec))
             tasks = [asyncio.create_task(self._detection_timer.run())]
             tasks.append(asyncio.create_task(self._real_traffic.run()))
             try:
-                return await self._run_to_report(_DrillContext(state, spec, probes, session))
+                return await self._run_to_report(DrillContext(state, spec, probes, session))
             finally:
                 await cancel_and_wait(*tasks)
 
-    async def _run_to_report(self, drill: "_DrillContext") -> Report:
+    async def _run_to_report(self, drill: DrillContext) -> Report:
         outcome, reason = Outcome.PASSED, ""
         shares_before: SharesBySource = {}
-        counts_before: dict[str, measurements.GatewayCounts] = {}
+        counts_before: _CountsByGateway = {}
         try:
             shares_before = await self._wait_for_steady_state(drill)
             counts_before = await self._gateway_counts()
@@ -147,7 +149,8 @@ class Runner:
             await self._undo(drill, counts_before)  # a bug: still roll back immediately
             raise
         outcome, reason = await self._end_phases(drill, outcome, reason)
-        undo_error, was_cancelled = await run_uncancellable(self._undo(drill, counts_before))
+        at_once = outcome is Outcome.ABORTED and self._has_survivor_failed(drill)
+        undo_error, was_cancelled = await run_uncancellable(self._undo(drill, counts_before, at_once=at_once))
         restored_s = None
         if undo_error:
             outcome = Outcome.ROLLBACK_FAILED
@@ -168,7 +171,7 @@ class Runner:
 
     # Before.
 
-    async def _wait_for_steady_state(self, drill: "_DrillContext") -> SharesBySource:
+    async def _wait_for_steady_state(self, drill: DrillContext) -> SharesBySource:
         """Wait up to 15 s for the steady state and return the shares. Raise DrillEnded on timeout."""
         if self._needs_approval:
             await self._wait_for_approval(drill)
@@ -186,7 +189,7 @@ class Runner:
             reason = f"{reason.removesuffix('.')}. --force with a reason ignores other services' incidents."
         raise DrillEnded(Outcome.REFUSED, reason)
 
-    async def _start_traffic(self, drill: "_DrillContext") -> SharesBySource:
+    async def _start_traffic(self, drill: DrillContext) -> SharesBySource:
         """Try the survivors, sample the usual traffic and return the shares. Raise DrillEnded to reject."""
         if rejections := await self._with_heartbeats(
             drill, self._traffic.try_survivors(self._control, drill.spec)
@@ -201,7 +204,7 @@ class Runner:
             raise DrillEnded(Outcome.REFUSED, "; ".join(rejections))
         return shares
 
-    async def _wait_for_approval(self, drill: "_DrillContext") -> None:
+    async def _wait_for_approval(self, drill: DrillContext) -> None:
         self.phase = "approval"
         self._record_event(f"waiting for approval by another user: gtm drill approve {drill.state.id}")
         deadline = time.monotonic() + APPROVED_WITHIN_S
@@ -214,7 +217,7 @@ class Runner:
         self._record_event(f"approved by {approver}")
         self.phase = "steady"
 
-    async def _steady_state_violations(self, drill: "_DrillContext") -> list[str]:
+    async def _steady_state_violations(self, drill: DrillContext) -> list[str]:
         status = self._detection_timer.status
         if status is None:
             return ["no manager has answered yet"]
@@ -231,17 +234,18 @@ class Runner:
 
     # During.
 
-    async def _run_phases(self, drill: "_DrillContext") -> None:
+    async def _run_phases(self, drill: DrillContext) -> None:
         spec = drill.spec
         await self._wait_and_monitor(drill, sum(action.pauses.before for action in spec.method))
         self._traffic.start_error_budget(spec, RESTORED_WITHIN_S)
         for number, phase in enumerate(spec.phases, start=1):
             self.phase = str(number)
             entered_at = self._detection_timer.mark_fault_start()
-            if number == 1 or _has_overrides(spec):
+            drill.first_phase_at = drill.first_phase_at or entered_at
+            if number == 1 or has_overrides(spec):
                 self._fault_at = entered_at
             descriptions = await self._enter_phase(drill, number)
-            share = f"{phase.share:.0%} of " if _has_overrides(spec) and phase.share < 1 else ""
+            share = f"{phase.share:.0%} of " if has_overrides(spec) and phase.share < 1 else ""
             action_names = ", ".join(action.name for action in spec.method)
             self._record_event(
                 f"phase {number} of {len(spec.phases)}: {share}{action_names}",
@@ -254,13 +258,13 @@ class Runner:
                 await self._inject(drill)
             await self._wait_and_monitor(drill, phase.hold)
 
-    async def _enter_phase(self, drill: "_DrillContext", phase_number: int) -> Sequence[str]:
+    async def _enter_phase(self, drill: DrillContext, phase_number: int) -> Sequence[str]:
         """Enter a phase. If another override is written at the same moment, run the safety checks again."""
         return await Backoff(0.1, 0.2).call(
             lambda: self._control.enter(drill.state.id, phase_number), retry_on=StaleWrite, max_attempts=10
         )
 
-    async def _inject(self, drill: "_DrillContext") -> None:
+    async def _inject(self, drill: DrillContext) -> None:
         for action in drill.spec.method:
             fault = action.provider
             is_agent_fault = agent_fault_name(fault, in_lab=self._fault_injector.lab) is not None
@@ -270,7 +274,7 @@ class Runner:
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._wait_and_monitor(drill, action.pauses.after)
 
-    async def _with_heartbeats(self, drill: "_DrillContext", work: Coroutine[object, object, T]) -> T:
+    async def _with_heartbeats(self, drill: DrillContext, work: Coroutine[object, object, T]) -> T:
         """Keep the lock during a long step, such as a promotion. An abort takes effect after the step."""
 
         async def send_heartbeats() -> None:
@@ -285,16 +289,16 @@ class Runner:
         finally:
             await cancel_and_wait(heartbeats)
 
-    async def _wait_and_monitor(self, drill: "_DrillContext", duration_s: float) -> None:
+    async def _wait_and_monitor(self, drill: DrillContext, duration_s: float) -> None:
         """Wait for `duration_s`, checking probes and alerts every second. Raise DrillEnded to abort."""
         deadline = time.monotonic() + duration_s
         while (remaining_s := deadline - time.monotonic()) > 0:
             started = time.monotonic()
             probe_failures, _ = await asyncio.gather(drill.probes.run_all(), self._send_heartbeat(drill))
-            if probe_failures := probe_failures + self._traffic.probe_failures():
-                raise DrillEnded(Outcome.ABORTED, f"a probe failed: {'; '.join(probe_failures)}")
-            if excess := self._traffic.exceeded_error_budget():
-                raise DrillEnded(Outcome.ABORTED, excess)
+            failures = "; ".join(probe_failures + self._traffic.probe_failures())
+            if reason := f"a probe failed: {failures}" if failures else self._traffic.exceeded_error_budget():
+                drill.have_probes_failed = True
+                raise DrillEnded(Outcome.ABORTED, reason)
             status = self._detection_timer.status
             status = status and status.without(self._unrelated_incidents)
             is_lab = self._fault_injector.lab
@@ -310,7 +314,7 @@ class Runner:
             elapsed_s = time.monotonic() - started
             await asyncio.sleep(max(0.0, min(remaining_s, TICK_S) - elapsed_s))
 
-    async def _send_heartbeat(self, drill: "_DrillContext") -> None:
+    async def _send_heartbeat(self, drill: DrillContext) -> None:
         progress = self._traffic.progress()
         self._on_progress(self.phase, progress)
         try:
@@ -345,7 +349,7 @@ class Runner:
 
     # After.
 
-    async def _end_phases(self, drill: "_DrillContext", outcome: Outcome, reason: str) -> tuple[Outcome, str]:
+    async def _end_phases(self, drill: DrillContext, outcome: Outcome, reason: str) -> tuple[Outcome, str]:
         self._fault_ended_at = time.monotonic()
         self._detection_timer.mark_fault_end()
         if reason:
@@ -362,8 +366,20 @@ class Runner:
             self.phase = "restoring"
             self._record_event("restoring")
 
+    def _has_survivor_failed(self, drill: DrillContext) -> bool:
+        status = self._detection_timer.status
+        if drill.first_phase_at is None or status is None or not has_overrides(drill.spec):
+            return False
+        alerts = status.without(self._unrelated_incidents).blocking_alerts(self._accepted_incidents)
+        return needs_immediate_return(
+            drill.state,
+            [incident for _, incident in alerts if incident],
+            [sample for sample in self._traffic.samples() if sample.at >= drill.first_phase_at],
+            have_probes_failed=drill.have_probes_failed,
+        )
+
     async def _undo(
-        self, drill: "_DrillContext", counts_before_fault: dict[str, measurements.GatewayCounts]
+        self, drill: DrillContext, counts_before_fault: _CountsByGateway, *, at_once: bool = False
     ) -> str:
         """Remove faults, then retry removing overrides for up to a minute. Return the errors, if any.
 
@@ -373,17 +389,17 @@ class Runner:
             counts_before_fault, await self._gateway_counts()
         )
         self._start_restoring()
+        if at_once:
+            self._record_event("a survivor failed, so healthy drained sites return without a ramp")
         errors = []
         try:
             await self._with_heartbeats(drill, self._fault_injector.lift())
         except (GtmError, OSError) as error:
             errors.append(f"a fault could not be removed: {error}")
-        errors.append(await remove_overrides(self._control, drill.state.id))
+        errors.append(await remove_overrides(self._control, drill.state.id, at_once=at_once))
         return "; ".join(filter(None, errors))
 
-    async def _wait_until_restored(
-        self, drill: "_DrillContext", shares_before: SharesBySource
-    ) -> float | None:
+    async def _wait_until_restored(self, drill: DrillContext, shares_before: SharesBySource) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
         A drill that ends early skips this wait.
@@ -411,7 +427,7 @@ class Runner:
         self._record_event(f"after {limit_s:.0f} s {self._restore_error}")
         return None
 
-    async def _store_report(self, drill: "_DrillContext", report: Report) -> None:
+    async def _store_report(self, drill: DrillContext, report: Report) -> None:
         report_json = msgspec.to_builtins(report)
         for _ in range(5):
             try:
@@ -424,7 +440,7 @@ class Runner:
 
     def _report(
         self,
-        drill: "_DrillContext",
+        drill: DrillContext,
         outcome: Outcome,
         outcome_reason: str,
         shares_before: SharesBySource,
@@ -459,7 +475,7 @@ class Runner:
         )
         return build_drill_report(observations, outcome, outcome_reason)
 
-    async def _gateway_counts(self) -> dict[str, measurements.GatewayCounts]:
+    async def _gateway_counts(self) -> _CountsByGateway:
         with suppress(GtmError, OSError):
             return dict(await self._fault_injector.gateway_counts())
         return {}
@@ -470,26 +486,3 @@ class Runner:
         )
         with suppress(OSError):  # a closed terminal must not prevent the rollback
             self._on_event(description)
-
-
-class _DrillContext:
-    """State shared by all steps of one drill."""
-
-    def __init__(
-        self, state: State, spec: DrillPlanSpec, probes: SteadyStateProbes, session: aiohttp.ClientSession
-    ) -> None:
-        self.state = state
-        self.spec = spec
-        self.probes = probes
-        self.session = session
-        self.counts_by_gateway: dict[str, measurements.GatewayCounts] = {}
-
-
-def _plan_probes(spec: DrillPlanSpec) -> list[ProbePart]:
-    """Return the probes that ask a manager. The clients' own requests decide the `http` probes."""
-    probes = spec.steady_state_hypothesis.probes
-    return [probe for probe in probes if not isinstance(probe.provider, HttpProvider)]
-
-
-def _has_overrides(spec: DrillPlanSpec) -> bool:
-    return any(isinstance(action.provider, DrainFault | WithdrawFault) for action in spec.method)

@@ -87,6 +87,13 @@ class Why(msgspec.Struct, forbid_unknown_fields=True):
     """The reason, for the audit log."""
 
 
+class DrillRestoreRequest(Why):
+    """Body of `POST drills/<id>/restore`."""
+
+    at_once: bool = False
+    """Whether the healthy sites that the drill took out return without a ramp, because a survivor failed."""
+
+
 class DrillReads:
     """The read-only drill handlers."""
 
@@ -191,8 +198,9 @@ class DrillChanges:
 
     async def restore(self, request: web.Request) -> web.Response:
         """Remove the drill's overrides."""
-        body = await read_body(request, Why)
-        removed = await self._repository.restore(request.match_info["id"], actor_of(request, body.reason))
+        body = await read_body(request, DrillRestoreRequest)
+        actor = actor_of(request, body.reason)
+        removed = await self._repository.restore(request.match_info["id"], actor, at_once=body.at_once)
         return json_response({"removed": removed})
 
     async def report(self, request: web.Request) -> web.Response:

@@ -134,8 +134,8 @@ class InProcessDrillControl:
     async def recover(self, drill_id: str, direction: Direction) -> DrillRecoveryProgress:
         return await advance_recovery(self._manager, drill_id, direction, self._actor)
 
-    async def restore(self, drill_id: str) -> None:
-        await self._repository.restore(drill_id, self._actor)
+    async def restore(self, drill_id: str, *, at_once: bool = False) -> None:
+        await self._repository.restore(drill_id, self._actor, at_once=at_once)
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
         await self._repository.finish(drill_id, outcome, report, self._actor)

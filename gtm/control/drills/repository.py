@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from gtm.control.drills.admission import DrillAssessment, assess_drill
 from gtm.control.drills.agent_orders import DrillOrders, delete_orders
+from gtm.control.drills.immediate_return import return_at_once
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, require_can_start
 from gtm.control.drills.recovery_runs import leftover_drains
 from gtm.control.drills.scope import merge_scopes, trim_scope_for_storage
@@ -91,6 +92,7 @@ class DrillRepository:
         plan_name: str = "",
         is_lab: bool = False,
         is_scheduled: bool = False,
+        drill_id: str = "",
     ) -> State:
         """Acquire the drill lock. Raises GuardRefused if a safety check fails or another drill is running."""
         assessment = await self.assess(spec, is_lab=is_lab)
@@ -101,7 +103,7 @@ class DrillRepository:
         transactions.raise_unless_forced(assessment.refusals, actor)
         compares = await require_can_start(store, world.clock, actor)
         now = time.time()
-        drill_id = _new_id(now)
+        drill_id = drill_id or _new_id(now)
         state = State(
             id=drill_id,
             title=spec.title,
@@ -257,8 +259,11 @@ class DrillRepository:
                 pass  # an abort or a manual override change; the next heartbeat sees it
         return end_reason
 
-    async def restore(self, drill_id: str, actor: Actor) -> tuple[str, ...]:
-        """Remove the drill's overrides and return their ids. This is idempotent."""
+    async def restore(self, drill_id: str, actor: Actor, *, at_once: bool = False) -> tuple[str, ...]:
+        """Remove the drill's overrides and return their ids. This is idempotent.
+
+        With `at_once`, the healthy sites that the drill took out return without a ramp.
+        """
 
         async def remove() -> tuple[str, ...]:
             entries = [entry for entry, _ in await self._overrides(drill_id)]
@@ -272,7 +277,11 @@ class DrillRepository:
             )
             return tuple(names)
 
-        return await _retry_on_conflict(remove)
+        before = self._manager.world
+        removed = await _retry_on_conflict(remove)
+        if at_once:
+            await return_at_once(self._manager, before, drill_id, actor)
+        return removed
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object], actor: Actor) -> None:
         """Store the report, hash-chained to the previous one, and release the lock."""
