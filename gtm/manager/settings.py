@@ -25,7 +25,7 @@ from gtm.model.document_base import Label
 from gtm.model.ids import Cidr
 from gtm.model.syntax.quantity import Duration
 from gtm.notify.settings import NotificationSettings
-from gtm.settings.address import ListenAddress
+from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import (
     EtcdSettings,
@@ -37,6 +37,7 @@ from gtm.settings.sections import (
 )
 
 _MIN_RESPONSE_BYTES = 512
+_PEER_PORT = 5379
 
 
 class CookieSettings(SettingsPart):
@@ -371,6 +372,30 @@ class StandaloneApiSettings(SettingsPart):
         return address
 
 
+class PeerSettings(SettingsPart):
+    """The other `gtm up` nodes of the same zones (docs/operations/drain.md)."""
+
+    nodes: tuple[DialAddress, ...] = Field(min_length=1, max_length=16)
+    """Each node's `host` or `host:port`. The default port is 5379. The list may include this node."""
+    secret_file: SettingsRelativePath
+    """A file with the secret that all nodes share, from `openssl rand -hex 32`."""
+    listen: ListenAddress | None = None
+    """The `address:port` that peers connect to. By default, the DNS addresses with the port in `nodes`."""
+
+    @field_validator("nodes", mode="before")
+    @classmethod
+    def _add_default_port(cls, nodes: object) -> object:
+        if not isinstance(nodes, list | tuple):
+            return nodes
+        return [_with_peer_port(node) if isinstance(node, str) else node for node in nodes]
+
+
+def _with_peer_port(node: str) -> str:
+    if node.count(":") > 1 and not node.startswith("["):
+        node = f"[{node}]"
+    return f"{node}:{_PEER_PORT}" if ":" not in node or node.endswith("]") else node
+
+
 class StandaloneSettings(SettingsPart):
     """The optional settings file of `gtm up`."""
 
@@ -382,6 +407,8 @@ class StandaloneSettings(SettingsPart):
     """The authoritative DNS server."""
     api: StandaloneApiSettings = StandaloneApiSettings()
     """The HTTP API and the dashboard."""
+    peers: PeerSettings | None = None
+    """The other name servers, which also get this node's drains, overrides and drills."""
     health: ListenSettings | None = None
     """A listener without authentication that serves only `/healthz`, `/readyz` and `/metrics`."""
     mode: Literal["serve", "observe"] = "serve"

@@ -34,6 +34,7 @@ from gtm.standalone.discovery import StandaloneInstance, serve_instance_discover
 from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.peer_answers import PeerAnswers
+from gtm.standalone.peers.link import PeerLink
 from gtm.standalone.publication_takeover import PublicationTakeover
 from gtm.standalone.removed_names import RemovedNamesSaver
 from gtm.standalone.saved_state import (
@@ -103,6 +104,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         listeners, pool = [(address.host, address.port) for address in settings.dns.listen], self._dns.pool
         self._peer_answers = PeerAnswers(listeners)
         self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table)
+        own_name = settings.name if "name" in settings.model_fields_set else ""
+        self._link = PeerLink(settings.peers, settings.dns.listen, own_name) if settings.peers else None
         self._saved_plan_digest = ""
         self._first_plan_time = self._saved_plan_time = 0.0
         self.subscribe(self._save_plan_time)
@@ -127,6 +130,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
     def resource_file(self) -> ResourceFile:
         """Return the file that this process serves, for the API."""
         return ResourceFile(str(self._file), str(self._settings.state_dir), self._sync.owned)
+
+    def peers(self) -> PeerLink | None:
+        return self._link
 
     def database(self) -> None:
         """Tell the API that there is no etcd to measure."""
@@ -169,6 +175,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             async with self.supervisor.running(self._tasks()):
                 stack.callback((await serve_instance_discovery(instance)).close)
                 await self._until_answering()
+                if self._link:
+                    await stack.enter_async_context(self._link.serving())
                 await self._until_small_geoip_file_is_read()
                 _log.info("serving", file=instance.file, dns=",".join(instance.dns), api=instance.api)
                 self._on_ready(instance, self.world)

@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Turns the peers' shared secret into mutual TLS 1.3.
+
+Python 3.11 has no pre-shared keys for TLS. So every node derives the same Ed25519 key from the secret,
+presents its self-signed certificate, and trusts only that certificate.
+"""
+
+import datetime as dt
+import hashlib
+import os
+import ssl
+import tempfile
+from pathlib import Path
+
+from gtm.model.errors import ConfigError
+
+_MIN_LENGTH, _MAX_LENGTH = 32, 4096
+_MIN_DISTINCT = 8
+
+
+def read_secret(path: Path) -> bytes:
+    """Return the secret without the white space around it. Raises ConfigError if it is missing or weak."""
+
+    def error(problem: str) -> ConfigError:
+        fix = f"create it with `openssl rand -hex 32 > {path}` on one node, and copy it to the others"
+        return ConfigError([f"peers.secret_file: {path} {problem}; {fix}"])
+
+    try:
+        with path.open("rb") as file:
+            content = file.read(_MAX_LENGTH + 1)
+    except OSError as cause:
+        raise error(f"cannot be read ({cause.strerror})") from cause
+    secret = content.strip()
+    if len(content) > _MAX_LENGTH:
+        raise error(f"has more than {_MAX_LENGTH} bytes")
+    # Anyone who connects sees the public key, and can then try secrets offline.
+    if len(secret) < _MIN_LENGTH:
+        raise error(f"is too weak: it has {len(secret)} characters, and needs {_MIN_LENGTH} random ones")
+    if len(set(secret)) < _MIN_DISTINCT or secret[len(secret) // 2 :] in secret[:-1]:
+        raise error("is too weak: it repeats itself")
+    return secret
+
+
+def tls_contexts(secret: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Return the server's and the client's context."""
+    certificate, key = _certificate_and_key(secret)
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server.num_tickets = 0
+    client.check_hostname = False  # All nodes have the same certificate.
+    # `ssl` loads keys only from files.
+    in_memory = hasattr(os, "memfd_create")
+    with os.fdopen(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
+        file.write(certificate + key)
+        file.flush()
+        for context in (server, client):
+            context.minimum_version = ssl.TLSVersion.TLSv1_3
+            context.verify_mode = ssl.CERT_REQUIRED
+            context.load_verify_locations(cadata=certificate.decode())
+            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if in_memory else file.name)
+    return server, client
+
+
+def _certificate_and_key(secret: bytes) -> tuple[bytes, bytes]:
+    # Imported late, because a node without peers does not load `cryptography`.
+    from cryptography import x509
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+    key = Ed25519PrivateKey.from_private_bytes(
+        hashlib.scrypt(secret, salt=b"gtm peers v1", n=2**14, r=8, p=1, dklen=32)
+    )
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "gtm peer")])
+    certificate = x509.CertificateBuilder(
+        issuer_name=name,
+        subject_name=name,
+        public_key=key.public_key(),
+        serial_number=1,
+        # Valid at any time, so that a wrong clock cannot break the link.
+        not_valid_before=dt.datetime(1970, 1, 1, tzinfo=dt.UTC),
+        not_valid_after=dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC),
+    ).sign(key, None)
+    return (
+        certificate.public_bytes(Encoding.PEM),
+        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
+    )

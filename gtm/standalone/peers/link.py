@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The link between `gtm up` nodes: named calls, as JSON over HTTP and mutual TLS.
+
+Each call opens a new connection. A frozen peer therefore never receives a request that it could act on later.
+"""
+
+import asyncio
+import os
+import secrets
+import socket
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Any, Generic, TypeVar
+
+import aiohttp
+import msgspec
+import structlog
+from aiohttp import web
+
+from gtm.manager.settings import PeerSettings
+from gtm.model.errors import ConfigError, GtmError
+from gtm.settings.address import DialAddress, ListenAddress
+from gtm.standalone.peers._listener import listening
+from gtm.standalone.peers._tls import read_secret, tls_contexts
+
+T = TypeVar("T")
+_MAX_REQUEST_BYTES = 4 << 20
+_UPGRADE = "runs a release of gtm that does not understand this request; upgrade both nodes"
+
+_log = structlog.get_logger()
+
+
+class Empty(msgspec.Struct):
+    """A request or reply without fields."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerReply(Generic[T]):
+    """One peer's reply to a call, or the reason why there is none."""
+
+    address: str
+    name: str = ""
+    """The name that the peer gave in its latest reply."""
+    value: T | None = None
+    error: str = ""
+    """Completes the sentence "The peer ...". Empty if there is a value."""
+    is_rejection: bool = False
+    """Whether the peer itself gave the error, so that the link works."""
+
+
+class _Envelope(msgspec.Struct):
+    name: str
+    instance: str
+    """Identifies the process."""
+    instances: dict[str, str]
+    """The process that the sender last reached at each listed address."""
+    value: msgspec.Raw = msgspec.Raw(b"null")
+    rejection: str = ""
+
+
+class PeerLink:
+    """Calls the listed peers and serves their calls. Raises ConfigError for an unusable secret."""
+
+    def __init__(
+        self, settings: PeerSettings, dns_addresses: Sequence[ListenAddress], name: str = ""
+    ) -> None:
+        self._server_context, self._client_context = tls_contexts(read_secret(settings.secret_file))
+        self._listed = tuple(dict.fromkeys(settings.nodes))
+        self._listen = (settings.listen,) if settings.listen else _beside_dns(dns_addresses, self._listed)
+        own_hosts = [each.host for each in self._listen if not ip_address(each.host).is_unspecified]
+        self.name = name or (own_hosts[0] if own_hosts else socket.gethostname())
+        self._instance = secrets.token_hex(8)
+        self._instances: dict[str, str] = {}
+        self._names: dict[str, str] = {}
+        self._own = {address for address in self._listed if _reaches(address, self._listen)}
+        self._handlers: dict[str, tuple[type[Any], Callable[[Any], Awaitable[object]]]] = {}
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The listed addresses, except those known to be this node's."""
+        return tuple(address for address in self._listed if address not in self._own)
+
+    def offer(self, call: str, request_type: type[T], handler: Callable[[T], Awaitable[object]]) -> None:
+        """Serve `call`. If `handler` raises GtmError, the caller gets its message as a rejection."""
+        self._handlers[call] = (request_type, handler)
+
+    @asynccontextmanager
+    async def serving(self) -> AsyncIterator[None]:
+        """Listen for peers. Raises ConfigError if an address cannot be used."""
+        server = web.Server(self._serve, access_log=None)
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(server.shutdown, 1.0)
+            for address in self._listen:
+                try:
+                    await stack.enter_async_context(listening(address, self._server_context, server))
+                except OSError as error:
+                    cause = os.strerror(error.errno or 0)
+                    raise ConfigError([f"peers.listen: cannot listen on {address}: {cause}"]) from error
+            yield
+
+    async def call(
+        self, call: str, request: object, reply_type: type[T], *, timeout_s: float = 5.0
+    ) -> list[PeerReply[T]]:
+        """Call every peer at once, and return a reply for each."""
+        body = msgspec.json.encode(request)
+        addresses = self.addresses
+        headers = {"Gtm-Instance": self._instance}
+        connector = aiohttp.TCPConnector(ssl=self._client_context, force_close=True)
+        async with aiohttp.ClientSession(connector=connector, headers=headers) as session:
+            replies = await asyncio.gather(
+                *(self._call_one(session, each, call, body, reply_type, timeout_s) for each in addresses)
+            )
+        return [reply for reply in replies if reply.address not in self._own]
+
+    async def _call_one(
+        self,
+        session: aiohttp.ClientSession,
+        address: str,
+        call: str,
+        body: bytes,
+        reply_type: type[T],
+        timeout_s: float,
+    ) -> PeerReply[T]:
+        try:
+            url = f"https://{address}/v1/{call}"
+            async with asyncio.timeout(timeout_s), session.post(url, data=body) as response:
+                envelope = msgspec.json.decode(await response.read(), type=_Envelope)
+            self._learn(address, envelope)
+            if envelope.rejection:
+                return PeerReply(address, envelope.name, error=envelope.rejection, is_rejection=True)
+            return PeerReply(address, envelope.name, msgspec.json.decode(envelope.value, type=reply_type))
+        except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
+            return PeerReply(address, self._names.get(address, ""), error=_describe(error, timeout_s))
+
+    def _learn(self, address: str, envelope: _Envelope) -> None:
+        """Find this node in the list. Behind NAT, perhaps only its peers can reach its listed address."""
+        self._instances[address], self._names[address] = envelope.instance, envelope.name
+        instances = envelope.instances | self._instances
+        self._own |= {each for each in self._listed if instances.get(each) == self._instance}
+
+    async def _serve(self, request: web.BaseRequest) -> web.Response:
+        envelope = _Envelope(self.name, self._instance, self._instances)
+        if request.headers.get("Gtm-Instance") != self._instance:
+            try:
+                envelope.value = msgspec.Raw(msgspec.json.encode(await self._handle(request)))
+            except (_UnknownCall, msgspec.DecodeError):
+                envelope.rejection = _UPGRADE
+            except GtmError as error:
+                envelope.rejection = f"rejected it: {'; '.join(str(error).splitlines())}"
+            except Exception:
+                _log.exception("peer_call_failed", path=request.path)
+                envelope.rejection = "had an internal error; see its log"
+        return web.Response(body=msgspec.json.encode(envelope), content_type="application/json")
+
+    async def _handle(self, request: web.BaseRequest) -> object:
+        offer = self._handlers.get(request.path.removeprefix("/v1/"))
+        if offer is None or request.method != "POST":
+            raise _UnknownCall
+        request_type, handler = offer
+        body = await request.clone(client_max_size=_MAX_REQUEST_BYTES).read()
+        return await handler(msgspec.json.decode(body, type=request_type))
+
+
+class _UnknownCall(Exception):
+    """The caller has a newer release."""
+
+
+def _beside_dns(dns: Sequence[ListenAddress], listed: Sequence[DialAddress]) -> tuple[ListenAddress, ...]:
+    """Return each DNS address with the port that the list gives it, or else with the list's first port."""
+    ports = {address.host: address.port for address in listed}
+    hosts = dict.fromkeys(address.host for address in dns)
+    return tuple(
+        ListenAddress(f"{f'[{host}]' if ':' in host else host}:{ports.get(host, listed[0].port)}")
+        for host in (["::"] if "::" in hosts else hosts)
+    )
+
+
+def _reaches(address: DialAddress, listeners: Sequence[ListenAddress]) -> bool:
+    return any(address.pair == listener.pair for listener in listeners)
+
+
+def _describe(error: Exception, timeout_s: float) -> str:
+    cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else error
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return "has another secret, or is not a gtm node; copy the same peers.secret_file to every node"
+    if isinstance(error, msgspec.DecodeError):
+        return _UPGRADE
+    if isinstance(cause, TimeoutError):
+        return f"did not respond within {timeout_s:g} s; check that it runs, and the firewall"
+    if isinstance(cause, ConnectionRefusedError):
+        return "refused the connection; it is down, has no `peers` setting, or runs an older release"
+    if isinstance(cause, ssl.SSLError):
+        return f"failed the TLS handshake ({cause.reason}); check its port in peers.nodes"
+    return f"cannot be reached ({getattr(cause, 'strerror', '') or str(cause) or 'connection closed'})"
