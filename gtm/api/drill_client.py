@@ -13,6 +13,7 @@ from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.drill.report.traffic import RequestRate
 from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import ConfigError
+from gtm.model.plan import Route
 
 
 class ApiDrillControl:
@@ -84,6 +85,13 @@ class ApiDrillControl:
             for row in await self._client.get("traffic")
             if (rate := row["requests_per_s"]) is not None
         }
+
+    async def routes(self, service: str) -> Sequence[Route]:
+        routes = (await self._client.get(f"services/{service}"))["plan"]["routes"]
+        try:
+            return msgspec.convert(routes, type=list[Route])
+        except msgspec.ValidationError:  # a reason from a newer release
+            return ()
 
     async def unserved(self, service: str) -> Sequence[str]:
         plan = (await self._client.get(f"services/{service}"))["plan"]

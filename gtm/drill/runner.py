@@ -19,6 +19,7 @@ from gtm.drill._context import DrillContext, has_overrides, plan_probes
 from gtm.drill.cancellation import clear_cancellation, run_uncancellable, run_until_cancelled
 from gtm.drill.detection_times import DetectionTimer
 from gtm.drill.evidence.measurability import unmeasurable_expectations
+from gtm.drill.evidence.restoration import unrestored_routes
 from gtm.drill.http_traffic import call_rollback_urls
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
@@ -27,7 +28,6 @@ from gtm.drill.manager_api import (
     may_disrupt_managers,
     shares_in_scope,
     unexplained_alerts,
-    unrestored_shares,
 )
 from gtm.drill.probes import GetUnservedSources, RunnerFaultInjector, SteadyStateProbes, TrafficGenerator
 from gtm.drill.records import DRILL_TTL_S, Event
@@ -411,9 +411,7 @@ class Runner:
         while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STABLE_FOR_S:
             with suppress(GtmError, DrillEnded):
                 reasons = await self._steady_state_violations(drill)
-                reasons += unrestored_shares(
-                    shares_before, await self._control.targets(), drill.spec.clusters
-                )
+                reasons += await unrestored_routes(self._control, drill.spec, shares_before)
                 if reasons:
                     stable_since_s = None
                     self._restore_error = f"not fully restored: {'; '.join(reasons[:MAX_REPORTED_ITEMS])}"

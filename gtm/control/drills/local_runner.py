@@ -29,6 +29,7 @@ from gtm.drill.runner import Runner
 from gtm.incidents import figures
 from gtm.incidents.wording import alert_text
 from gtm.model.document import DrillPlanSpec
+from gtm.model.plan import Route
 from gtm.model.world import World
 from gtm.waiting import cancel_and_wait
 
@@ -176,6 +177,10 @@ class InProcessDrillControl:
             for service in (world.signals if self._manager.connected else ())
             if (signals := figures.current_signals(world, service, silent_clusters).values())
         }
+
+    async def routes(self, service: str) -> Sequence[Route]:
+        service_plan = self._manager.plan.services.get(service)
+        return service_plan.routes if service_plan else ()
 
     async def unserved(self, service: str) -> Sequence[str]:
         service_plan = self._manager.plan.services.get(service)
