@@ -23,6 +23,7 @@ from gtm.control.views.readiness import observer_of
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import Direction, Event
 from gtm.drill.recovery.admission import check_recovery
+from gtm.drill.report.redaction import redact_scenario
 from gtm.drill.scenarios.parser import ParsedScenario, read_drill_scenario
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
@@ -160,6 +161,7 @@ class DrillChanges:
         if body.approval:
             raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
         state = await self._local_drills.start(spec, actor, body.plan)
+        state = msgspec.structs.replace(state, scenario=redact_scenario(state.scenario))
         return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
 
     def _spec_and_actor(self, request: web.Request, drill_request: Wanted) -> tuple[DrillPlanSpec, Actor]:

@@ -21,6 +21,7 @@ from gtm.drill.records import (
     report_key,
     state_key,
 )
+from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.report.result import Times
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
@@ -123,14 +124,19 @@ async def overview(store: Store, plan_time: float) -> ApiJsonObject:
 
 
 async def read_drill(store: Store, drill_id: str) -> ApiJsonObject:
-    """A drill's state, and its report once it is over. Raises NotFound."""
+    """A drill's state, and its report once it is over, without header values. Raises NotFound."""
     entry, report = await asyncio.gather(
         entry_at(store, state_key(drill_id)), entry_at(store, report_key(drill_id))
     )
     state = decode_entry(entry, State)
     if state is None:
         raise NotFound([f"{drill_id}: there is no such drill; see `gtm drill history`"])
-    return {"state": msgspec.to_builtins(state), "report": decode_entry(report, dict)}
+    # The stored bytes stay as they are: a running drill needs its headers, and the chain covers old reports.
+    report_json = decode_entry(report, dict)
+    return {
+        "state": with_redacted_scenario(msgspec.to_builtins(state)),
+        "report": report_json and with_redacted_scenario(report_json),
+    }
 
 
 def _summarize_state_or_report(entry: Entry) -> DrillStateOrReportSummary:

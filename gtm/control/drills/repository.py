@@ -42,6 +42,7 @@ from gtm.drill.records import (
     state_key,
 )
 from gtm.drill.recovery.admission import baseline_of, check_recovery, with_direction
+from gtm.drill.report.redaction import redact_scenario, with_redacted_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
@@ -149,7 +150,7 @@ class DrillRepository:
             phase="",
             outcome="refused",
             events=(Event(0.0, reason),),
-            scenario=spec.model_dump(mode="json", by_alias=True, exclude_none=True),
+            scenario=redact_scenario(spec.model_dump(mode="json", by_alias=True, exclude_none=True)),
         )
         store = self._manager.store
         world = self._manager.world
@@ -302,12 +303,13 @@ class DrillRepository:
             value, new_head = append_to_report_chain(
                 decode_entry(head, ReportChainHead) or ReportChainHead(),
                 drill_id,
-                {**report, **authorization},
+                {**with_redacted_scenario(report), **authorization},  # An older runner redacts nothing.
             )
+            ended = replace(state, phase="over", outcome=outcome, scenario=redact_scenario(state.scenario))
             operations: list[Put | Delete] = [
                 Put(report_key(drill_id), value),
                 _put(HEAD, new_head),
-                _put(entry.key, replace(state, phase="over", outcome=outcome)),
+                _put(entry.key, ended),
             ]
             if holder is not None and holder.drill == drill_id:
                 operations.append(Delete(LOCK))

@@ -16,6 +16,7 @@ from gtm.drill.records import Event, State
 from gtm.drill.report import measurements
 from gtm.drill.report.measurements import GatewayCounts, SampledRequest
 from gtm.drill.report.recovery import RecoveryResult
+from gtm.drill.report.redaction import redact_scenario
 from gtm.drill.report.result import Expectation, Outcome, Report, Times, evaluate_expectations, phase_marks
 from gtm.drill.report.summary import summary_lines
 from gtm.drill.report.traffic import DrillTimeline, RatesByPeriod, TrafficRecord, summarize_traffic
@@ -114,7 +115,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
             _affected_services(observations),
         ),
         services=_affected_services(observations),
-        scenario=state.scenario,
+        scenario=redact_scenario(state.scenario),
         recoveries=observations.recoveries,
         not_tested=(*observations.not_tested, *not_tested),
         ignored_incidents=observations.ignored_incidents,

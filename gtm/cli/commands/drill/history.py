@@ -18,6 +18,7 @@ from gtm.cli.watch import Row
 from gtm.drill.report import compare as report_compare
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import junit, markdown
+from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.report.result import Outcome, Report
 from gtm.drill.report.summary import UNKNOWN, caveats, opening_sentences, verdict_line, verdict_note
 from gtm.model.errors import ConfigError
@@ -77,7 +78,11 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
         for event in state["events"]:
             console.print(f"{event['at_s']:6.1f} s  {event['what']}")
 
-    show({"stopped": overview["stopped"], "running": running and running["state"]}, output, print_table)
+    show(
+        {"stopped": overview["stopped"], "running": running and with_redacted_scenario(running["state"])},
+        output,
+        print_table,
+    )
 
 
 @api_command
@@ -236,4 +241,5 @@ async def _fetch_report(client: ApiClient, drill_id: str) -> Report:
         raise ConfigError([f"{drill_id}: never began: {state['events'][0]['what']}"])
     if report_json is None:
         raise ConfigError([f"{drill_id}: has no report; see `gtm drill history`"])
-    return msgspec.convert(report_json, type=Report)
+    # An older manager redacts nothing.
+    return msgspec.convert(with_redacted_scenario(report_json), type=Report)
