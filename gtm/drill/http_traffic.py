@@ -118,6 +118,18 @@ class HttpProbeTraffic:
         lowest_rate = min(counts.values(), default=1) * self.requests_per_second() / max(1, counts.total())
         return min(_MAX_BASELINE_S, 1.5 * MIN_SAMPLES / lowest_rate)
 
+    def rate_limit_rejection(self) -> str:
+        """Return a rejection if a site seems to have limited the requests so far, or an empty string."""
+        errors = Counter(sample.error for sample in self.samples)
+        # nginx limits with 503 by default. A single one is more likely a lost request.
+        if not errors["HTTP 429"] and errors["HTTP 503"] < 2:
+            return ""
+        cause = "is rate-limited (HTTP 429)" if errors["HTTP 429"] else "may be rate-limited (HTTP 503)"
+        return (
+            f"the drill {cause} at {self.requests_per_second():g} requests/s, before any traffic has moved; "
+            "lower --rate, or requestsPerSecond in a scenario"
+        )
+
     def failures(self) -> list[str]:
         """Describe the probes that have reached their limit of misses. Call this once a second."""
         return [f"{group.probe.name}: {failure}" for group in self._groups if (failure := group.failure())]

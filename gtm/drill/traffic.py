@@ -123,6 +123,10 @@ class DrillTraffic:
     def probe_failures(self) -> list[str]:
         return self._clients.failures() if self._clients else []
 
+    def rate_limit_rejection(self) -> str:
+        """Return why the drill must not start if a site has limited its requests, or an empty string."""
+        return self._clients.rate_limit_rejection() if self._clients else ""
+
     def start_error_budget(self, spec: DrillPlanSpec, restored_within_s: float) -> None:
         """Start counting for a drain or withdrawal. Other faults cause failures in order to measure them."""
         failed_share = spec.expect.failed_share

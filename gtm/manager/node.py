@@ -12,6 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import structlog
@@ -232,6 +233,10 @@ class PlanningNode(ABC, Generic[NodeSettings]):
     def allowed_networks(self) -> Sequence[str]:
         """Return `checks.allowedNetworks`."""
         return self._settings.checks.allowed_networks
+
+    def secrets_dir(self) -> Path | None:
+        """Return `checks.secrets_dir`."""
+        return self._settings.checks.secrets_dir
 
     def signer(self) -> "Identity | None":
         """Return the identity that signs messages for agents, or None if this process serves no agents."""

@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm import __version__
 from gtm.health.target_quorum import INGRESS_CHECKS_FEATURE
 from gtm.model import single_active
+from gtm.model.document import drill_probe
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
 from gtm.model.geography import areas
@@ -188,6 +189,7 @@ class HeartbeatLease:
                 areas.FEATURE,
                 INGRESS_CHECKS_FEATURE,
                 ownership.FEATURE,
+                drill_probe.FEATURE,
             ),
             roles=self.roles or UNSET,
             identity_from_s=since_s,

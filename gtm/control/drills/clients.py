@@ -3,6 +3,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 from gtm.checks.settings import CheckSettings
@@ -20,6 +21,8 @@ class _Node(Protocol):
     def client_localities(self) -> ClientLocalities: ...
 
     def allowed_networks(self) -> Sequence[str]: ...
+
+    def secrets_dir(self) -> Path | None: ...
 
 
 async def plan_drill_clients(manager: Manager, assessment: DrillAssessment) -> DrillClientPlan:
@@ -40,3 +43,8 @@ async def plan_drill_clients(manager: Manager, assessment: DrillAssessment) -> D
 def allowed_networks_of(manager: Manager) -> Sequence[str]:
     """Return the health checks' allow list, which also limits the clients of this manager's drills."""
     return manager.allowed_networks() if isinstance(manager, _Node) else CheckSettings().allowed_networks
+
+
+def secrets_dir_of(manager: Manager) -> Path | None:
+    """Return the directory of the health checks' secret files."""
+    return manager.secrets_dir() if isinstance(manager, _Node) else None

@@ -6,7 +6,19 @@ That process would keep planning without the resource, so replicas would route d
 
 from collections.abc import Iterable, Iterator
 
-from gtm.model.document import ClientMap, Cluster, DnsPublication, DnsZone, Document, GlobalService, Witness
+from gtm.model.document import (
+    ClientMap,
+    Cluster,
+    DnsPublication,
+    DnsZone,
+    Document,
+    DrillPlan,
+    DrillPlanSpec,
+    GlobalService,
+    Witness,
+    drill_probe,
+)
+from gtm.model.document.drill_plan import HttpProvider
 from gtm.model.geography.areas import FEATURE
 from gtm.model.hosts import ownership
 from gtm.model.world import World
@@ -34,10 +46,22 @@ def check_running_processes(world: World, documents: Iterable[Document]) -> Iter
         for path, usage in _new_usages(document) if old else ():
             message = f"these processes are too old for {usage}: {', '.join(old)}"
             yield finding_on(Severity.ERROR, document, path, message, "upgrade them first")
+        for message in check_drill_fields(world, document.spec) if isinstance(document, DrillPlan) else ():
+            yield finding_on(Severity.ERROR, document, "spec", message, "upgrade them first")
         lacks_trust_domain = isinstance(document, Cluster) and document.spec.trust_domain is None
         if lacks_trust_domain and document.metadata.name in world.profiles:
             message = "is missing, but the cluster has an agent"
             yield finding_on(Severity.ERROR, document, "spec.trustDomain", message, "add its trust domain")
+
+
+def check_drill_fields(world: World, spec: DrillPlanSpec) -> list[str]:
+    """Return an error if a running process could not read this scenario."""
+    providers = (probe.provider for probe in spec.steady_state_hypothesis.probes)
+    names = {name for each in providers if isinstance(each, HttpProvider) for name in each.check_fields}
+    if spec.requests_per_second is not None:
+        names.add("requestsPerSecond")
+    old = processes_without(world, drill_probe.FEATURE) if names else []
+    return [f"these processes are too old for {', '.join(sorted(names))}: {', '.join(old)}"] if old else []
 
 
 def _new_host_rules(document: Document) -> list[str]:

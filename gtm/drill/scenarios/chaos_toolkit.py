@@ -75,7 +75,13 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
     """
     scenario = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     hypothesis = spec.steady_state_hypothesis
-    http_probes = [probe for probe in hypothesis.probes if isinstance(probe.provider, HttpProvider)]
+    # Chaos Toolkit could not send the other probes' requests. The drill itself still does.
+    http_probes = [
+        probe
+        for probe in hypothesis.probes
+        if isinstance(probe.provider, HttpProvider)
+        and not (probe.provider.secret_headers or probe.provider.tls)
+    ]
     # Pass the scenario as an argument, because the experiment's path is unknown.
     arguments = ["-c", _RUN_COMMAND, json.dumps(scenario), f"Chaos Toolkit: {spec.title}"]
     drill = {
@@ -101,7 +107,9 @@ def write_experiment(spec: DrillPlanSpec) -> dict[str, object]:
 def _export_drill_probe(probe: ProbePart) -> dict[str, object]:
     """Export an HTTP probe. Chaos Toolkit expects durations in seconds."""
     assert isinstance(probe.provider, HttpProvider)
-    provider = probe.provider.model_dump(mode="json") | {"timeout": probe.provider.timeout}
+    provider = probe.provider.model_dump(mode="json", include={"type", "url", "headers"}) | {
+        "timeout": probe.provider.timeout
+    }
     tolerance = list(probe.tolerance) if isinstance(probe.tolerance, tuple) else probe.tolerance
     return {"type": "probe", "name": probe.name, "tolerance": tolerance, "provider": provider}
 

@@ -11,6 +11,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, model_validator
 
+from gtm.model.document import drill_probe
 from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.document_base import ClusterWideBase, Label, Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration, Fraction
@@ -23,6 +24,7 @@ _CLOCK = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"
 Day = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 TimeOfDayText = Annotated[str, Field(pattern=_CLOCK)]
 UrlPath = Annotated[str, Field(pattern=r"^/[A-Za-z0-9/._~-]*$", max_length=200)]
+HttpProvider = drill_probe.HttpProvider
 
 
 class DrainFault(Part):
@@ -288,29 +290,6 @@ class ActionPart(Part):
     pauses: PausesPart = PausesPart()
 
 
-class HttpProvider(Part):
-    """An HTTP request sent by the process that runs the drill."""
-
-    type: Literal["http"]
-    url: str = Field(pattern=r"^https?://[^\s]+$", max_length=2000)
-    """URL to request."""
-    headers: dict[str, str] = Field(default_factory=dict)
-    """Request headers; `Host` chooses the service at a gateway."""
-    timeout: Duration = Field(default=3.0, gt=0, le=60)
-    """Response timeout."""
-
-    @model_validator(mode="after")
-    def _can_be_sent(self) -> Self:
-        invalid_names = [name for name, value in self.headers.items() if not f"{name}{value}".isprintable()]
-        raise_validation_errors(
-            [
-                f"headers: {name.strip()}: contains a line break or another unprintable character"
-                for name in invalid_names
-            ]
-        )
-        return self
-
-
 class ServiceProvider(Part):
     """Checks that the plan has a healthy cluster for every source of a service."""
 
@@ -355,6 +334,11 @@ class CallPart(Part):
     name: str = Field(min_length=1, max_length=200)
     """Description of the action."""
     provider: HttpProvider
+
+    @model_validator(mode="after")
+    def _is_plain(self) -> Self:
+        raise_validation_errors([f"provider.{name}: requires a probe" for name in self.provider.check_fields])
+        return self
 
 
 class GuardsPart(Part):
@@ -449,6 +433,8 @@ class DrillPlanSpec(Part):
     phases: tuple[PhasePart, ...] = Field(default=(PhasePart(),), min_length=1, max_length=50)
     expect: ExpectPart = ExpectPart()
     schedule: SchedulePart | None = None
+    requests_per_second: float | None = Field(default=None, ge=0.5, le=50)
+    """Highest request rate of all `http` probes together. The default is 8."""
 
     @model_validator(mode="after")
     def _check_phases_and_schedule(self) -> Self:

@@ -21,7 +21,7 @@ CheckProtocol = Literal["HTTP", "HTTPS", "TCP", "GRPC", "ICMP"]
 _NAME = r"([A-Za-z0-9_-]{1,63}\.)*[A-Za-z0-9_-]{1,63}\.?"
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029]")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
-_MANAGED_HEADERS = {"connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"}
+MANAGED_HEADERS = {"connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade"}
 
 
 def _pattern_validator(pattern: str, pattern_description: str) -> AfterValidator:
@@ -107,6 +107,7 @@ def _require_inline_ca(text: str) -> str:
     return require_ca_certificates(text)
 
 
+InlineCa = Annotated[PemText, Field(max_length=65_536), AfterValidator(_require_inline_ca)]
 HeaderValue = Annotated[str, Field(max_length=8192), AfterValidator(require_header_value)]
 HeaderName = Annotated[
     str,
@@ -166,7 +167,7 @@ class HealthCheckHeader(Part):
             errors.append("prefix: requires valueFile")
         if self.name.lower() == "host":
             errors.append("name: set the Host header with the health check's host field")
-        if self.name.lower() in _MANAGED_HEADERS:
+        if self.name.lower() in MANAGED_HEADERS:
             errors.append(f"name: gtm manages the {self.name} header; remove it")
         raise_validation_errors(errors)
         return self
@@ -177,7 +178,7 @@ class HealthCheckTls(Part):
 
     insecure_skip_verify: bool = False
     """Accept any certificate. Only `minValidity` still applies."""
-    ca: Annotated[PemText, Field(max_length=65_536), AfterValidator(_require_inline_ca)] | None = None
+    ca: InlineCa | None = None
     """CA certificates (PEM) to trust instead of the system's CAs."""
     ca_file: SecretFile | None = None
     """File with those certificates, relative to `checks.secrets_dir` of the process that runs the check."""
