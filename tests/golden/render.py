@@ -9,7 +9,8 @@ The IR (gtm.xds.ir) omits every field that has its default value.
 `envoy.yaml` shows what the agent sends to one Envoy in the cluster eu, and the inbound resources of sidecars.
 The fields of a case's `LocalGateway` section replace those of the base case, which describes them. Two more
 fields keep the files small. `extends` names another case to build on and to compare with. `show` lists the
-only resource types that the case records.
+only resource types that the case records. With `rewrites_sidecars`, the sidecars' resources include the
+agent's rewrite of their TCP listeners.
 """
 
 import dataclasses
@@ -30,7 +31,7 @@ from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.table import compile_table
 from gtm.dns.tools.export_zone import zone_text
 from gtm.dns.zone import zone_from_document
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import Position, ServiceKey
 from gtm.model.security import All, AnyOf, Not
 from gtm.model.world import World
 from gtm.policy.envoy_filter.type_registry import message_type, type_name_from_url
@@ -40,6 +41,9 @@ from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from gtm.xds.gateway.metadata_pins import CLUSTER_NAME as PIN_CLUSTER
 from gtm.xds.resource import SIDECAR, Resource, XdsSnapshot, make_snapshot
+from gtm.xds.resources.listener.tcp_sessions import keep_tcp_sessions
+from gtm.xds.resources.names import INLINE_HANDSHAKE_WAIT
+from gtm.xds.sidecar.inbound import pack_resources, unpack_resources
 from gtm.xds.snapshot import build_snapshot
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.golden.agent import CLUSTER_NAME, publish
@@ -152,7 +156,10 @@ def published(case):
 
 def envoy_output(case, snapshot):
     """Return an Envoy's resources as plain data, without the values that differ between runs."""
-    sidecars = XdsSnapshot(resources={SIDECAR: assignment_of(case).of(SIDECAR)})
+    packed = assignment_of(case).of(SIDECAR)
+    if gateway_of(case).get("rewrites_sidecars"):
+        packed = {name: rewritten_sidecar(resource) for name, resource in packed.items()}
+    sidecars = XdsSnapshot(resources={SIDECAR: packed})
     text = msgspec.json.encode(envoy_resources(snapshot) | envoy_resources(sidecars)).decode()
     output = json.loads(_GATES_VERSION.sub('"version":"(session and serial)"', text))
     for secret in output["Secret"].values():
@@ -166,6 +173,15 @@ def envoy_output(case, snapshot):
             for pin in group.get("lb_endpoints", ())
         }
     return {kind: output[kind] for kind in gateway_of(case).get("show", output) if kind in output}
+
+
+def rewritten_sidecar(packed):
+    snapshot = keep_tcp_sessions(
+        make_snapshot(Position(0, 0), unpack_resources(packed)), {INLINE_HANDSHAKE_WAIT}
+    )
+    return pack_resources(
+        packed.name, (each for found in snapshot.resources.values() for each in found.values())
+    )
 
 
 def _one_line(metadata):

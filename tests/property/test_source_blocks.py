@@ -41,12 +41,16 @@ def matches(condition, address):
     )
 
 
-@given(deny=policies, allow=st.none() | policies)
-def test_blocks_agree_with_the_policy(deny, allow):
-    matcher = build_network_rbac(ServiceSecurity(deny=deny, allow=allow)).matcher
-    blocks = dict(source_blocks(read_admission(matcher), frozenset({ADDRESS})))
+@given(
+    st.lists(st.builds(ServiceSecurity, deny=policies, allow=st.none() | policies), min_size=1, max_size=2)
+)
+def test_blocks_agree_with_each_destinations_policy(destinations):
+    admissions = tuple(read_admission(build_network_rbac(security).matcher) for security in destinations)
+    blocks = dict(source_blocks(admissions, frozenset({ADDRESS})))
     for address in (ip_network(cidr)[index] for cidr in CIDRS for index in (0, -1)):
-        is_allowed = allow is None or any(matches(policy.condition, address) for policy in allow)
-        is_denied = any(matches(policy.condition, address) for policy in deny)
         selected = max((block for block in blocks if address in block), key=lambda block: block.prefixlen)
-        assert matches(blocks[selected], address) == (is_allowed and not is_denied)
+        for security, remaining in zip(destinations, blocks[selected], strict=True):
+            allow = security.allow
+            is_allowed = allow is None or any(matches(policy.condition, address) for policy in allow)
+            is_denied = any(matches(policy.condition, address) for policy in security.deny)
+            assert matches(remaining, address) == (is_allowed and not is_denied)

@@ -31,6 +31,23 @@ def policy(*sources, action="ALLOW", name="db"):
     return manifest("security.istio.io/v1", "AuthorizationPolicy", {"action": action, "rules": rules}, name)
 
 
+def service_policy(service, source, action="ALLOW"):
+    """Return a policy for one service. A source of None matches everyone."""
+    rule = {"from": [{"source": source}]} if source else {}
+    spec = {"selector": {"matchLabels": {"app": service}}, "action": action, "rules": [rule]}
+    return manifest("security.istio.io/v1", "AuthorizationPolicy", spec, f"{service}-{action.lower()}")
+
+
+def tcp_route(service, *destinations, sni_hosts=(), source_subnet=""):
+    """Return a VirtualService that splits a service's connections evenly. `sni_hosts` make a TLS route."""
+    weight = 100 // len(destinations)
+    rule = {"route": [{"destination": {"host": host}, "weight": weight} for host in destinations]}
+    if sni_hosts or source_subnet:
+        rule["match"] = [{"sniHosts": sni_hosts} if sni_hosts else {"sourceSubnet": source_subnet}]
+    spec = {"hosts": [service, *sni_hosts], "tls" if sni_hosts else "tcp": [rule]}
+    return manifest("networking.istio.io/v1", "VirtualService", spec, service)
+
+
 def accounts(*names):
     return {"serviceAccounts": [f"shop/{name}" for name in names]}
 

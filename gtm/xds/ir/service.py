@@ -62,6 +62,8 @@ class DestinationServiceSettings:
     """The consistent hash settings of other services, by Envoy cluster."""
     timeouts: tuple[tuple[ServiceKeyAndPortId, ServiceTimeouts], ...] = ()
     """The timeouts of other services' ports, where they differ from this service's."""
+    connection_security: tuple[tuple[ServiceKeyAndPortId, ServiceSecurity], ...] = ()
+    """The connection policies of each port that a TCP or TLS rule routes to, if it can deny callers."""
     closed_ports: frozenset[ServiceKeyAndPortId] = frozenset()
     """The TCP and TLS ports, including this service's own, that deny local callers without a certificate."""
     identity_ports: tuple[tuple[ServiceKeyAndPortId, ConnectionAccess], ...] = ()

@@ -38,6 +38,7 @@ def add_destination_settings(service: Service, all_services: Mapping[ServiceKey,
         mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),
         consistent_hashes=tuple(_consistent_hashes(other_services)),
         timeouts=tuple(_differing_timeouts(service, other_services)),
+        connection_security=tuple(_connection_security(service, all_services)),
         closed_ports=frozenset(closed_ports),
         identity_ports=tuple((port, access) for port, access in closed_ports.items() if access),
     )
@@ -81,6 +82,19 @@ def _differing_timeouts(
         for port in destination.ports:
             if any(port.timeouts != own_port.timeouts for own_port in service.ports):
                 yield (destination.key, port.id), port.timeouts
+
+
+def _connection_security(
+    service: Service, all_services: Mapping[ServiceKey, Service]
+) -> Iterator[tuple[ServiceKeyAndPortId, ServiceSecurity]]:
+    """Yield the DENY and ALLOW policies of the ports that TCP and TLS rules route to."""
+    rules = [rule for port in service.ports for rule in port.tcp_routes]
+    routed = {(target.service, target.port.number) for rule in rules for target in rule.destinations}
+    for key in sorted({key for key, _ in routed if key}):
+        for port in all_services[key].ports:
+            security = port.security.connections
+            if (key, port.id) in routed and (security.deny or security.allow is not None):
+                yield (key, port.id), ServiceSecurity(deny=security.deny, allow=security.allow)
 
 
 def _closed_ports(

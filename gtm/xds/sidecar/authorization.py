@@ -8,6 +8,7 @@ address. For its traffic, the sidecar checks the identity that the gateway verif
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from gtm.model.connection_access import denies_everyone
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -81,6 +82,8 @@ def for_connections(port: InboundPort, trust: SidecarTrustedIdentities) -> Servi
     proxied = replace_identity_checks(
         _after_gateway(port.security, trust), lambda _, is_allow_policy: NEVER if is_allow_policy else ALWAYS
     )
+    if denies_everyone(direct) and denies_everyone(proxied):
+        return direct  # Conditions on the peer would hide that the port is closed.
     gateway = AttributeMatch(RequestAttribute.IDENTITY, "exact", trust.gateway_spiffe_id)
 
     def by_peer(

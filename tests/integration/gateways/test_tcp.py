@@ -157,7 +157,8 @@ async def test_policies_that_speak_of_callers_addresses_and_ports_act(tcp_mesh: 
         tcp_mesh.publish(**changes)
         await tcp_mesh.settle()
         line = await dial(eu.address, port)
-        assert line is not None
+        if line is None:
+            return False
         found = await line.echo("select 1")
         await line.close()
         return found

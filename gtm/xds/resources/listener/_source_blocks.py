@@ -37,6 +37,12 @@ _ROOTS = (*_PRIVATE, ip_network("0.0.0.0/0"), ip_network("::/0"))
 """The blocks of a port without a policy. The longest prefix wins, so 0.0.0.0/0 excludes the private ones."""
 _MAX_BLOCKS = 128
 """A root that would need more filter chains stays whole."""
+DESTINATION_RULE_PREFIX = "destination "
+"""Starts the name of a DENY rule that holds the policies of a route's destination. The Envoy cluster follows.
+
+An older agent enforces such a rule for all of the chain's destinations, which denies more and never less.
+"""
+_Conditions = tuple[AccessCondition, ...]
 
 
 def read_admission(matcher: Matcher) -> AccessCondition:
@@ -49,6 +55,19 @@ def read_admission(matcher: Matcher) -> AccessCondition:
     for rule in matcher.matcher_list.matchers:
         (allow if _allows(rule.on_match) else deny).append(_read_predicate(rule.predicate))
     return all_of_conditions([negate_condition(any_of_conditions(deny)), any_of_conditions(allow)])
+
+
+def take_destination_rules(matcher: Matcher) -> dict[str, AccessCondition]:
+    """Remove the destinations' rules from a matcher, and return whom each Envoy cluster admits."""
+    conditions = {}
+    rules = matcher.matcher_list.matchers
+    for rule in [rule for rule in rules if rule.on_match.action.name.startswith(DESTINATION_RULE_PREFIX)]:
+        cluster = rule.on_match.action.name.removeprefix(DESTINATION_RULE_PREFIX)
+        conditions[cluster] = negate_condition(_read_predicate(rule.predicate))
+        rules.remove(rule)
+    if not rules:
+        matcher.ClearField("matcher_list")  # Envoy rejects an empty list.
+    return conditions
 
 
 def _allows(on_match: Matcher.OnMatch) -> bool:
@@ -96,30 +115,35 @@ def for_identities(condition: AccessCondition, identities: Collection[str]) -> A
 
 @lru_cache(maxsize=1 << 10)
 def source_blocks(
-    condition: AccessCondition, attributes: frozenset[RequestAttribute]
-) -> tuple[tuple[Network, AccessCondition], ...]:
-    """Return blocks that cover all addresses, each with the condition that is left for its callers.
+    conditions: _Conditions, attributes: frozenset[RequestAttribute]
+) -> tuple[tuple[Network, _Conditions], ...]:
+    """Return blocks that cover all addresses, each with what is left of each condition for its callers.
 
     `attributes` are those that equal the address by which Envoy selects a filter chain.
     """
-    blocks: dict[Network, AccessCondition] = {}
+    blocks: dict[Network, _Conditions] = {}
+    denied = (NEVER,) * len(conditions)
     for root in _ROOTS:
-        remaining = _substitute(condition, partial(_resolve_address, root, attributes))
+        remaining = _within(root, conditions, attributes)
         admitted = dict(islice(_admitted_blocks(root, remaining, attributes), _MAX_BLOCKS + 1))
-        blocks |= {root: remaining} if len(admitted) > _MAX_BLOCKS else {root: NEVER, **admitted}
+        blocks |= {root: remaining} if len(admitted) > _MAX_BLOCKS else {root: denied, **admitted}
     return tuple(blocks.items())
 
 
 def _admitted_blocks(
-    block: Network, condition: AccessCondition, attributes: frozenset[RequestAttribute]
-) -> Iterator[tuple[Network, AccessCondition]]:
-    if _tests_any(condition, attributes):
+    block: Network, conditions: _Conditions, attributes: frozenset[RequestAttribute]
+) -> Iterator[tuple[Network, _Conditions]]:
+    if any(_tests_any(condition, attributes) for condition in conditions):
         for half in block.subnets():
             if half not in _PRIVATE:
-                remaining = _substitute(condition, partial(_resolve_address, half, attributes))
-                yield from _admitted_blocks(half, remaining, attributes)
-    elif condition != NEVER:
-        yield block, condition
+                yield from _admitted_blocks(half, _within(half, conditions, attributes), attributes)
+    elif any(condition != NEVER for condition in conditions):
+        yield block, conditions
+
+
+def _within(block: Network, conditions: _Conditions, attributes: frozenset[RequestAttribute]) -> _Conditions:
+    resolve = partial(_resolve_address, block, attributes)
+    return tuple(_substitute(condition, resolve) for condition in conditions)
 
 
 def _resolve_address(

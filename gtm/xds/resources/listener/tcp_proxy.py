@@ -21,7 +21,8 @@ from envoy.type.v3 import hash_policy_pb2
 from google.protobuf.message import Message
 
 from gtm.model.connection_access import OTHER_WORKLOADS, assume_identity
-from gtm.model.security import ServiceSecurity
+from gtm.model.ids import ServiceKey
+from gtm.model.security import ALWAYS, NEVER, AccessCondition, AccessPolicy, ServiceSecurity, negate_condition
 from gtm.model.telemetry import WorkloadMode
 from gtm.model.traffic import Destination
 from gtm.xds.ir.port import ServicePortConfig
@@ -38,6 +39,8 @@ from gtm.xds.resources.listener._caller_chains import (
     require_certificate,
     state_filter,
 )
+from gtm.xds.resources.listener._source_blocks import DESTINATION_RULE_PREFIX
+from gtm.xds.resources.listener._tcp_admission import decide, for_route, port_condition
 from gtm.xds.resources.listener._tcp_routes import route_matches
 from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.single_active import forwarded_tcp_name
@@ -148,13 +151,11 @@ def _routing_chains(
         )
     chains: list[FilterChain] = []
     for match, rule in route_matches(service, port, sni_names, is_public_listener=is_public_listener):
-        destinations = _blackhole_denied_ports(rule.destinations, denied_ports)
+        destinations, security = _admitted_route(
+            service, port, rule.destinations, denied_ports, is_public_listener=is_public_listener
+        )
         filters = [
-            *(
-                _rbac_filters(port)
-                if is_public_listener
-                else _egress_rbac_filters(service, port, rule.destinations)
-            ),
+            *_rbac_filters(security),
             *_wildcard_filters(service, port, destinations),
             _proxy_to_destinations(service, port, destinations, is_public_listener=is_public_listener),
         ]
@@ -214,11 +215,13 @@ def _identity_chains(
             # Envoy matches the destination address before the SNI, so it would capture other services' calls.
             if match.prefix_ranges:
                 continue
-            destinations = [Destination(service=None)]
-            if (service.key, port.id) in open_ports:
-                destinations = _blackhole_denied_ports(
-                    rule.destinations, service.destinations.closed_ports - open_ports
-                )
+            destinations, _ = _admitted_route(
+                service,
+                port,
+                rule.destinations if (service.key, port.id) in open_ports else [Destination(service=None)],
+                service.destinations.closed_ports - open_ports,
+                is_public_listener=False,
+            )
             chain = FilterChain(
                 name=f"{_chain_label(service, port)} from {caller or 'other workloads'} {index}",
                 filter_chain_match=match,
@@ -254,7 +257,10 @@ def _passthrough_chain(service: Service, port: ServicePortConfig, subset: str) -
             server_names=[f"outbound_.{port.number}_.{subset}_.{host}" for host in hosts],
             transport_protocol="tls",
         ),
-        filters=[*_rbac_filters(port), _proxy_to_local(service, port, subset)],
+        filters=[
+            *_rbac_filters(port.security.connections.for_clients()),
+            _proxy_to_local(service, port, subset),
+        ],
     )
 
 
@@ -318,43 +324,50 @@ def _peer_gateway_chain(
     )
 
 
-def _rbac_filters(port: ServicePortConfig) -> list[Filter]:
-    """Build the RBAC filter for clients outside the cluster, which have no certificate."""
-    if not port.security.connections.has_access_policies:
+def _rbac_filters(security: ServiceSecurity) -> list[Filter]:
+    if not security.has_access_policies:
         return []
-    security = port.security.connections.for_clients()
     return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
-def _blackhole_denied_ports(
-    destinations: Sequence[Destination], denied_ports: Collection[ServiceKeyAndPortId]
-) -> list[Destination]:
-    """Drop the connections to these ports.
+def _admitted_route(
+    service: Service,
+    port: ServicePortConfig,
+    destinations: Sequence[Destination],
+    closed_ports: Collection[ServiceKeyAndPortId],
+    *,
+    is_public_listener: bool,
+) -> tuple[list[Destination], ServiceSecurity]:
+    """Return the destinations with the black hole in place of the denied ones, and the policies for RBAC."""
 
-    An RBAC filter would still deliver the greeting of a server that speaks first.
-    """
-    return [
-        replace(destination, service=None)
-        if (destination.service, destination.port.number) in denied_ports
-        else destination
-        for destination in destinations
-    ]
+    def condition_of(key: tuple[ServiceKey | None, int], security: ServiceSecurity | None) -> AccessCondition:
+        if key in closed_ports:
+            return NEVER
+        return port_condition(security, is_public_listener=is_public_listener) if security else ALWAYS
 
-
-def _egress_rbac_filters(
-    service: Service, port: ServicePortConfig, destinations: Sequence[Destination]
-) -> list[Filter]:
-    """Build the caller-independent RBAC filter for local callers, unless a rule routes to another service."""
-    if not port.security.connections.has_access_policies or any(
-        target.service is not None and (target.service, target.port.number) != (service.key, port.id)
+    dialled = condition_of((service.key, port.id), port.security.connections)
+    policies = dict(service.destinations.connection_security)
+    conditions = {
+        _destination_cluster(target): condition_of(key, policies.get(key))
         for target in destinations
-    ):
-        return []
-    security = port.security.connections.for_unknown_caller(is_tcp_proxy=True)
-    # Changing a filter chain closes its connections, so omit a filter that would deny nothing.
-    if security.admits_all_of(ServiceSecurity()):
-        return []
-    return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
+        if target.service and (key := (target.service, target.port.number))
+    }
+    denied = decide({name: for_route(dialled, own) for name, own in conditions.items()}).denied_clusters
+    admitted = [
+        replace(target, service=None) if _destination_cluster(target) in denied else target
+        for target in destinations
+    ]
+    if not is_public_listener:
+        # The policies admit all local callers or none, so nothing is left for RBAC.
+        return admitted, ServiceSecurity()
+    # Changing a filter chain closes its connections, so omit the rules that would deny nobody else.
+    destination_rules = (
+        AccessPolicy(DESTINATION_RULE_PREFIX + name, negate_condition(own))
+        for name, own in conditions.items()
+        if name not in denied and own not in (ALWAYS, dialled)
+    )
+    security = port.security.connections.for_clients()
+    return admitted, replace(security, deny=(*security.deny, *destination_rules))
 
 
 def _proxy_to_local(service: Service, port: ServicePortConfig, subset: str) -> Filter:

@@ -3,7 +3,8 @@
 
 Envoy drains a filter chain whenever it changes. Each chain therefore holds only what a session depends on:
 one server name, one block of source addresses, the policy for that block, and the destinations. Logs,
-timeouts and the complete policy arrive by ECDS, and apply to new connections.
+timeouts and the complete policy arrive by ECDS, and apply to new connections. A block that the policies deny
+goes to the black hole (gtm.xds.resources.listener._tcp_admission).
 
 The rewrite itself would drain the listeners, so only an Envoy that has started with `TCP_SESSIONS` gets it.
 
@@ -46,7 +47,14 @@ from gtm.xds.resource import CLUSTER, EXTENSION_CONFIG, LISTENER, Resource, XdsS
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
 from gtm.xds.resources.listener._caller_chains import IDENTITY_METADATA, has_named_caller, state_filter
-from gtm.xds.resources.listener._source_blocks import Network, for_identities, read_admission, source_blocks
+from gtm.xds.resources.listener._source_blocks import (
+    Network,
+    for_identities,
+    read_admission,
+    source_blocks,
+    take_destination_rules,
+)
+from gtm.xds.resources.listener._tcp_admission import decide, for_route
 from gtm.xds.resources.listener.peer_discovery import move_to_ecds, tcp_peer_identities
 from gtm.xds.resources.listener.tcp_handshakes import terminates_tls, wait_for_handshake, with_handshake_wait
 from gtm.xds.resources.listener.tcp_proxy import BLACKHOLE_CLUSTER
@@ -85,11 +93,11 @@ def keep_tcp_sessions(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str] 
         if name == names.ListenerName.INGRESS:
             exported = _exported_server_names(tuple(snapshot.of(CLUSTER)))
             result = _rewrite_shared(
-                listener, exported, tcp_peer_identities(configs), waits_inline=waits_inline
+                listener, exported, tcp_peer_identities(configs), can_wait=can_wait, waits_inline=waits_inline
             )
         else:
             rewrite = _rewrite_shared if name in set(names.ListenerName) else _rewrite_dedicated
-            result = rewrite(listener, (), (), waits_inline=waits_inline)
+            result = rewrite(listener, (), (), can_wait=can_wait, waits_inline=waits_inline)
         listeners[name] = result.listener
         configs |= result.configs
         if can_wait:
@@ -120,8 +128,12 @@ def read_tcp_proxy(network_filter: Filter) -> TcpProxy | None:
 def carries_sessions(chain: FilterChain) -> bool:
     """Return whether a filter chain proxies TCP to a fixed destination, and admits anyone."""
     proxy = read_tcp_proxy(chain.filters[-1]) if chain.filters else None
-    has_destination = proxy is not None and proxy.cluster != BLACKHOLE_CLUSTER
+    has_destination = proxy is not None and _clusters_of(proxy) != (BLACKHOLE_CLUSTER,)
     return has_destination and _admission_filter(NEVER) not in chain.filters
+
+
+def _clusters_of(proxy: TcpProxy) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(entry.name for entry in proxy.weighted_clusters.clusters)) or (proxy.cluster,)
 
 
 @lru_cache(maxsize=8)
@@ -131,7 +143,12 @@ def _exported_server_names(envoy_clusters: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _rewrite(
-    resource: Resource, exported: tuple[str, ...], peers: tuple[str, ...], *, waits_inline: bool
+    resource: Resource,
+    exported: tuple[str, ...],
+    peers: tuple[str, ...],
+    *,
+    can_wait: bool,
+    waits_inline: bool,
 ) -> _Rewritten:
     listener, configs = Listener.FromString(resource.body), dict[str, Resource]()
     address = listener.address.socket_address
@@ -156,12 +173,24 @@ def _rewrite(
             chains.append(chain)
             continue
         chain.name = re.sub(r" \d+$", "", chain.name)  # The chain's position changes with other routes.
-        admission = _move_settings(listener.name, chain, proxy, configs, waits_inline=waits_inline)
-        if terminates_tls(chain):
-            tls_proxies.append(chain.filters[-1].name)
-        if peers:
-            admission = for_identities(admission, peers)
-        chains.extend(_split_chain(chain, _blocks(listener, chain, admission, routed_by_source)))
+        conditions = _read_conditions(chain, proxy, peers)
+        blocks = _blocks(
+            listener, chain, conditions or (ALWAYS,) * len(_clusters_of(proxy)), routed_by_source
+        )
+        variants: dict[frozenset[str], FilterChain] = {}
+        parts = []
+        for block, remaining in blocks:
+            denied, admission = decide(dict(zip(_clusters_of(proxy), remaining, strict=True)))
+            replaced = denied if proxy.HasField("weighted_clusters") else frozenset()
+            if replaced not in variants:
+                variants[replaced] = variant = _without_clusters(chain, replaced)
+                _move_settings(
+                    listener.name, variant, configs, moves_policy=bool(conditions), waits_inline=waits_inline
+                )
+                if terminates_tls(chain):
+                    tls_proxies.append(variant.filters[-1].name)
+            parts.append(_block_chain(variants[replaced], block, admission, can_wait=can_wait))
+        chains.extend(_split_by_server_name(chain, parts))
     rewritten = Listener(filter_chains=chains)
     listener.ClearField("filter_chains")
     rewritten.MergeFrom(listener)
@@ -207,15 +236,50 @@ def _remove_cluster_selector(chain: FilterChain) -> None:
         chain.filters.remove(selector)
 
 
+def _read_conditions(
+    chain: FilterChain, proxy: TcpProxy, peers: tuple[str, ...]
+) -> tuple[AccessCondition, ...] | None:
+    """Return whom each of the proxy's clusters admits, and leave only the dialled port's policy in the chain.
+
+    Return None for a newer manager's policy, which must stay inline.
+    """
+    access = next((entry for entry in chain.filters if entry.name == _ACCESS), None)
+    if access is None:
+        return (ALWAYS,) * len(_clusters_of(proxy))
+    config = RBAC.FromString(access.typed_config.value)
+    try:
+        destinations = take_destination_rules(config.matcher)
+        dialled = read_admission(config.matcher)
+    except ValueError:
+        return None
+    if destinations:
+        access.typed_config.CopyFrom(pack(config))
+    if peers:
+        dialled = for_identities(dialled, peers)
+    return tuple(for_route(dialled, destinations.get(name, ALWAYS)) for name in _clusters_of(proxy))
+
+
+def _without_clusters(chain: FilterChain, denied_clusters: frozenset[str]) -> FilterChain:
+    """Copy a chain, with the black hole in place of these weighted clusters. The others keep their shares."""
+    variant, proxy = FilterChain(), TcpProxy.FromString(chain.filters[-1].typed_config.value)
+    variant.CopyFrom(chain)
+    for entry in proxy.weighted_clusters.clusters:
+        if entry.name in denied_clusters:
+            entry.name = BLACKHOLE_CLUSTER
+    variant.filters[-1].typed_config.CopyFrom(pack(proxy))
+    return variant
+
+
 def _move_settings(
     listener_name: str,
     chain: FilterChain,
-    proxy: TcpProxy,
     configs: dict[str, Resource],
     *,
+    moves_policy: bool,
     waits_inline: bool,
-) -> AccessCondition:
-    """Move the chain's proxy settings and policy to `configs`, and return whom the policy admits."""
+) -> None:
+    """Move the chain's proxy settings and policy to `configs`."""
+    proxy = TcpProxy.FromString(chain.filters[-1].typed_config.value)
     destinations = TcpProxy(stat_prefix="unconfigured", cluster=proxy.cluster, idle_timeout=Duration())
     destinations.max_connect_attempts.value = proxy.max_connect_attempts.value or 1
     if proxy.HasField("weighted_clusters"):
@@ -235,14 +299,10 @@ def _move_settings(
         access = chain.filters[index]
     chain.filters[-1].name = f"{prefix}/proxy"
     configs[chain.filters[-1].name] = _discover(chain.filters[-1], destinations)
-    try:
-        admission = read_admission(RBAC.FromString(access.typed_config.value).matcher)
-    except ValueError:
-        return ALWAYS  # A newer manager's policy stays inline.
-    # The chain enforces `admission` itself. This filter adds audit rules and the names of the policies.
-    access.name = f"{prefix}/access"
-    configs[access.name] = _discover(access, RBAC(stat_prefix=allow_all.stat_prefix))
-    return admission
+    if moves_policy:
+        # The chain enforces its admission itself. This filter adds audit rules and the names of the policies.
+        access.name = f"{prefix}/access"
+        configs[access.name] = _discover(access, RBAC(stat_prefix=allow_all.stat_prefix))
 
 
 def _discover(network_filter: Filter, default_config: Message) -> Resource:
@@ -253,48 +313,63 @@ def _discover(network_filter: Filter, default_config: Message) -> Resource:
 
 
 def _blocks(
-    listener: Listener, chain: FilterChain, admission: AccessCondition, routed_by_source: set[str]
-) -> Collection[tuple[Network | None, AccessCondition]]:
+    listener: Listener,
+    chain: FilterChain,
+    conditions: tuple[AccessCondition, ...],
+    routed_by_source: set[str],
+) -> Collection[tuple[Network | None, tuple[AccessCondition, ...]]]:
     """Policies ignore local callers' addresses, and blocks would override routes that match the source."""
     if listener.name == names.ListenerName.EGRESS or listener.traffic_direction == OUTBOUND:
-        return [(None, admission)]
+        return [(None, conditions)]
     if has_named_caller(chain):
         # Adding a cluster must not drain the chain. The first gateway ends a removed cluster's sessions.
-        admission = resolve_unknown_checks(admission, _is_identity, favor_overall_match=True)
-        if admission == ALWAYS:
-            return [(None, admission)]  # Blocks would multiply the callers' chains.
+        conditions = tuple(
+            resolve_unknown_checks(condition, _is_identity, favor_overall_match=True)
+            for condition in conditions
+        )
+        if set(conditions) == {ALWAYS}:
+            return [(None, conditions)]  # Blocks would multiply the callers' chains.
     if routed_by_source.intersection(chain.filter_chain_match.server_names or [""]):
-        return [(None, admission)]
+        return [(None, conditions)]
     attributes = {RequestAttribute.CLIENT_ADDRESS}
     # Another listener filter, such as the PROXY protocol, may replace the address that selects the chain.
     if all(entry.name.endswith(".tls_inspector") for entry in listener.listener_filters):
         attributes.add(RequestAttribute.PEER_ADDRESS)
-    return source_blocks(admission, frozenset(attributes))
+    return source_blocks(conditions, frozenset(attributes))
 
 
 def _is_identity(check: AttributeMatch) -> bool:
     return check.attribute is RequestAttribute.IDENTITY
 
 
-def _split_chain(
-    chain: FilterChain, blocks: Collection[tuple[Network | None, AccessCondition]]
-) -> Iterator[FilterChain]:
-    for server_name, (block, admission) in product(chain.filter_chain_match.server_names or [""], blocks):
+def _block_chain(
+    chain: FilterChain, block: Network | None, admission: AccessCondition, *, can_wait: bool
+) -> FilterChain:
+    """Copy a chain for one block of source addresses, and make it enforce that block's admission."""
+    part = FilterChain()
+    part.CopyFrom(chain)
+    if block is not None:
+        cidr = part.filter_chain_match.source_prefix_ranges.add(address_prefix=str(block.network_address))
+        cidr.prefix_len.value = block.prefixlen
+    needs_identity = IDENTITY_METADATA in chain.metadata.filter_metadata
+    if needs_identity:
+        part.ClearField("metadata")
+    # A connection that closes before its handshake would make the caller eject this Envoy.
+    may_drop = can_wait or needs_identity or not terminates_tls(chain)
+    if admission == NEVER and may_drop and carries_sessions(chain):
+        # A proxy with weighted clusters would ignore this filter, but those are already replaced.
+        part.filters.insert(0, state_filter("gtm.drop", "envoy.tcp_proxy.cluster", BLACKHOLE_CLUSTER))
+    if admission != ALWAYS:
+        part.filters.insert(len(part.filters) - 1, _admission_filter(admission))
+    return part
+
+
+def _split_by_server_name(chain: FilterChain, block_chains: list[FilterChain]) -> Iterator[FilterChain]:
+    for server_name, block_chain in product(chain.filter_chain_match.server_names or [""], block_chains):
         part = FilterChain()
-        part.CopyFrom(chain)
-        match = part.filter_chain_match
-        match.server_names[:] = [server_name] if server_name else []
-        if block is not None:
-            cidr = match.source_prefix_ranges.add(address_prefix=str(block.network_address))
-            cidr.prefix_len.value = block.prefixlen
-        if IDENTITY_METADATA in chain.metadata.filter_metadata:
-            part.ClearField("metadata")
-            if admission == NEVER:
-                # The proxy still waits for the handshake, or the peer would eject this gateway.
-                part.filters.insert(0, state_filter("gtm.drop", "envoy.tcp_proxy.cluster", BLACKHOLE_CLUSTER))
-        if admission != ALWAYS:
-            part.filters.insert(len(part.filters) - 1, _admission_filter(admission))
-        part.name = f"{chain.name} {_digest(match)}".strip()
+        part.CopyFrom(block_chain)
+        part.filter_chain_match.server_names[:] = [server_name] if server_name else []
+        part.name = f"{chain.name} {_digest(part.filter_chain_match)}".strip()
         yield part
 
 
