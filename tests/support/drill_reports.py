@@ -13,6 +13,7 @@ from gtm.drill.scenarios.parser import read_drill_scenario
 from tests.architecture.tree import ROOT
 
 START, FIRST_PHASE, LAST_PHASE, FAULT_END, END = 1000.0, 1005.0, 1010.0, 1050.0, 1060.0
+URL = "https://www.shop.test/cart"
 _SCENARIO = """\
 title: Drill without us
 method: [{name: drain us, provider: {type: gtm, fault: drain, cluster: us}}]
@@ -35,9 +36,12 @@ def visits(locality, sites_since, *, service="shop/web", per_second=4, end=END):
     return samples
 
 
-def drain_report(samples, outcome=Outcome.PASSED, why="", *, expect="{}", **changes) -> Report:
+def drain_report(samples, outcome=Outcome.PASSED, why="", *, expect="{}", url="", **changes) -> Report:
     """The report of a drain of us in two phases. `changes` replace the runner's observations."""
-    spec = read_drill_scenario(f"{_SCENARIO}expect: {expect}").spec
+    probes = json.dumps(
+        {"probes": [{"name": "cart", "provider": {"type": "http", "url": url}}] if url else []}
+    )
+    spec = read_drill_scenario(f"{_SCENARIO}expect: {expect}\nsteady-state-hypothesis: {probes}").spec
     moved = {sample.label for sample in samples if sample.at == START and sample.clusters == ("us",)}
     state = State(
         id="drill-1",
@@ -65,6 +69,18 @@ def drain_report(samples, outcome=Outcome.PASSED, why="", *, expect="{}", **chan
         counts_by_gateway={},
     )
     return build_drill_report(msgspec.structs.replace(observations, **changes), outcome, why)
+
+
+def two_name_servers_report(*, is_second_stale) -> Report:
+    """A drain of us. A stale second server keeps 39 % of the clients there, but the last few miss it."""
+    samples = []
+    for index, visit in enumerate(visits("us", {START: "us", LAST_PHASE: "eu", FAULT_END + 2: "us"})):
+        is_stale = is_second_stale and index % 2 == 0
+        stays = is_stale and index % 18 < 14 and not FAULT_END - 1.5 < visit.at < FAULT_END
+        samples.append(msgspec.structs.replace(visit, clusters=("us",) if stays else visit.clusters))
+        server, sites = "198.51.100.53" if index % 2 else "192.0.2.7", ("us",) if is_stale else visit.clusters
+        samples.append(msgspec.structs.replace(visit, kind="dns", name_server=server, clusters=sites))
+    return drain_report(samples, expect="{moved: 1m}", url=URL)
 
 
 def released_reports() -> list[Report]:

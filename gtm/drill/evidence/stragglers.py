@@ -26,6 +26,7 @@ class Stragglers:
 
     expectations: list[Expectation] = field(default_factory=list)
     not_tested: list[str] = field(default_factory=list)
+    has_stale_name_server: bool = False
 
 
 def find_stragglers(
@@ -63,11 +64,15 @@ def find_stragglers(
             found.not_tested.append(f"The fault ended before the DNS answers for {service} had to change.")
             changed_at = window.ended_at
         else:
-            found.expectations.append(_check_name_servers(service, move, answers, changed_at + GRACE_S))
+            name_servers = _check_name_servers(service, move, answers, changed_at + GRACE_S)
+            found.expectations.append(name_servers)
             if silent := [server for server, at in asked_at.items() if at < changed_at + GRACE_S]:
                 found.not_tested.append(
                     f"{list_names(silent)} gave no answer for {service} after the change."
                 )
+            if not name_servers.holds:
+                found.has_stale_name_server = True
+                continue  # Its clients stay because of its answers, whatever their caches do.
         # A name server that is late, but follows in the end, delays its clients by as much.
         last_old_at = max((sample.at for sample in _old_answers(move, answers)), default=changed_at)
         expired_at = max(changed_at, last_old_at) + move.ttl_s + GRACE_S

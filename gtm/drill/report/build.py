@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gtm.drill.evidence.clients import FaultWindow
 from gtm.drill.evidence.moves import moves_by_plan, request_expectations
-from gtm.drill.evidence.stragglers import find_stragglers
+from gtm.drill.evidence.stragglers import Stragglers, find_stragglers
 from gtm.drill.evidence.verdict import Evidence, gather_evidence
 from gtm.drill.manager_api import SharesBySource
 from gtm.drill.records import Event, State
@@ -70,7 +70,12 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
     )
     samples_since_fault = [sample for sample in observations.samples if sample.at >= window.began_at]
     evidence = gather_evidence(spec, state, observations.shares_before, observations.samples, window)
-    times = _measure_times(observations, evidence)
+    stragglers = find_stragglers(
+        spec, evidence.expected.moves, observations.samples, window, observations.observed_times.decided
+    )
+    traffic = _traffic(observations)
+    times = _measure_times(observations, evidence, has_ended_early=outcome is not Outcome.PASSED)
+    times = _without_unfinished_moves(times, spec, stragglers, traffic)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
     settled_at = observations.fault_at + _settled_after(times, observations.shares_before, forecast)
     if spec.recovery:  # Its steps move the services one after another.
@@ -80,7 +85,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
     ]
     error = measurements.forecast_error(settled_samples, forecast)
     requests = measurements.count_requests(samples_since_fault)
-    expectations, not_tested = _evaluate(observations, evidence, times, requests, error)
+    expectations, not_tested = _evaluate(observations, evidence, stragglers, times, requests, error)
     if outcome is Outcome.PASSED:
         outcome, outcome_reason = _verdict(observations, evidence, expectations, outcome_reason)
     else:
@@ -119,7 +124,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         recoveries=observations.recoveries,
         not_tested=(*observations.not_tested, *not_tested),
         ignored_incidents=observations.ignored_incidents,
-        traffic=_traffic(observations),
+        traffic=traffic,
     )
     return replace(report, summary=summary_lines(report))
 
@@ -127,6 +132,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
 def _evaluate(
     observations: DrillRunObservations,
     evidence: Evidence,
+    stragglers: Stragglers,
     times: Times,
     requests: measurements.Counts,
     forecast_error: float | None,
@@ -134,9 +140,6 @@ def _evaluate(
     """Return the scenario's and the automatic expectations, and what the requests left untested."""
     spec = observations.spec
     after_shift = _counts_after_shift(observations, times)
-    stragglers = find_stragglers(
-        spec, evidence.expected.moves, observations.samples, evidence.window, times.decided
-    )
     expectations = (
         *evaluate_expectations(spec.expect, times, requests, forecast_error, after_shift, evidence.require),
         *evidence.service_expectations(times.shifted),
@@ -189,11 +192,13 @@ def _outage_expectations(results: Sequence[RecoveryResult]) -> tuple[Expectation
     )
 
 
-def _measure_times(observations: DrillRunObservations, evidence: Evidence) -> Times:
+def _measure_times(observations: DrillRunObservations, evidence: Evidence, *, has_ended_early: bool) -> Times:
     """Return the detection times plus the times at which DNS changed and traffic moved."""
     spec, fault_at = observations.spec, observations.fault_at
     samples = _affected_samples(observations)
-    if _ended_within_ttl(observations, evidence):
+    if _ended_within_ttl(observations, evidence) or (
+        has_ended_early and _ended_in_partial_drain(observations)
+    ):
         moved_90 = moved_99 = shifted = None
     elif evidence.expected.moved_services:
         moved_90, moved_99 = evidence.seconds_until_moved(0.9), evidence.seconds_until_moved(0.99)
@@ -214,6 +219,20 @@ def _measure_times(observations: DrillRunObservations, evidence: Evidence) -> Ti
         moved_99=None if keeps_trickle else _not_before(earliest_s, moved_99),
         shifted=_not_before(earliest_s, shifted),
     )
+
+
+def _without_unfinished_moves(
+    times: Times, spec: DrillPlanSpec, stragglers: Stragglers, traffic: TrafficRecord
+) -> Times:
+    """Drop the times that stragglers disprove. The last few requests can miss a site by chance."""
+    if stragglers.has_stale_name_server:
+        return replace(times, dns=None, moved_90=None, moved_99=None, shifted=None)
+    if all(expectation.holds for expectation in stragglers.expectations):
+        return times
+    served = traffic.displaced
+    if served and sum(served.sites.get(name, 0) for name in spec.clusters) > 0.1 * served.total:
+        times = replace(times, moved_90=None, shifted=None)
+    return replace(times, moved_99=None)
 
 
 def _ended_within_ttl(observations: DrillRunObservations, evidence: Evidence) -> bool:

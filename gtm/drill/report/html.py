@@ -4,6 +4,7 @@
 All untrusted text is escaped. The page follows the reader's colour scheme and is readable without colour.
 """
 
+import json
 from collections.abc import Iterable, Sequence
 from html import escape
 from itertools import pairwise
@@ -34,11 +35,17 @@ h1 { font-size: 1.5rem; margin-bottom: 0 } h2 { font-size: 1.1rem; margin-top: 2
 div { overflow-x: auto } table { border-collapse: collapse } td { vertical-align: top }
 th, td { text-align: left; padding: .25rem 1rem .25rem 0; border-bottom: 1px solid var(--line) }
 .good { color: var(--good) } .bad { color: var(--bad); font-weight: 600 }
+details { margin-top: 2rem } summary { font-size: 1.1rem; font-weight: bold; cursor: pointer }
 figure { margin: 1rem 0 } svg text { fill: currentColor }
 svg { width: 100%; height: auto; font-size: 12px; overflow: visible }
 @media (max-width: 40rem) { svg { font-size: 24px }
-  table { font-size: .85rem } th, td { padding-right: .5rem } }
-"""
+  table { font-size: .85rem; width: 100% } th, td { padding-right: .5rem }
+  td:last-child, .wide td { overflow-wrap: anywhere }
+  .wide tr { display: block; padding: .4rem 0; border-bottom: 1px solid var(--line) }
+  .wide tr:first-child { display: none } .wide td { display: flex; padding: 0; border: 0 }
+  .wide td:first-child { font-weight: 600 }
+  .wide td + td::before { content: var(--label); flex: 0 0 8.5rem; opacity: .8 } }
+""" + "".join(f"td:nth-child({number}) {{ --label: var(--label-{number}) }}" for number in range(2, 9))
 _MARGIN_LEFT = 60
 _MARGIN_BOTTOM = 28
 _MARGIN_TOP = 26
@@ -55,17 +62,9 @@ def page(report: Report) -> str:
         (expectation.what, expectation.wanted, expectation.measured, "yes" if expectation.holds else "no")
         for expectation in report.expectations
     ]
-    sections = [
-        f"<h1>{escape(report.title)}</h1>",
-        f'<p class="verdict">{verdict}</p>',
-        f"<p>{escape(' '.join(opening_sentences(report)))}</p>",
-        f'<p class="note">{escape(format_byline(report))} <code>{escape(report.id)}</code></p>',
-        *(_list_section(heading, items) for heading, items in caveats(report).items()),
-        site_chart(report),
+    details = [
         _noted_table_section(client_table(report)),
         _noted_table_section(real_traffic_table(report)),
-        table_section("Expectations", ("expectation", "target", "measured", "met"), expectation_rows),
-        table_section("Recovery", RECOVERY_HEADERS, recovery_rows(report.recoveries)),
         table_section("Forecast", ("what", "during the fault"), forecast_rows(report)),
         table_section("Requests by phase", PHASE_HEADERS, phase_rows(report)),
         table_section("After the fault", ("what", "time"), time_rows(report)),
@@ -74,6 +73,17 @@ def page(report: Report) -> str:
         table_section(
             "What happened", ("at", "what"), [(f"{event.at_s:.1f} s", event.what) for event in report.events]
         ),
+    ]
+    sections = [
+        f"<h1>{escape(report.title)}</h1>",
+        f'<p class="verdict">{verdict}</p>',
+        f"<p>{escape(' '.join(opening_sentences(report)))}</p>",
+        f'<p class="note">{escape(format_byline(report))} <code>{escape(report.id)}</code></p>',
+        site_chart(report),
+        table_section("Expectations", ("expectation", "target", "measured", "met"), expectation_rows),
+        table_section("Recovery", RECOVERY_HEADERS, recovery_rows(report.recoveries)),
+        *(_list_section(heading, items) for heading, items in caveats(report).items()),
+        f"<details><summary>Details</summary>{''.join(details)}</details>",
     ]
     return html_document(f"{report.title}: {verdict_line(report)}", sections)
 
@@ -89,13 +99,18 @@ def html_document(title: str, fragments: Iterable[str]) -> str:
 
 
 def table_section(title: str, headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Render a table with a heading, or nothing if there are no rows."""
-    lines = "".join(f"<tr>{''.join(_cell(cell) for cell in row)}</tr>" for row in rows)
+    """Render a table with a heading, or nothing if there are no rows.
+
+    A phone shows each row of a wide table as a list, so that no column is clipped.
+    """
+    lines = "".join(f"<tr>{''.join(map(_cell, row))}</tr>" for row in rows)
     if not lines:
         return ""
     header_cells = "".join(f'<th scope="col">{escape(header)}</th>' for header in headers)
     scroll_container = f'<div tabindex="0" role="region" aria-label="{escape(title)}">'
-    return f"<h2>{escape(title)}</h2>{scroll_container}<table><tr>{header_cells}</tr>{lines}</table></div>\n"
+    labels = ";".join(f"--label-{number}:{json.dumps(text)}" for number, text in enumerate(headers, start=1))
+    table = f'<table class="wide" style="{escape(labels)}">' if len(headers) > 3 else "<table>"
+    return f"<h2>{escape(title)}</h2>{scroll_container}{table}<tr>{header_cells}</tr>{lines}</table></div>\n"
 
 
 def _cell(text: str) -> str:

@@ -140,12 +140,6 @@ def markdown(report: Report) -> str:
         f"**{report.outcome.value}**" + (f": {_cell(note)}" if note else ""),
         "\n".join(map(_cell, opening_sentences(report))),
         f"{_cell(format_byline(report))} `{report.id}`",
-        *(
-            f"{heading}:\n\n" + "\n".join(f"- {_list_item(item)}" for item in items)
-            for heading, items in caveats(report).items()
-        ),
-        _noted_table(client_table(report)),
-        _noted_table(real_traffic_table(report)),
         _table(
             ("expectation", "target", "measured", "met"),
             [
@@ -159,6 +153,12 @@ def markdown(report: Report) -> str:
             ],
         ),
         _table(RECOVERY_HEADERS, recovery_rows(report.recoveries)),
+        *(
+            f"{heading}:\n\n" + "\n".join(f"- {_list_item(item)}" for item in items)
+            for heading, items in caveats(report).items()
+        ),
+        _noted_table(client_table(report)),
+        _noted_table(real_traffic_table(report)),
         _table(("forecast", "during the fault"), forecast_rows(report)),
         _table(PHASE_HEADERS, phase_rows(report)),
         _table(("after the fault", "time"), time_rows(report)),

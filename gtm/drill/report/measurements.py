@@ -174,7 +174,7 @@ def dns_changed_after(
 ) -> float | None:
     """Return the seconds from the fault to the first DNS answer after the last that included the clusters.
 
-    Return None if no answer included them.
+    Return None if no answer included them, or if the later answers may have omitted them by chance.
     """
     answers = sorted(
         (sample for sample in samples if sample.kind == "dns" and sample.ok), key=lambda sample: sample.at
@@ -185,7 +185,14 @@ def dns_changed_after(
         for answer in answers
         if old_answer_times and answer.at > old_answer_times[-1] and answer.at >= fault_at
     ]
-    return round(new_answer_times[0] - fault_at, 3) if new_answer_times else None
+    if not new_answer_times:
+        return None
+    last_old_at = old_answer_times[-1]
+    recent = [answer for answer in answers if last_old_at - _LOOKAHEAD_S <= answer.at <= last_old_at]
+    share = _fraction_served_by(recent, affected_clusters)
+    if len(new_answer_times) * share < _MIN_ABSENT_REQUESTS * (1 - share):
+        return None
+    return round(new_answer_times[0] - fault_at, 3)
 
 
 def measured_shares(samples: Iterable[SampledRequest]) -> dict[str, dict[str, float]]:

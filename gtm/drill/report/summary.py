@@ -1,18 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """The sentences that open a drill report in every format. They contain users' text, so escape them."""
 
+import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 import msgspec
 
 from gtm.drill.report.recovery import describe_outage
-from gtm.drill.report.result import Outcome, Report, phase_marks
+from gtm.drill.report.result import Expectation, Outcome, Report, phase_marks
 from gtm.drill.report.traffic import FailureCause, RequestRate, Served
 
 UNKNOWN = "unknown"
 _NO_REQUEST = "no request was measured"
 _MAX_LISTED = 3
+_MAX_URLS = 10
+_CAUSES = ("requests of ", "DNS answers for ", "clients of ", "failed requests")
+"""How the names of expectations start, from causes to their effects. A missed time is only a symptom."""
 _FAULT_TEXTS = {
     "drain": "drained {cluster}",
     "withdraw": "took {cluster} out of rotation",
@@ -50,14 +54,42 @@ class _Action(msgspec.Struct, frozen=True):
     provider: _Fault
 
 
+class _Request(msgspec.Struct, frozen=True):
+    url: str = ""
+    headers: dict[str, str] = {}
+
+
+class _Probe(msgspec.Struct, frozen=True):
+    provider: _Request
+
+
+class _Hypothesis(msgspec.Struct, frozen=True):
+    probes: tuple[_Probe, ...] = ()
+
+
 def verdict_note(report: Report) -> str:
     """Return the text that follows the outcome in the first line of a result, if there is any."""
     notes = [report.why] if report.why not in ("", report.outcome) else []
-    if missed := [f'"{expectation.what}"' for expectation in report.expectations if not expectation.holds]:
-        notes.append(f"the drill missed the expectation{'s' if missed[1:] else ''} {_join(missed)}")
+    if missed := sorted((each for each in report.expectations if not each.holds), key=_cause_rank):
+        notes.append(_describe_miss(report, missed[0]))
+    if others := [f'"{expectation.what}"' for expectation in missed[1:]]:
+        notes.append(f"the drill also missed {_join(others)}")
     if not report.requests.total and has_fault(report) and _NO_REQUEST not in report.why:
         notes.append(_NO_REQUEST)
     return "; ".join(notes)
+
+
+def _cause_rank(expectation: Expectation) -> int:
+    ranks = (rank for rank, start in enumerate(_CAUSES) if expectation.what.startswith(start))
+    return next(ranks, len(_CAUSES))
+
+
+def _describe_miss(report: Report, expectation: Expectation) -> str:
+    text = f"{expectation.what}: {expectation.measured} (expected {expectation.wanted})"
+    # The causes cover all services, so they explain only the expectation about all requests.
+    if expectation.what == "failed requests" and report.traffic and report.traffic.failures:
+        text += f", {_describe_cause(report.traffic.failures[0])}"
+    return text
 
 
 def verdict_line(report: Report) -> str:
@@ -68,12 +100,14 @@ def verdict_line(report: Report) -> str:
 
 def opening_sentences(report: Report) -> list[str]:
     """Say what was taken away, where the traffic went, how long that took and what failed."""
+    urls = _describe_urls(report)
     if report.outcome is Outcome.REFUSED:
-        return ["The drill was rejected, so it moved no traffic."]
+        return ["The drill was rejected, so it moved no traffic.", *urls]
     if not has_fault(report):
-        return ["The drill ended before its first phase was confirmed."]
+        return ["The drill ended before its first phase was confirmed.", *urls]
     sentences = [
         _describe_faults(report),
+        *urls,
         _describe_destination(report),
         *_describe_times(report),
         _describe_failures(report),
@@ -87,7 +121,10 @@ def caveats(report: Report) -> dict[str, Sequence[str]]:
     not_tested: Sequence[str] = report.not_tested
     if report.traffic is None and not not_tested:
         not_tested = ["Unknown. The release that wrote this report did not record it."]
-    lists = {"Not tested": not_tested, "Ignored incidents": report.ignored_incidents}
+    lists = {
+        "Not tested": [*not_tested, *_describe_running_sites(report)],
+        "Ignored incidents": report.ignored_incidents,
+    }
     return {heading: items for heading, items in lists.items() if items}
 
 
@@ -141,11 +178,39 @@ def has_fault(report: Report) -> bool:
     return has_phase and report.outcome is not Outcome.REFUSED
 
 
-def _describe_faults(report: Report) -> str:
-    actions: list[_Action] = []
+def _actions(report: Report) -> list[_Action]:
     with suppress(msgspec.ValidationError):
-        actions = msgspec.convert(report.scenario.get("method"), type=list[_Action])
-    faults = list(dict.fromkeys(map(_describe_action, actions)))
+        return msgspec.convert(report.scenario.get("method"), type=list[_Action])
+    return []
+
+
+def _describe_urls(report: Report) -> list[str]:
+    hypothesis = _Hypothesis()
+    with suppress(msgspec.ValidationError):
+        hypothesis = msgspec.convert(report.scenario.get("steady-state-hypothesis"), type=_Hypothesis)
+    requests = (probe.provider for probe in hypothesis.probes if probe.provider.url)
+    urls = list(dict.fromkeys(map(_format_url, requests)))
+    if len(urls) > _MAX_URLS:
+        urls[_MAX_URLS:] = [f"{len(urls) - _MAX_URLS} more"]
+    return [f"The drill's probes are for {_join(urls)}."] if urls else []
+
+
+def _format_url(request: _Request) -> str:
+    """Omit a user name and password, and add the Host header, which chooses the service."""
+    hosts = (f" (Host: {value})" for name, value in request.headers.items() if name.lower() == "host")
+    return re.sub(r"^(\w+://)[^/?#]*@", r"\1", request.url) + next(hosts, "")
+
+
+def _describe_running_sites(report: Report) -> list[str]:
+    faults = {action.provider.fault for action in _actions(report)}
+    if not (faults and faults <= {"drain", "withdraw"} and report.clusters and has_fault(report)):
+        return []
+    noun, sites = "drain" if "drain" in faults else "withdrawal", _join(report.clusters)
+    return [f"A {noun} leaves {sites} running, so a survivor that depends on {sites} goes unnoticed."]
+
+
+def _describe_faults(report: Report) -> str:
+    faults = list(dict.fromkeys(map(_describe_action, _actions(report))))
     if not faults:
         faults = [f"injected a fault in {_join(report.clusters)}" if report.clusters else "injected a fault"]
     sentence = f"The drill {_join(faults)}"
@@ -206,10 +271,13 @@ def _describe_destination(report: Report) -> str:
 
 def _describe_times(report: Report) -> list[str]:
     times = report.times
+    displaced = report.traffic.displaced if report.traffic else None
     sentences = []
     moved = {"99 %": times.moved_99, "90 %": times.moved_90}
     if share := next((share for share, seconds in moved.items() if seconds is not None), ""):
         sentences.append(f"{share} of the traffic had moved {moved[share]:.1f} s after the last phase began.")
+    elif displaced and any(displaced.sites.get(name) for name in report.clusters):
+        sentences.append("Not all of the traffic had moved when the fault ended.")
     elif report.clusters and report.requests.total:
         sentences.append("The time that the traffic needs to move is unknown, because no move was measured.")
     if times.pause is not None:

@@ -53,7 +53,7 @@ async def test_a_drain_is_restored_after_its_ramp_although_a_spillover_changed(
 
 
 async def test_a_small_weighted_share_is_not_restored_at_the_start_of_its_ramp():
-    drill = Drill("fault: drain", "us", Routing(strategy="weighted", weights={"eu": 96, "us": 4}))
+    drill = Drill("fault: drain", "us", Routing(strategy="weighted", weights={"eu": 90, "us": 10}))
     before = await drill.targets()
     drill.drain_and_undrain("us")
     assert await unrestored_routes(drill, drill.spec, before)
