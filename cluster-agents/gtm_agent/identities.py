@@ -5,6 +5,7 @@ from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
 from gtm.federation.spiffe_id import AGENT, GATEWAY, gateway_id
 from gtm.model.errors import ConfigError
+from gtm_agent._gateway_identity import GatewayIdentityFiles
 from gtm_agent.settings import AgentSettings
 
 
@@ -36,8 +37,12 @@ class AgentIdentityFiles:
     def __init__(self, settings: AgentSettings, *, allow_expired: bool = True) -> None:
         directory = settings.identity.dir
         self.control = IdentityFiles(directory / "control", allow_expired=allow_expired)
-        self.cluster = IdentityFiles(directory / "cluster", allow_expired=allow_expired)
-        self.gateway = IdentityFiles(directory / "gateway", allow_expired=allow_expired)
+        self.cluster, self.gateway = (
+            GatewayIdentityFiles(
+                directory / name, settings.state_dir / f"last-usable-{name}", allow_expired=allow_expired
+            )
+            for name in ("cluster", "gateway")
+        )
         files = {"control": self.control, "cluster": self.cluster, "gateway": self.gateway}
         self.in_use = [files[name] for name in settings.identities]
         errors: list[str] = []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of certificates that were not renewed in time: those of processes, etcd, listeners and CAs."""
+"""Incidents of certificates that were not renewed in time, or that Envoy cannot use."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -39,10 +39,21 @@ def overdue_certificates(
 
 def certificate_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:
     """Without etcd, heartbeats are ignored, because their senders may have renewed since."""
+    heartbeats = world.heartbeats if facts.is_etcd_connected else {}
+    for name, heartbeat in sorted(heartbeats.items()):
+        if heartbeat.unusable_identity:
+            yield Incident(
+                id=f"identity-unusable/{name}",
+                kind="identity-unusable",
+                severity=IncidentSeverity.CRITICAL,
+                summary=f"the gateways of {name} cannot use their identity: {heartbeat.unusable_identity}",
+                clusters=(name,),
+                effect="Calls to and from other clusters fail, and a restarted gateway may not serve.",
+                next_step="Replace its identity files, then run `gtm doctor`.",
+            )
     now_s = facts.unix_time_s
     if now_s is None:
         return
-    heartbeats = world.heartbeats if facts.is_etcd_connected else {}
     for dates in overdue_certificates(heartbeats, facts.certificates, now_s):
         kind = "root-expiring" if dates.is_root else "certificate-expiring"
         rejected = "every certificate under it" if dates.is_root else "it"

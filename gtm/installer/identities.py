@@ -2,11 +2,14 @@
 """Creates, imports or reuses a fleet's CAs, and issues the identities that are missing or due."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
+from gtm.federation._envoy_support import envoy_problem
 from gtm.federation.ca.key_store import CaKeyStore
+from gtm.federation.svid import load_pem_chain
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.certificates.desired import (
     CaWithRotationState,
@@ -20,6 +23,7 @@ from gtm.installer.certificates.inventory import (
     CONTROL,
     ClusterSecretRef,
     ManagedTrustDomain,
+    _issued_gateway_secrets,
     managed_trust_domains,
     operator_supplied_secrets,
 )
@@ -43,6 +47,19 @@ async def check_identities(
         fix = "with this identity.provider, create it first (see docs/operations/certificates.md)"
         raise ConfigError([f"{secret} is missing; {fix}" for secret in missing])
     plan_secrets(fleet, domains, stored, ca_import_dir=ca_import_dir)
+    await _check_gateway_secrets(fleet, clusters)
+
+
+async def _check_gateway_secrets(fleet: FleetFile, clusters: Sequence[ClusterClient]) -> None:
+    """Raise ConfigError if cert-manager has issued an identity that Envoy cannot use."""
+    problems = []
+    for secret, data in (await SecretStore(clusters, list(_issued_gateway_secrets(fleet))).read()).items():
+        with suppress(KeyError, WireError):  # The agent reports files that are missing or unreadable.
+            chain, bundle = load_pem_chain(data["tls.crt"]), load_pem_chain(data["ca.crt"])
+            if problem := envoy_problem(chain, bundle, "tls.crt", "ca.crt"):
+                problems.append(f"{secret}: {problem}")
+    if problems:
+        raise ConfigError(problems)
 
 
 async def ensure_identities(

@@ -71,6 +71,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The process's certificates and roots that should have been renewed."""
     identity_fault: ErrorText | msgspec.UnsetType = msgspec.UNSET
     """Why changed identity files are unusable. The previous ones stay in use."""
+    unusable_identity: ErrorText | msgspec.UnsetType = msgspec.UNSET
+    """Why Envoy cannot use an identity that an agent has in use."""
     unserved_since_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time since which no manager has served the agent."""
     local_answers: tuple[DroppedDnsAddresses, ...] | msgspec.UnsetType = msgspec.UNSET

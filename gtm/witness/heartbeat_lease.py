@@ -55,6 +55,7 @@ class HeartbeatLease:
         self.roles: tuple[str, ...] = ()
         self.identity_validity_s: tuple[float, float] | None = None
         """The validity period of the SVID in use, as Unix times."""
+        self.unusable_identity = ""
         self.overdue_certificates: tuple[CertificateDates, ...] = ()
         self.identity_error = ""
         """Why the latest SVID files were rejected."""
@@ -196,6 +197,7 @@ class HeartbeatLease:
             identity_until_s=until_s,
             overdue_certificates=self.overdue_certificates or UNSET,
             identity_fault=self.identity_error or UNSET,
+            unusable_identity=self.unusable_identity or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
             local_answers=self.local_answers[:_MAX_LISTED] or UNSET,
             local_answer_count=len(self.local_answers) or UNSET,

@@ -221,6 +221,8 @@ class WitnessLoop:
         identity = self._identity.current()
         errors = [files.last_error for files in (self._identity, *self._other_identities) if files.last_error]
         self.heartbeat_lease.identity_error = "; ".join(errors)
+        unusable = (files.envoy_error for files in self._other_identities)
+        self.heartbeat_lease.unusable_identity = next(filter(None, unusable), "")
         self.heartbeat_lease.overdue_certificates = tuple(
             dates for dates in self.certificates() if dates.needs_attention(time.time())
         )

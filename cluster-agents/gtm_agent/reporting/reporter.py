@@ -6,12 +6,13 @@ gtm_agent.reporting.etcd_writer decides when they are written.
 
 import math
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.federation.bundle import Bundle, render_bundle
-from gtm.model.errors import RecordError
+from gtm.model.errors import RecordError, WireError
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import ClusterProfile, Gateway, GatewayStatus, Served, ServiceReport
 from gtm.model.single_active import GateReport
@@ -109,7 +110,8 @@ class ClusterReporter:
         return replace(gateway, routes_by_host=self._routes_by_host.get(gateway.name) or UNSET)
 
     def publish_bundle(self, bundle: Bundle) -> None:
-        self._publisher.want(keys.bundle(self._cluster), render_bundle(bundle).encode())
+        with suppress(WireError):  # The heartbeat reports a root whose key no bundle can hold.
+            self._publisher.want(keys.bundle(self._cluster), render_bundle(bundle).encode())
 
     def publish_services(self, changed_services: Iterable[ServiceKey]) -> None:
         observed_services = self._observed_services()

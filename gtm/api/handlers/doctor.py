@@ -12,6 +12,7 @@ from aiohttp import web
 from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response, read_body
+from gtm.control.diagnostics._trust_roots import root_outlook
 from gtm.control.diagnostics.accepted_risks import (
     AcceptedRisk,
     accept_risks,
@@ -82,6 +83,7 @@ class Doctor:
                 ],
                 "accepted": [accepted[name] for name in risks if name in accepted],
                 "bound_services": bound_services(fleet.world, self._manager.plan),
+                "root_outlook": root_outlook(fleet.world, fleet.now_s),
             }
         )
 

@@ -3,6 +3,7 @@
 
 from msgspec import Struct
 
+from gtm.control.diagnostics._trust_roots import RootOutlook
 from gtm.control.diagnostics.accepted_risks import AcceptedRisk
 from gtm.model.ids import (
     BundleUrlOrOrigin,
@@ -395,6 +396,8 @@ class Examination(Struct):
     """The findings that operators have accepted. They are not in `risks`."""
     bound_services: list[BoundService] = []
     """The services that are declared to be lost with one cluster. That loss is not in `risks`."""
+    root_outlook: RootOutlook | None = None
+    """How long an etcd outage the current roots would survive; null without two clusters with gateways."""
 
 
 class TrustRow(Struct):

@@ -13,6 +13,7 @@ from math import ceil
 
 import msgspec
 
+from gtm.control.diagnostics._trust_roots import root_problems
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import database_risks
 from gtm.control.diagnostics.service_health import (
@@ -373,14 +374,22 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """The certificates of processes, etcd members and roots are renewed in time."""
+    """The certificates of processes, etcd members and roots are usable, and are renewed in time."""
     heartbeats = fleet.world.heartbeats if fleet.etcd_connected else {}
+    for name, heartbeat in sorted(heartbeats.items()):
+        if heartbeat.unusable_identity:
+            problem, _, fix = heartbeat.unusable_identity.rpartition("; ")
+            yield f"calls to and from {name} fail: {problem}", fix
+        if heartbeat.identity_fault:
+            problem = f"{name} keeps its previous identity until that expires: {heartbeat.identity_fault}"
+            yield problem, "replace its identity files"
     for dates in overdue_certificates(heartbeats, fleet.certificates, fleet.now_s):
         yield dates.problem(fleet.now_s), dates.fix(fleet.now_s)
 
 
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """Every trust bundle is present, and its CAs are not about to expire."""
+    """Every trust bundle is present, and its CAs are separate, long-lived and not about to expire."""
+    yield from root_problems(fleet.world)
     for alert in fleet.trust_bundle_alerts:
         problem, _, fix = alert.rpartition(". ")
         yield problem, fix

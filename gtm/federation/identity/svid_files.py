@@ -84,6 +84,8 @@ class IdentityFiles:
         self.failures = 0
         self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
+        self.envoy_error = ""
+        """Why Envoy cannot use the current SVID. Only an agent's identities for gateways are checked."""
 
     @property
     def is_loaded(self) -> bool:

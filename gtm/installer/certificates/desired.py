@@ -12,8 +12,9 @@ from typing import NamedTuple, Self
 
 from cryptography import x509
 
+from gtm.federation._envoy_support import missing_root
 from gtm.federation.svid import chains_to_anchor
-from gtm.installer.certificates.inventory import ClusterSecretRef, IdentitySpec, ManagedTrustDomain
+from gtm.installer.certificates.inventory import CONTROL, ClusterSecretRef, IdentitySpec, ManagedTrustDomain
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.renewal.ca_secret import KEY, CaSecret
@@ -95,6 +96,8 @@ def check_ca(domain: ManagedTrustDomain, ca: CaSecret) -> None:
         )
     if ca.key is None:
         raise WireError("ca.key is missing; restore it from a backup")
+    if domain.cluster_or_control != CONTROL and (problem := missing_root(ca.roots[0], (), ca.roots)):
+        raise WireError(f"ca.crt {problem}")
 
 
 def desired_secrets(

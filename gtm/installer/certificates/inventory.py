@@ -72,8 +72,7 @@ def managed_trust_domains(fleet: FleetFile, addresses: FleetAddresses) -> list[M
     if _is_control_ca_managed(managers, agents):
         domains.append(_control_domain(fleet, managers, agents))
     for cluster, values in agents.items():
-        has_gateways = values["gateway"]["enabled"] or values["agent"]["settings"].get("gateways")
-        if has_gateways and values["identity"]["provider"] == "secret":
+        if _has_gateways(values) and values["identity"]["provider"] == "secret":
             domains.append(_cluster_domain(cluster, values))
     return domains + [
         _sidecar_domain(fleet, spec.name) for spec in fleet.clusters if has_managed_sidecar_ca(fleet, spec)
@@ -96,6 +95,20 @@ def operator_supplied_secrets(fleet: FleetFile) -> Iterator[ClusterSecretRef]:
     for cluster, values in agents.items():
         if _needs_control_secret(values):
             yield _agent_secret(cluster, values, "control")
+
+
+def _issued_gateway_secrets(fleet: FleetFile) -> Iterator[ClusterSecretRef]:
+    """Yield the identities that cert-manager issues, and that Envoy must use or verify."""
+    for cluster, values in _chart_values(fleet, {})[1].items():
+        if _has_gateways(values) and values["identity"]["provider"] == "cert-manager":
+            yield _agent_secret(cluster, values, "cluster")
+            yield _agent_secret(cluster, values, "gateway")
+
+
+def _has_gateways(agent_helm_values: HelmValues) -> bool:
+    return bool(
+        agent_helm_values["gateway"]["enabled"] or agent_helm_values["agent"]["settings"].get("gateways")
+    )
 
 
 def clusters_with_sidecars(fleet: FleetFile) -> list[str]:

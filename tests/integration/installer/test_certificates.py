@@ -6,8 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
+from gtm.federation.svid import SECRET_NAMES
 from gtm.installer.certificates.consumers import KubernetesConsumers
-from gtm.installer.certificates.inventory import ClusterSecretRef
+from gtm.installer.certificates.inventory import ClusterSecretRef, operator_supplied_secrets
 from gtm.installer.certificates.secret_store import SecretStore
 from gtm.installer.cluster import ClusterClient, InstallError, cluster_clients
 from gtm.installer.fleet_file import load_fleet_file
@@ -16,6 +17,7 @@ from gtm.model.errors import ConfigError
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret
 from tests.support.command import Command
+from tests.support.company_pki import CompanyPki
 from tests.support.kubernetes import needs
 
 pytestmark = [
@@ -89,6 +91,25 @@ async def test_cert_manager_needs_the_operators_secrets_first(test_fleet):
     fleet = load_fleet_file(test_fleet.write(["eu"], values={"manager": values, "agent": values}))
     with pytest.raises(ConfigError, match="cluster eu: Secret gtm-root is missing"):
         await check_identities(fleet, cluster_clients(fleet), ca_import_dir=None)
+
+
+async def test_an_issued_gateway_identity_without_its_root_is_rejected(test_fleet):
+    values = {"identity": {"provider": "cert-manager"}}
+    path = test_fleet.write(["eu"], values={"manager": values, "agent": values})
+    fleet, clusters = await create_namespaces(path)
+    secret, company = ClusterSecretRef("eu", "edge-gateway"), CompanyPki()
+    supplied = {name: {"tls.crt": b"unread"} for name in operator_supplied_secrets(fleet)}
+    store = SecretStore(clusters, [secret, *supplied])
+
+    async def issue(*bundle):
+        files = company.files("spiffe://eu.gtm.test/gtm/gateway/eu", bundle=bundle)
+        await store.update(lambda _: supplied | {secret: dict(zip(SECRET_NAMES, files, strict=True))})
+
+    await issue("intermediate")
+    with pytest.raises(ConfigError, match=r"edge-gateway: ca\.crt: lacks the root CA.*CN=Company Root"):
+        await check_identities(fleet, clusters, ca_import_dir=None)
+    await issue("intermediate", "root")
+    await check_identities(fleet, clusters, ca_import_dir=None)
 
 
 async def test_a_pod_with_outdated_files_is_annotated_for_its_kubelet(test_fleet):

@@ -257,6 +257,7 @@ CASES = [
     Case("local-answers", local_answers, "timeout"),
     Case("name-removed", partial(heartbeat_with, removed_names={"old.example.com": 3})),
     Case("identity-invalid", partial(heartbeat_with, identity_fault="expired")),
+    Case("identity-unusable", partial(heartbeat_with, unusable_identity="lacks the root CA")),
     Case("location-missing", lambda: targets.fleet(regional_service(), client_map()), "alphabet"),
     Case("port-closed", closed_port, "closes shop/db:5432"),
     Case("unknown-cluster", partial(fleet, order=("ue", "us")), "routing.order"),

@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.cli.commands.inspect.status import print_etcd_size
-from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
+from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, Row, api_command, make_grid, show
 
 DOCTOR_TIMEOUT_S = 1800.0
 """Long enough to simulate the loss of each of 100 clusters with 1,000 services."""
@@ -33,9 +33,9 @@ async def doctor(
 
     The checks cover losses that would leave a service unserved or go undetected; gateways, managers and DNS
     nodes without redundancy; etcd members that share a host; etcd's space, authentication and peer ports;
-    expiring certificates and trust bundles; clock and version skew; pending deletions; pods that lack
-    their sidecar; and NetworkPolicies that conflict with the gateways. For current failures, use
-    `gtm status`.
+    expiring or unusable certificates; shared or short-lived roots; clock and version skew; pending
+    deletions; pods that lack their sidecar; and NetworkPolicies that conflict with the gateways. For current
+    failures, use `gtm status`.
 
     It also reports recovery plans that are missing or not ready. An accepted risk is still listed, but does
     not affect the exit code.
@@ -76,7 +76,24 @@ async def doctor(
         if not diagnosis["risks"]:
             console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis['checked'])})")
         print_etcd_size(diagnosis, console)
+        _print_root_outlook(diagnosis, console)
 
     show(diagnosis, output, print_table)
     if diagnosis["risks"]:
         raise typer.Exit(EXIT_FAILED)
+
+
+def _print_root_outlook(diagnosis: Row, console: Console) -> None:
+    if outlook := diagnosis.get("root_outlook"):
+        console.print(
+            f"the current roots would survive an etcd outage of {_rounded_down(outlook['survives_s'])}; "
+            f"after that, {outlook['cluster']} may sign with a root that its peers lack",
+            markup=False,
+        )
+
+
+def _rounded_down(seconds: float) -> str:
+    for unit, length_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * length_s:
+            return f"{seconds // length_s:.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -6,6 +6,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks
+from gtm.federation.bundle import bundle_from_pem, render_bundle
 from gtm.model.document import DnsZone
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
@@ -13,6 +14,7 @@ from gtm.model.world import World
 from gtm.store.protocol import Member
 from tests.simulation.scripted import ScriptedFleet
 from tests.support import fleet_records
+from tests.support.company_pki import new_ca
 
 NOW = 1_700_000_000.0
 CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
@@ -52,7 +54,10 @@ def sound(clusters: dict[str, str] = CLUSTERS, planners: dict[str, tuple[str, st
         name: replace(each, gateways=(each.gateways[0], more)) for name, each in world.profiles.items()
     }
     documents = world.documents.set(ZONE.key, ZONE)
-    return world.evolve(heartbeats=Map(beats), profiles=Map(profiles), documents=documents)
+    bundles = {name: render_bundle(bundle_from_pem(new_ca(name).pem, "fleet.test")) for name in clusters}
+    return world.evolve(
+        heartbeats=Map(beats), profiles=Map(profiles), documents=documents, bundles=Map(bundles)
+    )
 
 
 @pytest.fixture(scope="module")

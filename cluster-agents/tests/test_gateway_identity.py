@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which identity an agent uses when Envoy could not use the one in its files."""
+
+import pytest
+
+from gtm.federation.identity import svid_files
+from gtm.model.errors import ConfigError
+from gtm_agent._gateway_identity import GatewayIdentityFiles
+from tests.support.company_pki import CompanyPki
+
+SPIFFE_ID = "spiffe://eu.example.com/gtm/gateway/eu"
+unusable_files = pytest.mark.parametrize(
+    ("options", "cause"),
+    [({"bundle": ("intermediate",)}, "lacks the root CA"), ({"key": "P-521"}, "P-521 key")],
+    ids=["intermediate", "key-type"],
+)
+
+
+class Directory:
+    def __init__(self, path):
+        self.pki, self.files, self.kept = CompanyPki(), path / "gateway", path / "state" / "kept"
+
+    def write(self, **options):
+        self.pki.write(self.files, SPIFFE_ID, **options)
+        return (self.files / "svid.pem").read_bytes()
+
+    def open(self, *, allow_expired=True):
+        return GatewayIdentityFiles(self.files, self.kept, allow_expired=allow_expired)
+
+
+@pytest.fixture
+def directory(tmp_path):
+    return Directory(tmp_path)
+
+
+@unusable_files
+def test_the_last_usable_identity_stays_across_a_restart_until_the_repair(directory, options, cause):
+    usable, running = directory.write(), directory.open()
+    assert running.current().chain_pem == usable
+    assert not directory.kept.exists()
+    for files in (running, running, directory.open()):
+        directory.write(**options)
+        assert files.current().chain_pem == files.current().svid_path.read_bytes() == usable
+        assert cause in files.last_error
+        assert not files.envoy_error
+    assert directory.write() == files.current().chain_pem
+    assert not files.last_error
+    assert not directory.kept.exists()
+
+
+@unusable_files
+def test_an_agent_without_a_usable_identity_starts_and_follows_renewals(directory, options, cause):
+    files = directory.open()
+    for _ in range(2):
+        assert directory.write(**options) == files.current().chain_pem
+        assert cause in files.envoy_error
+    assert directory.write() == files.current().chain_pem
+    assert not files.envoy_error
+
+
+def test_an_expired_identity_gives_way_to_the_unusable_files(directory, monkeypatch):
+    monkeypatch.setattr(svid_files, "RETRY_INTERVAL_S", 0)
+    usable, files = directory.write(), directory.open()
+    files.current()
+    unusable = directory.write(bundle=("intermediate",))
+    assert files.current().chain_pem == usable
+    monkeypatch.setattr(svid_files.Identity, "is_valid", lambda _identity, _now: False)
+    assert files.current().chain_pem == unusable
+    assert files.envoy_error
+
+
+@unusable_files
+def test_a_check_rejects_the_files(directory, options, cause):
+    directory.write(**options)
+    with pytest.raises(ConfigError, match=cause):
+        directory.open(allow_expired=False).current()
