@@ -3,6 +3,7 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
@@ -19,7 +20,10 @@ from gtm.model.plan import Route
 class ApiDrillControl:
     """Controls one drill. The body of `POST drills` has the scenario, the reason and `force`."""
 
-    def __init__(self, client: ApiClient, request_body: Mapping[str, object]) -> None:
+    def __init__(
+        self, client: ApiClient, request_body: Mapping[str, object], secrets_dir: Path | None = None
+    ) -> None:
+        self._secrets_dir = secrets_dir
         self._client = client
         self._request_body = dict(request_body)
 
@@ -77,6 +81,9 @@ class ApiDrillControl:
 
     def allowed_networks(self) -> None:
         """The user's own machine may contact any address."""
+
+    def secrets_dir(self) -> Path | None:
+        return self._secrets_dir
 
     async def request_rates(self) -> Mapping[str, RequestRate]:
         """Return the current traffic of each service that has a signal."""

@@ -2,7 +2,7 @@
 """The HTTP/1.1 check: one GET request, and a bounded read of the response."""
 
 import string
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from urllib.parse import quote
 
 from gtm.checks._http_response import ResponseReader
@@ -42,14 +42,17 @@ async def check_http(
         raise CheckFailedError(f"HTTP {head.status_code}")
     if check.expect.body is not None:
         decoder = BodyDecoder(dict(head.headers).get(b"content-encoding", b""))
-        await _find_in_body(response, decoder, check.expect_bytes)
+        await find_in_body(response.body_piece, decoder, check.expect_bytes)
     return keep_alive and await response.drain()
 
 
-async def _find_in_body(response: ResponseReader, decoder: BodyDecoder, expected_text: bytes) -> None:
+async def find_in_body(
+    next_piece: Callable[[], Awaitable[bytes]], decoder: BodyDecoder, expected_text: bytes
+) -> None:
+    """Read a body until it has the text. Raises CheckFailedError if its first 64 KiB do not."""
     body, received_bytes = bytearray(), 0
     for _ in range(_MAX_BODY_PIECES):
-        piece = await response.body_piece()
+        piece = await next_piece()
         received_bytes += len(piece)
         start = max(0, len(body) - len(expected_text))
         body += decoder.decode(piece, MAX_BODY_BYTES - len(body))

@@ -133,8 +133,14 @@ def _not_after(tls: ssl.SSLSocket) -> float:
         raise CheckFailedError("certificate is malformed") from None
 
 
-@lru_cache(maxsize=1024)
-def _context(
+def browser_context(ca_pem: str | None) -> ssl.SSLContext:
+    """Return a new context that ignores the common name, as browsers do. Raises LocalCheckError."""
+    context = _new_context(ca_pem, False, "http/1.1", TlsVersionAndCurveOffer.SYSTEM_DEFAULT)
+    context.hostname_checks_common_name = False
+    return context
+
+
+def _new_context(
     ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: TlsVersionAndCurveOffer
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -161,3 +167,6 @@ def _context(
     except OSError:
         raise LocalCheckError(f"cannot load {'tls.ca' if ca_pem else 'the CA certificates'}") from None
     return context
+
+
+_context = lru_cache(maxsize=1024)(_new_context)

@@ -11,11 +11,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import count, cycle
+from pathlib import Path
 
 import aiohttp
 
 from gtm.drill.clients.network import http_provider, open_client_network
-from gtm.drill.clients.plan import MAX_REQUESTS_PER_S, DrillClientPlan, DrillProbePlan
+from gtm.drill.clients.plan import MAX_REQUESTS_PER_S, DrillClientPlan, DrillProbePlan, wanted_request_rate
 from gtm.drill.clients.probe_clients import ProbeClients
 from gtm.drill.clients.survivors import SurvivorCheck, SurvivorResult
 from gtm.drill.report.measurements import MIN_SAMPLES, SampledRequest
@@ -36,6 +37,7 @@ class HttpProbeTraffic:
     """A `TrafficGenerator` for `http` probes. Without a `plan`, each has only the system resolver's client.
 
     With `allowed_networks`, the clients contact only addresses that the health checks' allow list permits.
+    That is the case in a manager, which also limits the files in `secrets_dir` that a probe may name.
     """
 
     def __init__(
@@ -43,6 +45,9 @@ class HttpProbeTraffic:
         probes: Sequence[ProbePart],
         plan: DrillClientPlan | None = None,
         allowed_networks: Sequence[str] | None = None,
+        *,
+        secrets_dir: Path | None = None,
+        requests_per_second: float | None = None,
     ) -> None:
         self.samples: list[SampledRequest] = []
         self.survivors: list[SurvivorResult] = []
@@ -52,6 +57,9 @@ class HttpProbeTraffic:
             requests_per_second=min(MAX_REQUESTS_PER_S, len(probes) / REQUEST_INTERVAL_S),
         )
         self._allowed_networks = allowed_networks
+        self._secrets_dir = secrets_dir
+        # A 0.6.0 manager plans a higher rate.
+        self._max_rate = min(self._plan.requests_per_second, wanted_request_rate(requests_per_second))
         self._groups: list[ProbeClients] = []
 
     @classmethod
@@ -60,11 +68,15 @@ class HttpProbeTraffic:
         spec: DrillPlanSpec,
         plan: DrillClientPlan | None = None,
         allowed_networks: Sequence[str] | None = None,
+        secrets_dir: Path | None = None,
     ) -> "HttpProbeTraffic | None":
         """Return a generator for the scenario's `http` probes, or None if it has none."""
         probes = spec.steady_state_hypothesis.probes
         http_probes = [probe for probe in probes if isinstance(probe.provider, HttpProvider)]
-        return cls(http_probes, plan, allowed_networks) if http_probes else None
+        if not http_probes:
+            return None
+        rate = spec.requests_per_second
+        return cls(http_probes, plan, allowed_networks, secrets_dir=secrets_dir, requests_per_second=rate)
 
     @asynccontextmanager
     async def connected(self) -> AsyncIterator[None]:
@@ -72,7 +84,13 @@ class HttpProbeTraffic:
         if self._groups:
             yield
             return
-        async with open_client_network(self._allowed_networks, self._plan.clusters) as network:
+        async with open_client_network(
+            self._allowed_networks,
+            self._plan.clusters,
+            self._secrets_dir,
+            self._max_rate or MAX_REQUESTS_PER_S,
+        ) as network:
+            self._network = network
             self._survivor_check = SurvivorCheck(network)
             pairs = zip(self._probes, self._plan.probes, strict=True)
             self._groups = [ProbeClients(probe, plan, network) for probe, plan in pairs]
@@ -83,6 +101,16 @@ class HttpProbeTraffic:
 
     async def try_survivors(self) -> list[str]:
         """Send the probes to the sites that will take over, and return the failures."""
+        if self._allowed_networks is not None and (
+            rejections := [
+                f'a manager cannot run the probe "{plan.probe}": {plan.manager_rejection}'
+                for plan in self._plan.probes
+                if plan.manager_rejection
+            ]
+        ):
+            return rejections
+        if errors := [error for probe in self._probes if (error := await self._network.setup_error(probe))]:
+            return errors
         results = await asyncio.gather(
             *(self._survivor_check.run(group.probe, group.plan, group.sites) for group in self._groups)
         )
@@ -112,19 +140,17 @@ class HttpProbeTraffic:
 
     def baseline_s(self) -> float:
         """Return how long the clients need to sample each service's usual sites."""
-        counts = Counter(
-            group.plan.service or group.probe.name for group in self._groups for _ in group.clients
-        )
+        counts = Counter(group.plan.service or group.probe.name for group in self._groups)
         lowest_rate = min(counts.values(), default=1) * self.requests_per_second() / max(1, counts.total())
         return min(_MAX_BASELINE_S, 1.5 * MIN_SAMPLES / lowest_rate)
 
     def rate_limit_rejection(self) -> str:
         """Return a rejection if a site seems to have limited the requests so far, or an empty string."""
-        errors = Counter(sample.error for sample in self.samples)
+        is_limited = any(group.is_rate_limited for group in self._groups)
         # nginx limits with 503 by default. A single one is more likely a lost request.
-        if not errors["HTTP 429"] and errors["HTTP 503"] < 2:
+        if not is_limited and sum(sample.error == "HTTP 503" for sample in self.samples) < 2:
             return ""
-        cause = "is rate-limited (HTTP 429)" if errors["HTTP 429"] else "may be rate-limited (HTTP 503)"
+        cause = "is rate-limited (HTTP 429)" if is_limited else "may be rate-limited (HTTP 503)"
         return (
             f"the drill {cause} at {self.requests_per_second():g} requests/s, before any traffic has moved; "
             "lower --rate, or requestsPerSecond in a scenario"
@@ -137,7 +163,9 @@ class HttpProbeTraffic:
     async def run(self) -> None:
         """Send until cancelled, then wait for the requests in flight."""
         async with self.connected():
-            requests = [partial(group.request, client) for group in self._groups for client in group.clients]
+            # The probes take turns, so that one with many localities leaves the others enough samples.
+            turns = [(group, cycle(group.clients)) for group in self._groups if group.clients]
+            requests = (partial(group.request, next(clients)) for group, clients in cycle(turns))
             # The probes of one service would get the same answers, so one of them asks.
             askers = {
                 (client.label, server): (group, client)
@@ -152,15 +180,16 @@ class HttpProbeTraffic:
                 for (_, server), (group, client) in askers.items()
             )
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._repeat(cycle(requests), self.requests_per_second()))
+                tasks.create_task(self._repeat(requests, self.requests_per_second()))
                 if askers:
-                    query_rate = min(self._plan.requests_per_second, max(_MIN_QUERIES_PER_S, len(askers)))
+                    limit = self._plan.queries_per_second or self._plan.requests_per_second
+                    query_rate = min(limit, max(_MIN_QUERIES_PER_S, len(askers)))
                     tasks.create_task(self._repeat(queries, query_rate))
 
     def requests_per_second(self) -> float:
         """Return the rate of all chosen clients together."""
         client_count = sum(len(group.clients) for group in self._groups)
-        return min(self._plan.requests_per_second, max(1, client_count) / REQUEST_INTERVAL_S)
+        return min(self._max_rate, max(1, client_count) / REQUEST_INTERVAL_S)
 
     async def _repeat(self, sends: Iterable[_Send], per_second: float) -> None:
         """Start the sends on schedule, so that a site that hangs gets its full share of the samples."""

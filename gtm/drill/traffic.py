@@ -6,9 +6,11 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 from gtm.drill.clients.plan import DrillClientPlan, fault_duration_s
+from gtm.drill.evidence.clients import service_and_source
 from gtm.drill.evidence.moves import moves_by_plan, request_expectations
 from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.probes import TrafficGenerator
@@ -33,6 +35,11 @@ class PlansClients(Protocol):
     def allowed_networks(self) -> Sequence[str] | None:
         """Return the networks that the clients may contact, or None if there is no limit."""
         ...
+
+
+@runtime_checkable
+class _HasSecrets(Protocol):
+    def secrets_dir(self) -> Path | None: ...
 
 
 class _ErrorBudget:
@@ -70,6 +77,8 @@ class DrillTraffic:
         self._request_count = self._failure_count = 0
         self._recent: list[measurements.SampledRequest] = []
         self._error_budget: _ErrorBudget | None = None
+        self._failed_share: float | None = None
+        self._fault_at = 0.0
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -89,7 +98,8 @@ class DrillTraffic:
         if isinstance(control, PlansClients):
             plan, allowed_networks = await control.client_plan(spec), control.allowed_networks()
             self._is_manager_old = plan is None
-        self._clients = HttpProbeTraffic.of(spec, plan, allowed_networks)
+        secrets_dir = control.secrets_dir() if isinstance(control, _HasSecrets) else None
+        self._clients = HttpProbeTraffic.of(spec, plan, allowed_networks, secrets_dir)
         assert self._clients is not None
         await self._connections.enter_async_context(self._clients.connected())
         if failures := await self._clients.try_survivors():
@@ -108,6 +118,8 @@ class DrillTraffic:
         deadline = time.monotonic() + timeout_s
         backoff = Backoff(1.0, 2.0)
         while failures := await self._clients.choose_clients():
+            if rejection := self.rate_limit_rejection():
+                return [*failures, rejection]
             if time.monotonic() > deadline:
                 return failures
             await backoff.wait()
@@ -129,7 +141,8 @@ class DrillTraffic:
 
     def start_error_budget(self, spec: DrillPlanSpec, restored_within_s: float) -> None:
         """Start counting for a drain or withdrawal. Other faults cause failures in order to measure them."""
-        failed_share = spec.expect.failed_share
+        failed_share = self._failed_share = spec.expect.failed_share
+        self._fault_at = time.monotonic()
         if self._clients and not self._lab_load and failed_share is not None and moves_by_plan(spec):
             longest_s = fault_duration_s(spec) + max(restored_within_s, spec.expect.restored or 0.0)
             limit = failed_share * self._clients.requests_per_second() * longest_s
@@ -143,7 +156,28 @@ class DrillTraffic:
         sentences = self._clients.not_tested() if self._clients else []
         if self._is_manager_old:
             sentences.append("The manager is too old to plan clients, so no survivor was tried beforehand.")
-        return tuple(sentences)
+        return (*sentences, *self._sampling_limit())
+
+    def _sampling_limit(self) -> list[str]:
+        """Say so if a probed service got too few requests to show that it keeps `failedShare`."""
+        if not self._clients or self._lab_load or not self._failed_share:
+            return []
+        counts = Counter(
+            service or source
+            for sample in self._clients.samples
+            if sample.kind in measurements.SERVED_KINDS and sample.at >= self._fault_at
+            for service, source in [service_and_source(sample)]
+        )
+        subject, count = min(counts.items(), key=lambda item: item[1], default=("", 0))
+        # With this failure rate, all of the requests would still succeed in one drill of 20.
+        unnoticed = 1 - 0.05 ** (1 / count) if count else 0.0
+        if unnoticed <= self._failed_share:
+            return []
+        sentence = (
+            f"{subject} got {count} requests, so a failure rate below {100 * unnoticed:.2g} % can go "
+            "unnoticed. A higher rate or a longer hold shows more."
+        )
+        return [sentence]
 
     def samples(self) -> list[measurements.SampledRequest]:
         generators = (self._lab_load, self._clients)

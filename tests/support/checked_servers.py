@@ -49,13 +49,14 @@ class Ca:
             .public_bytes(PEM)
         )
 
-    def issue(self, name="www.shop.test", days=90, key=None):
+    def issue(self, name="www.shop.test", days=90, key=None, *, has_alternative_name=True):
         """Return a file with a key and its certificate."""
         key = key or self._new_key()
         path = self._directory / f"{x509.random_serial_number()}.pem"
         private = key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         host = x509.IPAddress(ip_address(name)) if is_address(name) else x509.DNSName(name)
-        path.write_bytes(private + self._sign(name, key, days, x509.SubjectAlternativeName([host])))
+        extension = x509.SubjectAlternativeName([host]) if has_alternative_name else x509.OCSPNoCheck()
+        path.write_bytes(private + self._sign(name, key, days, extension))
         return path
 
 

@@ -12,6 +12,7 @@ import msgspec
 from gtm.control.drills.agent_orders import AllowedFaultsByCluster, disallowed_faults
 from gtm.control.drills.scope import drill_scope, with_related_failback
 from gtm.control.views.fleet import ApiJsonObject
+from gtm.control.writes.version_gate import check_drill_fields
 from gtm.drill import safety_checks
 from gtm.drill.clients.probed_services import probed_services
 from gtm.drill.evidence.measurability import check_expectations
@@ -74,6 +75,7 @@ def assess_drill(
                 *etcd_errors,
                 *safety_checks.check_failback_done(with_related_failback(world, forecast, scope)),
                 *disallowed,
+                *check_drill_fields(world, candidate),
                 *safety_checks.check_switchover(world, candidate),
                 *safety_checks.check_drill(world, candidate, forecast, scope),
                 *check_expectations(plan, candidate, forecast, is_lab=is_lab),

@@ -6,13 +6,14 @@ Faults that need a lab are rejected.
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import structlog
 from immutables import Map
 
-from gtm.control.drills.clients import allowed_networks_of, plan_drill_clients
+from gtm.control.drills.clients import allowed_networks_of, plan_drill_clients, secrets_dir_of
 from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager
@@ -164,6 +165,9 @@ class InProcessDrillControl:
 
     def allowed_networks(self) -> Sequence[str]:
         return allowed_networks_of(self._manager)
+
+    def secrets_dir(self) -> Path | None:
+        return secrets_dir_of(self._manager)
 
     async def request_rates(self) -> Mapping[str, RequestRate]:
         """Return the current traffic of each service that has a signal. Without etcd, none is current."""

@@ -8,17 +8,25 @@ result keeps only a status or an error class.
 import asyncio
 import re
 import socket
+import ssl
+import time
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import NamedTuple
 
 import aiohttp
 from yarl import URL
 
 from gtm.checks.allow_list import why_outside_allow_list
+from gtm.checks.content_encoding import BodyDecoder
+from gtm.checks.http import find_in_body
 from gtm.checks.http_client import describe_client_error
 from gtm.checks.resolver import RESOLVE_TIMEOUT_S, Resolver
-from gtm.files._web_pki import web_pki_context
+from gtm.checks.secret_files import SecretFiles
+from gtm.checks.target import CheckFailedError, LocalCheckError
+from gtm.checks.tls import browser_context
+from gtm.drill.clients.plan import MAX_REQUESTS_PER_S
 from gtm.model.document.drill_plan import HttpProvider, ProbePart
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.xds.resources.names import CLUSTER_HEADER
@@ -44,11 +52,46 @@ class ClientNetwork:
         session: aiohttp.ClientSession,
         allowed_networks: Sequence[str] | None,
         cluster_names: Collection[str],
+        secrets_dir: Path | None = None,
+        requests_per_second: float = MAX_REQUESTS_PER_S,
     ) -> None:
         self._session = session
         self._allowed_networks = allowed_networks
         self._cluster_names = cluster_names
         self._resolver = Resolver()
+        self._secrets = SecretFiles(secrets_dir)
+        self._tls_contexts: dict[str | None, ssl.SSLContext] = {}
+        self._interval_s = 1 / requests_per_second
+        self._next_turn_at = 0.0
+        self._turns = asyncio.Lock()
+
+    async def wait_for_turn(self) -> None:
+        """Keep the requests that follow no schedule within the drill's rate."""
+        async with self._turns:
+            await asyncio.sleep(self._next_turn_at - time.monotonic())
+            self._next_turn_at = time.monotonic() + self._interval_s
+
+    async def setup_error(self, probe: ProbePart) -> str:
+        """Return why this machine cannot send a probe, such as a missing secret file."""
+        try:
+            self._secret_headers(http_provider(probe))
+            await self._tls_context(http_provider(probe))
+        except LocalCheckError as error:
+            return f"{probe.name}: {error}"
+        return ""
+
+    def _secret_headers(self, provider: HttpProvider) -> dict[str, str]:
+        headers = provider.secret_headers or ()
+        return {header.name: header.prefix + self._secrets.read(header.value_file) for header in headers}
+
+    async def _tls_context(self, provider: HttpProvider) -> ssl.SSLContext | None:
+        if not provider.url.startswith("https://"):
+            return None
+        tls = provider.tls
+        ca = tls and (self._secrets.read_ca(tls.ca_file) if tls.ca_file else tls.ca)
+        if ca not in self._tls_contexts:
+            self._tls_contexts[ca] = await asyncio.to_thread(browser_context, ca)
+        return self._tls_contexts[ca]
 
     def why_forbidden(self, address: str) -> str | None:
         """Return why clients must not contact an address. On a user's machine, there is no allow list."""
@@ -88,6 +131,24 @@ class ClientNetwork:
         writer.close()
         return ""
 
+    async def certificate_error(self, probe: ProbePart, address: str, port: int, host: str) -> str:
+        """Make only a TLS handshake for `host`. Return the error class, or an empty string."""
+        if reason := self.why_forbidden(address):
+            return reason
+        provider = http_provider(probe)
+        try:
+            context = await self._tls_context(provider)
+            async with asyncio.timeout(provider.timeout):
+                _, writer = await asyncio.open_connection(address, port, ssl=context, server_hostname=host)
+        except ssl.SSLCertVerificationError:
+            return "its certificate is not trusted, has expired or has another name"
+        except LocalCheckError as error:
+            return str(error)
+        except OSError as error:
+            return describe_client_error(error)
+        writer.transport.abort()
+        return ""
+
     async def send(self, probe: ProbePart, address: str, port: int | None = None) -> ProbeResult:
         """Send the probe's request over a new connection to `address`, by default at the URL's port."""
         if reason := self.why_forbidden(address):
@@ -95,47 +156,64 @@ class ClientNetwork:
         provider = http_provider(probe)
         try:
             url = URL(provider.url)
-            has_host_header = any(name.lower() == "host" for name in provider.headers)
+            headers = provider.headers | self._secret_headers(provider)
+            given = {name.lower() for name in headers}
+            # A body match can decode only these encodings.
+            defaults = {"Host": url.host_port_subcomponent or "", "Accept-Encoding": "gzip, deflate"}
+            expected = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
             async with self._session.get(
                 url.with_host(address).with_port(port or url.port),
-                headers=provider.headers
-                | ({} if has_host_header else {"Host": url.host_port_subcomponent or ""}),
+                headers=headers
+                | {name: value for name, value in defaults.items() if name.lower() not in given},
+                ssl=await self._tls_context(provider) or True,
                 server_hostname=(url.raw_host or "").removesuffix(".") if url.scheme == "https" else None,
                 timeout=aiohttp.ClientTimeout(total=provider.timeout),
                 allow_redirects=False,
             ) as response:
+                failure = "" if response.status in expected else f"HTTP {response.status}"
+                failure = failure or await _body_error(response, provider.expect_body)
                 await _discard_body(response)
+        except LocalCheckError as error:
+            return ProbeResult(str(error))
         except (aiohttp.ClientError, OSError, ValueError) as error:
             is_refused = isinstance(error, aiohttp.ClientConnectorError)
             has_connected = not is_refused or isinstance(error, aiohttp.ClientSSLError)
             return ProbeResult(describe_client_error(error), has_connected=has_connected)
-        expected = probe.tolerance if isinstance(probe.tolerance, tuple) else (int(probe.tolerance),)
         cluster = response.headers.get(CLUSTER_HEADER, "")
         is_cluster = (
             cluster in self._cluster_names if self._cluster_names else _CLUSTER_NAME.fullmatch(cluster)
         )
-        return ProbeResult(
-            "" if response.status in expected else f"HTTP {response.status}",
-            response.status,
-            cluster if is_cluster else "",
-        )
+        return ProbeResult(failure, response.status, cluster if is_cluster else "")
 
 
 @asynccontextmanager
 async def open_client_network(
-    allowed_networks: Sequence[str] | None = None, cluster_names: Collection[str] = ()
+    allowed_networks: Sequence[str] | None = None,
+    cluster_names: Collection[str] = (),
+    secrets_dir: Path | None = None,
+    requests_per_second: float = MAX_REQUESTS_PER_S,
 ) -> AsyncIterator[ClientNetwork]:
     """The clients keep no connections or cookies, so each request goes where DNS sends it."""
-    connector = aiohttp.TCPConnector(force_close=True, limit=0, ssl=await asyncio.to_thread(web_pki_context))
+    connector = aiohttp.TCPConnector(force_close=True, limit=0)
     async with aiohttp.ClientSession(
         connector=connector, cookie_jar=aiohttp.DummyCookieJar(), auto_decompress=False
     ) as session:
-        yield ClientNetwork(session, allowed_networks, cluster_names)
+        yield ClientNetwork(session, allowed_networks, cluster_names, secrets_dir, requests_per_second)
 
 
 def http_provider(probe: ProbePart) -> HttpProvider:
     assert isinstance(probe.provider, HttpProvider)
     return probe.provider
+
+
+def has_route(address: str) -> bool:
+    """Return whether this machine has a route to an address. Connecting a UDP socket sends nothing."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as udp:
+            udp.connect((address, 9))
+    except OSError:
+        return False
+    return True
 
 
 def _cname_chain(host: str) -> list[str]:
@@ -147,6 +225,17 @@ def _cname_chain(host: str) -> list[str]:
     with suppress(OSError, UnicodeError):
         names = names or [entry[3] for entry in socket.getaddrinfo(host, None, flags=socket.AI_CANONNAME)]
     return [name.lower().removesuffix(".") for name in names if name]
+
+
+async def _body_error(response: aiohttp.ClientResponse, expected_text: str | None) -> str:
+    if expected_text is None:
+        return ""
+    try:
+        decoder = BodyDecoder(response.headers.get("Content-Encoding", "").encode(errors="replace"))
+        await find_in_body(response.content.readany, decoder, expected_text.encode())
+    except CheckFailedError as error:
+        return str(error)
+    return ""
 
 
 async def _discard_body(response: aiohttp.ClientResponse) -> None:

@@ -8,6 +8,9 @@ from gtm.model.ids import Cidr, ClusterName, PortNumber, Sentence, ServiceName
 
 MAX_REQUESTS_PER_S = 50.0
 """The limit for all clients together."""
+_DEFAULT_REQUESTS_PER_S = 8.0
+"""For all clients together, because they share one source address and may all end up at one site. A limit of
+10 requests/s then has room for health checks from the same machine."""
 _MAX_CLIENT_REQUESTS_PER_S = 10.0
 _MIN_REQUESTS_PER_S = 2.0
 _MAX_REQUESTS = 200_000
@@ -38,6 +41,10 @@ class DrillSite(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses and CNAME targets that DNS may return now."""
     checked_ports: tuple[PortNumber, ...] = ()
     """The ports of its health checks. Empty if nothing checks it."""
+    unchecked: tuple[str, ...] = ()
+    """The targets that no health check dials, because of `checkAddress` or `check: false`."""
+    hosts: tuple[str, ...] = ()
+    """The service's hosts, if the site takes over. It needs a certificate for each."""
     lab_ports: dict[str, PortNumber] = {}
     """The public port of each gateway on loopback. In a lab, it replaces the port in the probe's URL."""
     takes_over: bool = False
@@ -76,6 +83,8 @@ class DrillProbePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The clusters that may serve the probe's requests."""
     sites_by_host: dict[str, tuple[DrillSite, ...]] = {}
     """If the probe names no service, the sites behind each steered name that it may be an alias of."""
+    manager_rejection: str = ""
+    """Why a manager must not read the probe's secret files. Empty if it may."""
 
 
 class DrillClientPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,6 +96,8 @@ class DrillClientPlan(msgspec.Struct, frozen=True, kw_only=True):
     """All clusters that a gateway's response may name."""
     requests_per_second: float = 0.0
     """The highest request rate of all clients together."""
+    queries_per_second: float = 0.0
+    """The highest rate of the queries that sample the name servers. A 0.6.0 manager omits it."""
     not_tested: tuple[Sentence, ...] = ()
     """What the clients cannot test."""
 
@@ -97,7 +108,17 @@ def fault_duration_s(spec: DrillPlanSpec) -> float:
     return pauses_s + sum(phase.hold for phase in spec.phases)
 
 
+def wanted_request_rate(requests_per_second: float | None) -> float:
+    """Return a scenario's `requestsPerSecond`, or its default."""
+    return requests_per_second or _DEFAULT_REQUESTS_PER_S
+
+
 def total_request_rate(spec: DrillPlanSpec, client_count: int) -> float:
     """Return the requests per second that `client_count` clients send together."""
+    return min(wanted_request_rate(spec.requests_per_second), total_query_rate(spec, client_count))
+
+
+def total_query_rate(spec: DrillPlanSpec, client_count: int) -> float:
+    """Return the highest rate of samples of one kind. A site's rate limit does not apply to DNS."""
     limit = min(MAX_REQUESTS_PER_S, max(_MIN_REQUESTS_PER_S, _MAX_REQUESTS / fault_duration_s(spec)))
     return round(min(limit, client_count * _MAX_CLIENT_REQUESTS_PER_S), 1)

@@ -13,18 +13,27 @@ from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client_subnets import subnets_by_locality
 from gtm.dns.zone import ZoneError, zone_from_document
+from gtm.drill.clients._secret_rules import manager_rejection
 from gtm.drill.clients.plan import (
     DrillClientLocality,
     DrillClientPlan,
     DrillNameServer,
     DrillProbePlan,
     DrillSite,
+    total_query_rate,
     total_request_rate,
 )
-from gtm.drill.clients.probed_services import host_of, matching_hosts, probed_services, steered_probes
+from gtm.drill.clients.probed_services import (
+    host_of,
+    matching_hosts,
+    probed_services,
+    service_of_host,
+    steered_probes,
+)
 from gtm.health.target_checks import service_checks
 from gtm.model.document import DnsZone, DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider
+from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.syntax.ip_prefix import is_address
@@ -32,7 +41,8 @@ from gtm.model.world import World
 from gtm.routing.inputs.fleet import fleet_inputs_of
 
 _MAX_LOCALITY_CLIENTS = 50
-"""With more, each locality would send too few requests to show anything."""
+_MAX_CLIENT_INTERVAL_S = 4.0
+"""A slower client might send no request between the expiry of its answer and the end of the fault."""
 _SUBNETS_PER_LOCALITY = 10
 _MAX_CANDIDATE_SERVICES = 100
 """The number of services among whose addresses the site of an unknown name is looked up."""
@@ -48,7 +58,7 @@ def plan_clients(
 ) -> DrillClientPlan:
     """`forecast_shares` holds the percentages during the fault, by `service from source` and cluster."""
     probes = [
-        (probe.name, host_of(probe.provider.url))
+        (probe.name, probe.provider)
         for probe in spec.steady_state_hypothesis.probes
         if isinstance(probe.provider, HttpProvider)
     ]
@@ -56,17 +66,27 @@ def plan_clients(
         return DrillClientPlan()
     planner = _Planner(world, plan, forecast_shares, localities)
     services, steered = probed_services(plan, spec), steered_probes(plan, spec)
-    locality_limit = max(1, _MAX_LOCALITY_CLIENTS // max(1, len(steered)))
-    probe_plans = tuple(
-        planner.steered(name, host, steered[name], locality_limit)
-        if name in steered
-        else planner.unsteered(name, host, services.get(name, ""))
-        for name, host in probes
-    )
+    # Each probe gets an equal part of the rate, and one of its clients uses the system resolver.
+    per_probe = int(_MAX_CLIENT_INTERVAL_S * total_request_rate(spec, _MAX_LOCALITY_CLIENTS) / len(probes))
+    locality_limit = max(1, min(per_probe - 1, _MAX_LOCALITY_CLIENTS // max(1, len(steered))))
+    probe_plans = []
+    for name, provider in probes:
+        host = host_of(provider.url)
+        # Probes may have the same name, so only its own URL can give a probe access to secrets.
+        owner = service_of_host(plan, host)
+        if name in steered:
+            planned = planner.steered(name, host, steered[name], locality_limit)
+        else:
+            planned = planner.unsteered(name, host, services.get(name, ""))
+        owner = owner if owner == steered.get(name) else ""
+        rejection = manager_rejection(provider, owner, planner.health_checks(owner))
+        probe_plans.append(replace(planned, manager_rejection=rejection))
+    client_count = sum(1 + len(probe.localities) for probe in probe_plans)
     return DrillClientPlan(
-        probes=probe_plans,
+        probes=tuple(probe_plans),
         clusters=tuple(plan.clusters),
-        requests_per_second=total_request_rate(spec, sum(1 + len(probe.localities) for probe in probe_plans)),
+        requests_per_second=total_request_rate(spec, client_count),
+        queries_per_second=total_query_rate(spec, client_count),
         not_tested=tuple(dict.fromkeys(planner.not_tested)),
     )
 
@@ -127,6 +147,12 @@ class _Planner:
                 if not moved_hosts.isdisjoint(matching_hosts(name))
             },
             sites=tuple(DrillSite(cluster=site.cluster, addresses=site.addresses) for site in sites),
+        )
+
+    def health_checks(self, service: str) -> list[HealthCheck]:
+        resource = self._fleet.services.get(ServiceKey.parse(service)) if service else None
+        return (
+            [each.check for each in service_checks(self._world, resource) if each.check] if resource else []
         )
 
     def _shares_during(self, service: str, route: Route) -> Mapping[str, int]:
@@ -198,6 +224,8 @@ class _Planner:
             )
             ports = [check.port for check in checks if check.cluster == name and check.port]
             ports += [gateway.ports.public for gateway in in_rotation]
+            targets = [target for target in resource.spec.targets or () if target.cluster == name]
+            dialled = {check.address_or_host_name for check in checks if check.cluster == name}
             sites.append(
                 DrillSite(
                     cluster=name,
@@ -206,6 +234,8 @@ class _Planner:
                     ),
                     answered=answered,
                     checked_ports=tuple(sorted(set(ports))),
+                    unchecked=_unique(each.name for each in targets if each.name not in dialled),
+                    hosts=service_plan.hosts if name in taking_over else (),
                     lab_ports={
                         address: gateway.ports.public
                         for gateway in gateways

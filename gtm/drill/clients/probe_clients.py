@@ -23,6 +23,7 @@ from gtm.model.document.drill_plan import ProbePart
 
 _TRIAL_REQUESTS = 3
 _UNREACHABLE = "its addresses cannot be reached from here"
+_FOREIGN_ADDRESS = "it gets an address that does not belong to the service"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,12 @@ class ProbeClients:
             if plan.is_steered
             for address, port in site.lab_ports.items()
         }
+        self._targets = {target for site in plan.sites for target in (*site.addresses, *site.answered)}
+        # Unlike `sites`, this learns nothing from the zone's name servers, which another team may choose.
+        self._own_addresses = SiteAddresses(())
+        self._own_addresses.add("", self._targets)
+        self.is_rate_limited = False
+        """Whether a request has failed with HTTP 429."""
         self._latest_errors: dict[str, str] = {}
         self._misses: Counter[str] = Counter()
 
@@ -94,11 +101,12 @@ class ProbeClients:
         error = ""
         for _ in range(_TRIAL_REQUESTS):
             async with slots:
+                await self._network.wait_for_turn()
                 result, address = await self._request(client)
             if result.error:
                 error = result.error
             elif self.plan.is_steered and not result.cluster and not self.sites.is_known(address):
-                return "it gets an address that does not belong to the service"
+                return _FOREIGN_ADDRESS
             else:
                 return ""
         return error
@@ -133,14 +141,26 @@ class ProbeClients:
             error = "the name does not resolve"
         result, dialled = ProbeResult(_UNREACHABLE if addresses else error), ""
         for address in addresses:
-            if not self.sites.is_unreachable(address):
+            if not await self._may_send_to(address):
+                result = ProbeResult(_FOREIGN_ADDRESS)
+            elif not self.sites.is_unreachable(address):
                 result, dialled = (
                     await self._network.send(self.probe, address, self._ports.get(address)),
                     address,
                 )
                 if result.has_connected:
                     break  # Like a browser, a client tries the next address only if it cannot connect.
+        self.is_rate_limited |= result.error == "HTTP 429"
         return result, dialled
+
+    async def _may_send_to(self, address: str) -> bool:
+        """A steered probe's secret goes only to the service's own addresses, whatever a resolver answers."""
+        if not (self.plan.is_steered and http_provider(self.probe).secret_headers):
+            return True
+        if not self._own_addresses.is_known(address):
+            for addresses in await asyncio.gather(*map(self._network.resolve, self._targets)):
+                self._own_addresses.add("", addresses)
+        return self._own_addresses.is_known(address)
 
     async def _addresses_of(self, answer: SteeredAnswer) -> Sequence[str]:
         """Follow a CNAME target. Its addresses may change, and always belong to its site."""
@@ -157,13 +177,17 @@ class ProbeClients:
         started = time.monotonic()
         answer = await ask_name_server(server, self._host, client.caches.subnet(turn))
         sites = {self.sites.site_of(value) for value in answer.cnames[:1] or answer.addresses}
+        took_ms = round(1000 * (time.monotonic() - started), 1)
+        # A real resolver has other users, who keep its cache filled. With only a slow client's requests,
+        # most answers would be fresh, and traffic would seem to move sooner than the TTL allows.
+        await client.caches.look_up()
         return SampledRequest(
             at=started,
             kind="dns",
             label=client.label,
             ok=bool(sites),
             answered=not answer.error,
-            took_ms=round(1000 * (time.monotonic() - started), 1),
+            took_ms=took_ms,
             clusters=tuple(sorted(sites - {""})),
             error=answer.error,
             name_server=str(server),

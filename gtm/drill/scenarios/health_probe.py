@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Turns a service's health check into an `http` probe, if a drill's client can send the same request."""
 
-import re
 from collections.abc import Iterable, Sequence
 from http import HTTPStatus
 
@@ -18,13 +17,23 @@ _PUBLIC_HEADERS = frozenset({"accept", "accept-language", "cache-control", "user
 """Scenarios are stored in reports, so a probe copies only the headers that are known to hold no secret."""
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _MAX_URL_LENGTH = 2000
-_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
 
 
 def health_probe(
-    plan: RoutingPlan, name: str, spec: GlobalServiceSpec, site: str, trusted_cas: str = ""
+    plan: RoutingPlan,
+    name: str,
+    spec: GlobalServiceSpec,
+    site: str,
+    trusted_cas: str = "",
+    *,
+    has_secrets: bool = False,
+    ca: str | None = None,
+    is_fleet_old: bool = False,
 ) -> ProbePart | str:
-    """Return a probe of the service's health check path, or the reason why there can be none."""
+    """Return a probe of the service's health check path, or the reason why there can be none.
+
+    With `has_secrets`, the runner has the check's files. Otherwise `ca` replaces a `caFile`.
+    """
     service, check = plan.services[name], spec.health_check
     if not service.hosts:
         return "it has no host name in DNS"
@@ -39,13 +48,16 @@ def health_probe(
         return "its health check uses a different port or Host header at each site"
     ((port, host_header),) = requests
     host = _probed_host(plan, name, _without_port(host_header))
-    if obstacle := _header_obstacle(check) or _tls_obstacle(check, host, host_header, trusted_cas):
+    extras = {} if is_fleet_old else _check_fields(check, has_secrets=has_secrets, ca=ca)
+    if obstacle := _header_obstacle(check, has_secrets="secretHeaders" in extras) or _tls_obstacle(
+        check, host, host_header, trusted_cas, has_ca="tls" in extras
+    ):
         return obstacle
     scheme = check.protocol.lower()
     url = f"{scheme}://{host}{'' if port == _DEFAULT_PORTS[scheme] else f':{port}'}{check.path}"
     if len(url) > _MAX_URL_LENGTH:
         return "its health check path is too long for a probe"
-    headers = {header.name: header.value or "" for header in check.headers}
+    headers = {header.name: header.value for header in check.headers if header.value is not None}
     if host_header and host_header != host:
         headers["Host"] = host_header
     # A client's request also includes a DNS lookup, so a check's short timeout would be too strict.
@@ -55,7 +67,7 @@ def health_probe(
         tolerance=statuses_in(check.expect.status),
         misses=PROBE_MISSES,
         provider=HttpProvider.model_validate(
-            {"type": "http", "url": url, "headers": headers, "timeout": f"{timeout_s:g}s"}
+            {"type": "http", "url": url, "headers": headers, "timeout": f"{timeout_s:g}s"} | extras
         ),
     )
 
@@ -107,25 +119,42 @@ def _probed_host(plan: RoutingPlan, name: str, checked_host: str) -> str:
     return next((host for host in candidates if host and service_of_host(plan, host) == name), fallback)
 
 
-def _header_obstacle(check: HealthCheck) -> str:
+def _check_fields(check: HealthCheck, *, has_secrets: bool, ca: str | None) -> dict[str, object]:
+    """Return the probe's secret headers, private CA and body match."""
+    tls = check.tls or HealthCheckTls()
+    from_files = [each.model_dump(exclude_defaults=True) for each in check.headers if each.value_file]
+    fields: dict[str, object] = {"expectBody": check.expect.body}
+    if has_secrets:
+        fields["secretHeaders"] = from_files
+    if tls.ca_file and has_secrets:
+        fields["tls"] = {"caFile": tls.ca_file}
+    elif check.uses_tls and (pem := ca if tls.ca_file else tls.ca):
+        fields["tls"] = {"ca": pem}
+    return {name: value for name, value in fields.items() if value}
+
+
+def _header_obstacle(check: HealthCheck, *, has_secrets: bool) -> str:
     for header in check.headers:
-        if (
-            header.value is None
-            or header.name.lower() not in _PUBLIC_HEADERS
-            or not header.value.isprintable()
-        ):
+        if header.value is None:
+            if not has_secrets:
+                return (
+                    f"its health check reads the header {header.name} from a file, which needs --secrets-dir"
+                )
+        elif header.name.lower() not in _PUBLIC_HEADERS or not header.value.isprintable():
             return f"its health check sends the header {header.name}, which may hold a secret"
     return ""
 
 
-def _tls_obstacle(check: HealthCheck, probed_host: str, host_header: str, trusted_cas: str) -> str:
-    """A probe verifies the URL's name against the CAs of the machine that runs the drill, as clients do."""
+def _tls_obstacle(
+    check: HealthCheck, probed_host: str, host_header: str, trusted_cas: str, *, has_ca: bool
+) -> str:
+    """A probe verifies the URL's name, as clients do."""
     if not check.uses_tls:
         return ""
     if check.tls and check.tls.insecure_skip_verify:
         return "its health check does not verify certificates, but a probe does"
-    if check.tls and not _trusts_private_ca(check.tls, trusted_cas):
-        return "its health check trusts a private CA, which a probe needs in SSL_CERT_FILE"
+    if check.tls and not has_ca and not _trusts_private_ca(check.tls, trusted_cas):
+        return "its health check trusts a private CA, which a probe needs in --ca-file or --secrets-dir"
     server_name = _without_port((check.tls and check.tls.server_name) or host_header or probed_host)
     if server_name != probed_host:
         return f"its health check verifies the certificate for {server_name}, not for {probed_host}"
@@ -133,14 +162,8 @@ def _tls_obstacle(check: HealthCheck, probed_host: str, host_header: str, truste
 
 
 def _trusts_private_ca(tls: HealthCheckTls, trusted_cas: str) -> bool:
-    """Only witnesses can read a `caFile`, so the survivor check has to show whether it is the same CA."""
-    if tls.ca:
-        return not _certificates(tls.ca).isdisjoint(_certificates(trusted_cas))
-    return not tls.ca_file or bool(trusted_cas)
-
-
-def _certificates(pem: str) -> set[str]:
-    return {"".join(body.split()) for body in _CERTIFICATE.findall(pem)}
+    """The survivor check shows whether SSL_CERT_FILE has the same CA."""
+    return not (tls.ca or tls.ca_file) or bool(trusted_cas)
 
 
 def _without_port(authority: str) -> str:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the scenario of `gtm drill run --without SITE` from the plan and the services. It does no IO."""
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil
@@ -8,11 +9,13 @@ from math import ceil
 import yaml
 from yarl import URL
 
-from gtm.drill.clients.probed_services import service_of_host
-from gtm.drill.scenarios.health_probe import PROBE_MISSES, health_probe, statuses_in
+from gtm.drill.clients.plan import wanted_request_rate
+from gtm.drill.clients.probed_services import host_of, service_of_host
+from gtm.drill.scenarios._url_options import UrlOptions, url_probe
+from gtm.drill.scenarios.health_probe import health_probe
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.document import DrillPlanSpec, GlobalServiceSpec
-from gtm.model.document.drill_plan import DAY_S, HttpProvider, ProbePart, ServiceProvider
+from gtm.model.document.drill_plan import DAY_S, ProbePart, ServiceProvider
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.settings.validation_errors import suggest_name
@@ -24,7 +27,10 @@ _MAX_SERVICES = 20
 _PUBLISH_S = 5
 """The time for a drain to reach the plan and the name servers."""
 _OBSERVE_S = 5
-"""The time to see requests at the other sites after the last cached answer has expired."""
+"""The shortest time to see requests at the other sites after the last cached answer has expired."""
+_MAX_OBSERVE_S = 300
+_OBSERVED_REQUESTS = 12
+"""In that time, each probe must send this many requests that the drained site would usually have served."""
 _RESTORE_MARGIN_S = 60
 _MAX_URL_LENGTH = 2000
 
@@ -50,49 +56,114 @@ def drill_without(
     urls: Sequence[str] = (),
     *,
     trusted_cas: str = "",
+    options: UrlOptions | None = None,
 ) -> SiteDrill:
     """Build a drill that drains `site`, for `services` or else for all of them.
 
     A service that none of `urls` belongs to is probed at its health check path. Raises ConfigError for wrong
-    arguments, and GuardRefused if a drain cannot move a service. `trusted_cas` is the text of SSL_CERT_FILE.
+    arguments, and GuardRefused if a drain cannot move a service, or would move one that `urls` overlook.
+    `trusted_cas` is the text of SSL_CERT_FILE.
     """
+    options = options or UrlOptions()
     services, urls = list(dict.fromkeys(services)), list(dict.fromkeys(urls))
     moved = _moved_services(site, plan, specs, services)
-    probed = {_service_of_url(url, plan, site, moved) for url in urls}
-    probes = [_url_probe(url, number) for number, url in enumerate(urls, start=1)]
+    probed = {_service_of_url(url, plan, site, moved, options) for url in urls}
+    if len(urls) > MAX_PROBES:
+        raise ConfigError([f"--url: give at most {MAX_PROBES} URLs"])
+    probes = [url_probe(url, number, urls, options) for number, url in enumerate(urls, start=1)]
+    unprobed = [name for name in moved if name not in probed]
+    # A passing health check is why a broken site is still in rotation, so it does not replace a page.
+    is_overlooked = bool(urls and unprobed and not services)
+    if is_overlooked and not options.accepts_unprobed:
+        raise GuardRefused(_unprobed_rejection(site, urls, moved, unprobed, options.command))
     obstacles: dict[str, list[str]] = {}
-    for name in (name for name in moved if name not in probed):
+    for name in unprobed:
         probe: ProbePart | str = f"a drill picks at most {MAX_PROBES} services to probe"
         if len(probes) < MAX_PROBES or services:
-            probe = health_probe(plan, name, specs[name], site, trusted_cas)
+            probe = health_probe(
+                plan,
+                name,
+                specs[name],
+                site,
+                trusted_cas,
+                has_secrets=options.has_check_secrets,
+                ca=options.ca,
+                is_fleet_old=options.is_fleet_old,
+            )
         if isinstance(probe, str):
             obstacles.setdefault(probe, []).append(name)
         else:
             probes.append(probe)
+            probed.add(name)
     notes = tuple(f"No probe for {abbreviate_names(names)}: {reason}." for reason, names in obstacles.items())
     if services and probes and notes:
         # The expectations apply to each named service, so they could never hold.
         raise ConfigError([f"--service: {note} Add a --url, or drill it separately" for note in notes])
+    title = f"{abbreviate_names(services) if services else 'All services'} without {site}"
+    if count := len(unprobed) if is_overlooked else sum(map(len, obstacles.values())):
+        title += f" ({count} service{'' if count == 1 else 's'} unprobed)"
+    rate = options.requests_per_second
+    observe_s = _observe_s([plan.services[name] for name in probed if name], site, len(probes), rate)
+    fields = _drain_fields(site, plan, specs, moved, services, observe_s if probes else None) | {
+        "steady-state-hypothesis": {"probes": probes or [_plan_probe(name) for name in moved[:MAX_PROBES]]},
+    }
+    fields |= {"title": title[-200:]} | ({"requestsPerSecond": rate} if rate else {})
+    return SiteDrill(spec=DrillPlanSpec.model_validate(fields), notes=notes)
+
+
+def _drain_fields(
+    site: str,
+    plan: RoutingPlan,
+    specs: Mapping[str, GlobalServiceSpec],
+    moved: Sequence[str],
+    services: Sequence[str],
+    observe_s: int | None,
+) -> dict[str, object]:
+    """Return the faults, phases and limits. Without `observe_s`, the drill sends no request."""
     ttl_s = _longest_ttl_s(plan, specs, moved)
     expect = {"restored": f"{max(_return_s(specs[name]) for name in moved) + _RESTORE_MARGIN_S}s"}
-    if probes:
+    if observe_s:
         expect = {"moved": f"{ttl_s + _PUBLISH_S}s", "failedShare": "0.1%"} | expect
     drain = {"type": "gtm", "fault": "drain", "cluster": site}
     drains = [
         {"name": f"drain {site} for {name}", "provider": drain | {"service": name}} for name in services
     ]
-    fields = {
-        "title": f"{abbreviate_names(services) if services else 'All services'} without {site}"[-200:],
-        "steady-state-hypothesis": {"probes": probes or [_plan_probe(name) for name in moved[:MAX_PROBES]]},
+    return {
         "method": drains or [{"name": f"drain {site}", "provider": drain}],
         "guards": {"minimumClusters": 1, "maxUtilisation": "100%", "maxMoved": "100%"},
         "phases": [
             {"share": "50%", "hold": f"{ttl_s + _PUBLISH_S}s"},
-            {"share": "100%", "hold": f"{ttl_s + _PUBLISH_S + _OBSERVE_S}s"},
+            {"share": "100%", "hold": f"{ttl_s + _PUBLISH_S + (observe_s or _OBSERVE_S)}s"},
         ],
         "expect": expect,
     }
-    return SiteDrill(spec=DrillPlanSpec.model_validate(fields), notes=notes)
+
+
+def _unprobed_rejection(
+    site: str, urls: Sequence[str], moved: Sequence[str], unprobed: Sequence[str], command: str
+) -> str:
+    command = command or shlex.join(
+        ["gtm", "drill", "run", "--without", site, *(f"--url={url}" for url in urls)]
+    )
+    # Only the user knows which service is behind a CDN's name.
+    probed = [name for name in moved if name not in unprobed] or (
+        moved if len(moved) == 1 else ["NAMESPACE/NAME"]
+    )
+    return (
+        f"the drill would also move the users of {abbreviate_names(unprobed)}, which no --url requests. "
+        "Add a --url for each, or accept the risk with --allow-unprobed, or move only the probed services:\n"
+        f"{command} {' '.join(f'--service {name}' for name in probed)}"
+    )
+
+
+def _observe_s(probed: Sequence[ServicePlan], site: str, probe_count: int, rate: float | None) -> int:
+    """Return how long the probes need to show that their traffic has left. They share one request rate."""
+    shares = []
+    for service in probed:
+        percents = [route.weights[site] for route in service.client_routes() if route.weights.get(site)]
+        shares.append(sum(percents) / len(percents) / 100 if percents else 1.0)
+    needed_s = _OBSERVED_REQUESTS * probe_count / wanted_request_rate(rate) / min(shares, default=1.0)
+    return min(_MAX_OBSERVE_S, max(_OBSERVE_S, ceil(needed_s)))
 
 
 def _moved_services(
@@ -139,8 +210,10 @@ def _share_at(service: ServicePlan, site: str) -> float:
     return sum(route.weights.get(site, 0) for route in routes) / max(1, len(routes))
 
 
-def _service_of_url(text: str, plan: RoutingPlan, site: str, moved: Sequence[str]) -> str:
-    """Return the URL's service, or an empty string for another name, which may be an alias of a service."""
+def _service_of_url(
+    text: str, plan: RoutingPlan, site: str, moved: Sequence[str], options: UrlOptions
+) -> str:
+    """Return the service of the URL's host or of its CNAME, or an empty string."""
     try:
         url = URL(text)
         is_valid = text.startswith(("http://", "https://")) and bool(url.raw_host) and url.port != 0
@@ -155,19 +228,8 @@ def _service_of_url(text: str, plan: RoutingPlan, site: str, moved: Sequence[str
         raise ConfigError(
             [f"--url {text}: belongs to {service}, which this drill does not move out of {site}"]
         )
-    return service
-
-
-def _url_probe(url: str, number: int) -> ProbePart:
-    """Accept no redirect, because a site that redirects to its maintenance page has not taken over."""
-    if number > MAX_PROBES:
-        raise ConfigError([f"--url: give at most {MAX_PROBES} URLs"])
-    return ProbePart(
-        name=url if len(url) <= 200 else f"{url[:190]} ({number})",
-        tolerance=statuses_in(["200-206"]),
-        misses=PROBE_MISSES,
-        provider=HttpProvider(type="http", url=url),
-    )
+    behind = (service_of_host(plan, name) for name in options.aliases.get(host_of(text), ()))
+    return service or next(filter(None, behind), "")
 
 
 def _plan_probe(service: str) -> ProbePart:
@@ -179,7 +241,7 @@ def _longest_ttl_s(plan: RoutingPlan, specs: Mapping[str, GlobalServiceSpec], mo
     """Use `ttl.max`: the plan's TTL is lower around a change, while caches still hold older answers."""
     ttls = {name: ceil(specs[name].dns.ttl.max) for name in moved if plan.services[name].hosts}
     for name, ttl_s in ttls.items():
-        if ttl_s + _PUBLISH_S + _OBSERVE_S > DAY_S:
+        if ttl_s + _PUBLISH_S + _MAX_OBSERVE_S > DAY_S:
             raise ConfigError([f"{name}: no phase can outlast its TTL of {ttl_s} s; lower dns.ttl"])
     return max(ttls.values(), default=0)
 

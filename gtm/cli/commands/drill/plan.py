@@ -12,11 +12,20 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.cli.commands.drill.source import (
+    AllowUnprobedOption,
+    BodiesOption,
+    CaFileOption,
+    ProbeFlags,
+    RateOption,
+    SecretHeadersOption,
+    SecretsDirOption,
     ServicesOption,
+    StatusesOption,
     UrlsOption,
     WithoutOption,
     build_scenario,
     require_one_source,
+    require_secrets_dir,
 )
 from gtm.cli.commands.drill.survivors import probe_survivors, show_survivors
 from gtm.cli.output import (
@@ -35,6 +44,7 @@ from gtm.cli.output import (
 from gtm.cli.render.areas import name_sources
 from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
 from gtm.cli.watch import Row
+from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.files.encoding import decode_lines
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
@@ -132,6 +142,13 @@ async def plan(
     without: WithoutOption = "",
     services: ServicesOption = None,
     urls: UrlsOption = None,
+    allow_unprobed: AllowUnprobedOption = False,
+    statuses: StatusesOption = None,
+    bodies: BodiesOption = None,
+    secret_headers: SecretHeadersOption = None,
+    ca_file: CaFileOption = None,
+    secrets_dir: SecretsDirOption = None,
+    rate: RateOption = None,
     print_scenario: Annotated[
         bool, typer.Option("--print-scenario", help="Only print the scenario that --without builds, as YAML.")
     ] = False,
@@ -152,11 +169,14 @@ async def plan(
     gtm drill plan multicluster-kind/scenarios/drain-a-cluster.yaml
     """
     require_one_source(scenario, without, services or (), urls or ())
+    flags = ProbeFlags(statuses, bodies, secret_headers, ca_file, secrets_dir, rate, allow_unprobed)
+    flags.check(without, urls or ())
+    secrets_dir, _ = flags.secret_files(urls or ())
     if print_scenario and (probe or not without):
         raise ConfigError(["--print-scenario: requires --without, and cannot be combined with --probe"])
     async with access.connect() as client:
         if without:
-            fields: Row = {"text": await build_scenario(client, without, services or (), urls or ())}
+            fields: Row = {"text": await build_scenario(client, without, services or (), urls or (), flags)}
         else:
             fields = scenario_fields(scenario)
         if print_scenario:
@@ -166,8 +186,9 @@ async def plan(
         response = await client.post("drills/forecast", {**fields, "lab": is_lab})
         response["refusals"] += _blocking_alerts(response, await client.get("status"), is_lab=is_lab)
     if probe:
-        response["survivors"] = await probe_survivors(response)
-    show(response, output, lambda console: show_drill_forecast(response, console))
+        require_secrets_dir(response["scenario"], secrets_dir)
+        response["survivors"] = await probe_survivors(response, secrets_dir)
+    show(with_redacted_scenario(response), output, lambda console: show_drill_forecast(response, console))
     if response["refusals"] or _has_failed_survivor(response):
         raise typer.Exit(EXIT_REFUSED)
 

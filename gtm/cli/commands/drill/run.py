@@ -23,11 +23,20 @@ from gtm.api.drill_client import ApiDrillControl
 from gtm.cli.commands.drill.history import WRITERS, print_conclusion, write_report
 from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_drill_forecast
 from gtm.cli.commands.drill.source import (
+    AllowUnprobedOption,
+    BodiesOption,
+    CaFileOption,
+    ProbeFlags,
+    RateOption,
+    SecretHeadersOption,
+    SecretsDirOption,
     ServicesOption,
+    StatusesOption,
     UrlsOption,
     WithoutOption,
     build_scenario,
     require_one_source,
+    require_secrets_dir,
 )
 from gtm.cli.commands.drill.switcher import CommandSwitcher
 from gtm.cli.output import (
@@ -93,6 +102,13 @@ async def run(
     without: WithoutOption = "",
     services: ServicesOption = None,
     urls: UrlsOption = None,
+    allow_unprobed: AllowUnprobedOption = False,
+    statuses: StatusesOption = None,
+    bodies: BodiesOption = None,
+    secret_headers: SecretHeadersOption = None,
+    ca_file: CaFileOption = None,
+    secrets_dir: SecretsDirOption = None,
+    rate: RateOption = None,
 ) -> None:
     """Run a drill: forecast it, check safety and steady state, run its phases, undo it and report.
 
@@ -112,33 +128,41 @@ async def run(
     gtm drill run drain-us --reason nightly --yes --report drill.xml --report drill.html
     """
     require_one_source(scenario, without, services or (), urls or ())
+    flags = ProbeFlags(statuses, bodies, secret_headers, ca_file, secrets_dir, rate, allow_unprobed)
+    flags.check(without, urls or ())
+    secrets_dir, _ = flags.secret_files(urls or ())
     reason = reason or _default_reason(without, force=force)
     _check_report_paths(report or ())
     identity_dir = resolve_identity_dir(access.identity)
     body = {**(scenario_fields(scenario) if scenario else {}), "lab": lab_of(identity_dir) is not None}
     async with access.connect() as client:
         if without:
-            body["text"] = await build_scenario(client, without, services or (), urls or ())
+            body["text"] = await build_scenario(client, without, services or (), urls or (), flags)
         forecast = await client.post("drills/forecast", body)
         if output is Output.TABLE:
             show(forecast, output, lambda console: show_drill_forecast(forecast, console))
         _enforce_safety_checks(forecast, force=force)
         spec = _checked_scenario(forecast, command)
+        require_secrets_dir(forecast["scenario"], secrets_dir)
         if not yes:
             _confirm_drill(forecast)
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
         if command:
             faults = SwitchoverInjector(CommandSwitcher(client, command, reason), faults)
         control = ApiDrillControl(
-            client, {**body, "reason": reason, "force": force, "approval": require_approval}
+            client, {**body, "reason": reason, "force": force, "approval": require_approval}, secrets_dir
         )
         with _progress_display(quiet=output is not Output.TABLE) as (on_event, on_progress):
             runner = Runner(control, faults, traffic, on_event, on_progress, needs_approval=require_approval)
             with _until_terminated():
                 drill_report = await runner.run(spec)
-    _write_reports(drill_report, report or ())
-    show(drill_report, output, lambda console: print_conclusion(console, drill_report))
-    raise typer.Exit(EXIT_CODES[drill_report.outcome])
+    _conclude(drill_report, report or (), output)
+
+
+def _conclude(report: Report, paths: Sequence[Path], output: Output) -> None:
+    _write_reports(report, paths)
+    show(report, output, lambda console: print_conclusion(console, report))
+    raise typer.Exit(EXIT_CODES[report.outcome])
 
 
 def _default_reason(site: str, *, force: bool) -> str:

@@ -2,7 +2,12 @@
 """The options with which `gtm drill plan` and `gtm drill run` build a scenario instead of reading one."""
 
 import os
+import shlex
+import sys
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -11,6 +16,7 @@ import typer
 
 from gtm.api.client import ApiClient
 from gtm.cli.output import print_stderr
+from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 
@@ -33,8 +39,53 @@ UrlsOption = Annotated[
     typer.Option(
         "--url",
         metavar="URL",
-        help="With --without, a page that must keep responding with 2xx. Repeatable. The default is each "
-        "service's health check path, which proves less.",
+        help="With --without, a page that must keep responding. Give one for each service that moves. The "
+        "default is each service's health check path, which proves less.",
+    ),
+]
+AllowUnprobedOption = Annotated[
+    bool, typer.Option("--allow-unprobed", help="Also move the services that no --url requests.")
+]
+StatusesOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--expect-status",
+        metavar="[HOST=]LIST",
+        help="Statuses of --url, such as 200,301 or 2xx. The default is 200-206.",
+    ),
+]
+BodiesOption = Annotated[
+    list[str] | None,
+    typer.Option("--expect-body", metavar="[HOST=]TEXT", help="Text that the body of --url must contain."),
+]
+SecretHeadersOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--secret-header",
+        metavar="[HOST=]HEADER",
+        help="A header of --url from a file, such as 'Authorization: Bearer @FILE'. Repeatable.",
+    ),
+]
+CaFileOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--ca-file", metavar="FILE", help="CA certificates for --url to trust instead of the system's."
+    ),
+]
+SecretsDirOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--secrets-dir", metavar="DIR", help="Directory of the files that probes and health checks name."
+    ),
+]
+RateOption = Annotated[
+    float | None,
+    typer.Option(
+        "--rate",
+        min=0.5,
+        max=50,
+        metavar="N",
+        help="With --without, requests per second of all probes together. The default is 8.",
     ),
 ]
 
@@ -50,20 +101,132 @@ def require_one_source(scenario: str, site: str, services: Sequence[str], urls: 
         raise ConfigError(["give a scenario, or a site to drain with --without SITE"])
 
 
-async def build_scenario(client: ApiClient, site: str, services: Sequence[str], urls: Sequence[str]) -> str:
+@dataclass(frozen=True, slots=True)
+class ProbeFlags:
+    """The options that shape the probes of `--without`."""
+
+    statuses: Sequence[str] | None = None
+    bodies: Sequence[str] | None = None
+    secret_headers: Sequence[str] | None = None
+    ca_file: Path | None = None
+    secrets_dir: Path | None = None
+    rate: float | None = None
+    allow_unprobed: bool = False
+
+    def check(self, site: str, urls: Sequence[str]) -> None:
+        """Raise ConfigError for an option that would have no effect."""
+        needs = [
+            ("--expect-status", self.statuses, "--url", urls),
+            ("--expect-body", self.bodies, "--url", urls),
+            ("--secret-header", self.secret_headers, "--url", urls),
+            ("--allow-unprobed", self.allow_unprobed, "--url", urls),
+            ("--ca-file", self.ca_file, "--without; a scenario has tls.ca", site),
+            ("--rate", self.rate, "--without; a scenario has requestsPerSecond", site),
+        ]
+        if errors := [
+            f"{name}: requires {other}" for name, value, other, given in needs if value and not given
+        ]:
+            raise ConfigError(errors)
+
+    def secret_files(self, urls: Sequence[str]) -> tuple[Path | None, list[str]]:
+        """Return the directory that probes may read, and the headers with file names relative to it."""
+        from gtm.drill.scenarios._url_options import split_scope
+
+        headers = list(self.secret_headers or ())
+        parts = [
+            (scope, *rest.partition("@")) for scope, rest in (split_scope(text, urls) for text in headers)
+        ]
+        if self.secrets_dir or not parts or not all(part[-1] for part in parts):
+            return self.secrets_dir, headers
+        paths = [Path(part[-1]).expanduser().absolute() for part in parts]
+        directory = Path(os.path.commonpath([path.parent for path in paths]))
+        pairs = zip(parts, paths, strict=True)
+        return directory, ["".join(part[:-1]) + str(path.relative_to(directory)) for part, path in pairs]
+
+
+async def build_scenario(
+    client: ApiClient,
+    site: str,
+    services: Sequence[str],
+    urls: Sequence[str],
+    flags: ProbeFlags | None = None,
+) -> str:
     """Return the text of a scenario that drains `site`. Warn about the services that it cannot probe."""
+    from gtm.drill.scenarios._url_options import UrlOptions
     from gtm.drill.scenarios.without_site import drill_without
     from gtm.model.document import GlobalService
 
+    flags = flags or ProbeFlags()
     plan = msgspec.convert(await client.get("plan"), type=RoutingPlan)
     rows = await client.get("documents", kind="GlobalService", implied="true")
     specs = {str(service.service): service.spec for service in map(GlobalService.model_validate, rows)}
-    drill = drill_without(site, plan, specs, services, urls, trusted_cas=_trusted_cas())
+    options = UrlOptions(
+        statuses=flags.statuses or (),
+        bodies=flags.bodies or (),
+        secret_headers=flags.secret_files(urls)[1],
+        ca=_read_ca(flags.ca_file) if flags.ca_file else None,
+        requests_per_second=flags.rate,
+        accepts_unprobed=flags.allow_unprobed,
+        has_check_secrets=flags.secrets_dir is not None,
+        aliases={} if services else await _aliases(plan, urls),
+        command=shlex.join(["gtm", *sys.argv[1:]]) if "drill" in sys.argv else "",
+    )
+    build = partial(drill_without, site, plan, specs, services, urls, trusted_cas=_trusted_cas())
+    drill = build(options=options)
+    with suppress(ConfigError):
+        plain = build(options=replace(options, is_fleet_old=True))
+        if plain.spec != drill.spec and await _is_fleet_old(client, drill.as_yaml()):
+            print_stderr(
+                "Until the upgrade ends, probes do not repeat a health check's body match or secrets."
+            )
+            drill = plain
     for note in drill.notes:
         print_stderr(f"{note} Use --url to probe a page.")
     for name in [] if services else plan.services_bound_to([site]):
         print_stderr(f"{name} is bound to {site}, so it stays there and is not tested.")
     return drill.as_yaml()
+
+
+def require_secrets_dir(scenario: Row, secrets_dir: Path | None) -> None:
+    """Raise ConfigError if a scenario names a file, but the user has not said which ones it may read."""
+    from gtm.drill.clients._secret_rules import secret_files
+    from gtm.model.document.drill_plan import DrillPlanSpec, HttpProvider
+
+    providers = (
+        each.provider for each in DrillPlanSpec.model_validate(scenario).steady_state_hypothesis.probes
+    )
+    names = [name for each in providers if isinstance(each, HttpProvider) for name in secret_files(each)]
+    if names and secrets_dir is None:
+        raise ConfigError([f"--secrets-dir: is required, because a probe reads the file {names[0]}"])
+
+
+async def _is_fleet_old(client: ApiClient, scenario_text: str) -> bool:
+    try:
+        forecast = await client.post("drills/forecast", {"text": scenario_text})
+    except ConfigError:  # An old manager does not know the fields.
+        return True
+    return any(text.startswith("these processes are too old") for text in forecast["refusals"])
+
+
+async def _aliases(plan: RoutingPlan, urls: Sequence[str]) -> dict[str, list[str]]:
+    """Return the CNAME chain of each host that is no service's."""
+    from gtm.drill.clients.network import open_client_network
+    from gtm.drill.clients.probed_services import host_of, service_of_host
+
+    hosts = {host for host in map(host_of, urls) if host and not service_of_host(plan, host)}
+    async with open_client_network() as network:
+        return {host: await network.canonical_names(host) for host in hosts}
+
+
+def _read_ca(path: Path) -> str:
+    from gtm.model.document.health_check import require_ca_certificates
+
+    try:
+        return require_ca_certificates(path.read_text(encoding="ascii", errors="ignore"))
+    except OSError as error:
+        raise ConfigError([f"--ca-file {path}: {error.strerror}"]) from None
+    except ValueError as error:
+        raise ConfigError([f"--ca-file {path}: {error}"]) from None
 
 
 def _trusted_cas() -> str:

@@ -2,6 +2,7 @@
 """`gtm drill plan --probe`: tries the sites that would take over, from this machine."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 _LABELS = {"passed": ("ok", "green"), "failed": ("failed", "red"), "not-tested": ("not tested", "yellow")}
 
 
-async def probe_survivors(forecast: Row) -> list["SurvivorResult"]:
+async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list["SurvivorResult"]:
     """Send the probes of a drill's forecast to its survivors. Raises GuardRefused if a manager is too old."""
     from gtm.drill.clients.plan import DrillClientPlan
     from gtm.drill.clients.survivors import try_survivors
@@ -29,7 +30,7 @@ async def probe_survivors(forecast: Row) -> list["SurvivorResult"]:
             "--probe: the manager does not list the sites to try; upgrade it to 0.6.0 or later"
         )
     spec = DrillPlanSpec.model_validate(forecast["scenario"])
-    return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan))
+    return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan), secrets_dir)
 
 
 def show_survivors(results: Sequence["SurvivorResult"], console: Console) -> None:

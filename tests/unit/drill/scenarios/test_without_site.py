@@ -4,6 +4,7 @@
 import pytest
 
 from gtm.control.drills.admission import assess_drill
+from gtm.drill.scenarios._url_options import UrlOptions
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.drill.scenarios.without_site import MAX_PROBES, drill_without
 from gtm.model.errors import ConfigError, GuardRefused
@@ -28,9 +29,9 @@ def healthy(*documents):
     return world
 
 
-def build(world, site="fra", services=(), urls=()):
+def build(world, site="fra", services=(), urls=(), **options):
     specs = {str(key): document.spec for key, document in world.global_services().items()}
-    return drill_without(site, compute_plan(world)[0], specs, services, urls)
+    return drill_without(site, compute_plan(world)[0], specs, services, urls, options=UrlOptions(**options))
 
 
 def assess(world, drill):
@@ -132,18 +133,71 @@ def test_a_url_replaces_a_check_that_needs_a_private_ca(tmp_path):
     assert ([probe.provider.url for probe in probes(drill)], drill.notes) == ([PAGE, f"{PAGE}/2"], ())
 
 
-def test_a_check_with_a_private_ca_gets_a_probe_if_this_machine_trusts_that_ca(tmp_path):
-    ca, other_ca = Ca(tmp_path), Ca(tmp_path)
-    for tls, pem, is_probed in (
-        ({"ca": ca.pem}, other_ca.pem + ca.pem, True),
-        ({"ca": ca.pem}, other_ca.pem, False),
-        ({"caFile": "ca.pem"}, ca.pem, True),
-        ({"caFile": "ca.pem"}, "", False),
-    ):
-        document = two_sites(healthCheck={"protocol": "HTTPS", "tls": tls})
-        plan = compute_plan(healthy(document))[0]
-        drill = drill_without("fra", plan, {"shop/web": document.spec}, trusted_cas=pem)
-        assert (probes(drill)[0].provider.type == "http", not drill.notes) == (is_probed, is_probed)
+def test_a_check_with_a_ca_file_gets_a_probe_if_this_machine_has_its_own_cas():
+    document = two_sites(healthCheck={"protocol": "HTTPS", "tls": {"caFile": "ca.pem"}})
+    plan = compute_plan(healthy(document))[0]
+    drill = drill_without("fra", plan, {"shop/web": document.spec}, trusted_cas="PEM")
+    assert (probes(drill)[0].provider.type, drill.notes) == ("http", ())
+
+
+def test_a_probe_repeats_the_secret_headers_private_ca_and_body_match_of_the_check(tmp_path):
+    header, pem = {"name": "Authorization", "prefix": "Bearer ", "valueFile": "token"}, Ca(tmp_path).pem
+    check = {"protocol": "HTTPS", "headers": [header], "tls": {"ca": pem}, "expect": {"body": "ready"}}
+    world = healthy(two_sites(healthCheck=check))
+    (probe,) = probes(build(world, has_check_secrets=True))
+    provider = probe.provider.model_dump(mode="json", exclude_none=True)
+    assert (provider["secretHeaders"], provider["tls"], provider["expectBody"]) == (
+        [header],
+        {"ca": pem},
+        "ready",
+    )
+    assert probes(build(world, has_check_secrets=True, is_fleet_old=True))[0].provider.type == "gtm"
+
+
+def test_a_service_that_no_url_requests_is_rejected_or_counted_in_the_title():
+    world = healthy(two_sites(), two_sites("api"))
+    with pytest.raises(GuardRefused, match=rf"(?s)users of shop/api.*--url={PAGE} --service shop/web$"):
+        build(world, urls=[PAGE])
+    accepted = build(world, urls=[PAGE], accepts_unprobed=True)
+    assert (accepted.spec.title, len(probes(accepted))) == (
+        "All services without fra (1 service unprobed)",
+        2,
+    )
+    aliased = build(world, urls=[PAGE, "https://a.test/"], aliases={"a.test": ["api.shop.test"]})
+    assert aliased.spec.title == "All services without fra"
+
+
+def test_an_option_that_names_a_host_applies_only_there():
+    world, urls = healthy(two_sites(), two_sites("api")), [PAGE, "https://api.shop.test/"]
+    options = {"statuses": ["200,301", "api.shop.test=204"], "bodies": [f"{PAGE}=a=b"]}
+    web, api = probes(build(world, urls=urls, secret_headers=["api.shop.test=X-Key: @key"], **options))
+    assert (web.tolerance, web.provider.expect_body, web.provider.secret_headers) == ((200, 301), "a=b", None)
+    assert (api.tolerance, api.provider.expect_body, len(api.provider.secret_headers)) == ((204,), None, 1)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"secret_headers": ["X-Key: @key"]}, "several hosts"),
+        ({"secret_headers": ["api.shop.test=X-Key: hunter2"]}, "must look like"),
+        ({"secret_headers": ["api.shop.test=X-Key: hunter2@x"]}, "must look like"),
+        ({"secret_headers": ["apy.shop.test=X-Key: @key"]}, "must look like"),
+        ({"secret_headers": ["api.shop.test=X-Key: @../key"]}, "relative path"),
+        ({"secret_headers": ["api.shop.test=Host: @key"]}, "cannot come from a file"),
+        ({"statuses": ["ok"]}, "must be a status"),
+        ({"bodies": ["a", "b"]}, "give one text"),
+        ({"bodies": [""]}, "expectBody"),
+    ],
+)
+def test_a_wrong_url_option_is_rejected_without_repeating_a_secret(options, message):
+    with pytest.raises(ConfigError, match=message) as raised:
+        build(healthy(two_sites(), two_sites("api")), urls=[PAGE, "https://api.shop.test/"], **options)
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_lower_rate_lengthens_the_last_phase():
+    drill = build(healthy(two_sites()), requests_per_second=0.5)
+    assert (drill.spec.requests_per_second, drill.spec.phases[-1].hold) == (0.5, 60 + 5 + 24)
 
 
 def test_a_url_of_the_health_check_path_gets_no_advice_to_add_a_url():

@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A probe's secrets, the certificates that it accepts, and the version gate of its fields."""
+
+import pytest
+
+from gtm.control.writes.version_gate import check_drill_fields
+from gtm.drill.clients._secret_rules import manager_rejection
+from gtm.drill.clients.network import open_client_network
+from gtm.drill.clients.plan import DrillClientPlan, DrillProbePlan, DrillSite
+from gtm.drill.http_traffic import HttpProbeTraffic
+from gtm.model.document import drill_probe
+from gtm.model.document.drill_plan import CallPart, HttpProvider, ProbePart
+from gtm.model.document.health_check import HealthCheck
+from gtm.model.vote import WitnessHeartbeat
+from gtm.model.world import World
+from tests.support.checked_servers import Ca, Site, server_context
+from tests.support.drill_servers import drain_scenario
+
+TOKEN = {"name": "X-Key", "valueFile": "token"}
+CHECK = {"protocol": "HTTPS", "host": "origin.test", "headers": [TOKEN], "tls": {"caFile": "ca.pem"}}
+
+
+def provider(**fields):
+    return HttpProvider.model_validate(
+        {"type": "http", "url": "https://api.shop.test/", "secretHeaders": [TOKEN]} | fields
+    )
+
+
+@pytest.mark.parametrize(
+    ("service", "fields", "rejection"),
+    [
+        ("shop/api", {"tls": {"caFile": "ca.pem"}, "headers": {"Host": "origin.test"}}, ""),
+        ("", {"secretHeaders": None}, ""),
+        ("", {}, "no host of a service"),
+        ("shop/api", {"secretHeaders": [TOKEN | {"valueFile": "other"}]}, "secret file other"),
+        ("shop/api", {"secretHeaders": [TOKEN | {"valueFile": "ca.pem"}]}, "secret file ca.pem"),
+        ("shop/api", {"tls": {"caFile": "token"}}, "secret file token"),
+        ("shop/api", {"url": "http://api.shop.test/"}, "only over TLS"),
+        ("shop/api", {"headers": {"Host": "api.shop.test", "host": "tenant.test"}}, "Host header"),
+    ],
+)
+def test_a_manager_uses_secret_files_only_as_the_health_check_does(service, fields, rejection):
+    found = manager_rejection(provider(**fields), service, [HealthCheck.model_validate(CHECK)])
+    assert (rejection in found, bool(found)) == (True, bool(rejection))
+
+
+@pytest.mark.parametrize(("target", "request_count"), [("127.0.0.1", 1), ("127.0.0.12", 0)])
+async def test_a_secret_goes_only_to_an_address_of_the_service(tmp_path, target, request_count):
+    (tmp_path / "token").write_text("hunter2")
+    sites = (DrillSite(cluster="eu", addresses=(target,)),)
+    probe_plan = DrillProbePlan(probe="page", service="shop/api", is_steered=True, sites=sites)
+    async with Site().running() as site:
+        probe = ProbePart(name="page", provider=provider(url=f"http://127.0.0.1:{site.port}/", timeout="30s"))
+        plan = DrillClientPlan(probes=(probe_plan,), requests_per_second=8)
+        traffic = HttpProbeTraffic([probe], plan, ["127.0.0.0/8"], secrets_dir=tmp_path)
+        async with traffic.connected():
+            await traffic.choose_clients()
+    assert [b"X-Key: hunter2" in request for request in site.requests] == [True] * request_count
+
+
+@pytest.mark.parametrize("has_alternative_name", [True, False])
+async def test_a_certificate_that_has_the_host_only_in_its_common_name_is_rejected(
+    tmp_path, has_alternative_name
+):
+    ca = Ca(tmp_path)
+    certificate = ca.issue("api.shop.test", has_alternative_name=has_alternative_name)
+    probe = ProbePart(name="page", provider=provider(secretHeaders=None, tls={"ca": ca.pem}, timeout="30s"))
+    async with Site().running(tls=server_context(certificate)) as site, open_client_network() as network:
+        result = await network.send(probe, "127.0.0.1", site.port)
+    assert ("certificate" in result.error, result.status) == (
+        (False, 200) if has_alternative_name else (True, 0)
+    )
+
+
+def test_a_rollback_cannot_send_a_secret():
+    with pytest.raises(ValueError, match="secretHeaders: requires a probe"):
+        CallPart(name="notify", provider=provider())
+
+
+def test_the_new_fields_wait_for_older_processes():
+    beats = {
+        name: WitnessHeartbeat(
+            instance=name,
+            sequence=1,
+            round=1,
+            connected_round=1,
+            wall_time_s=1,
+            version="",
+            features=features,
+        )
+        for name, features in (("old", ()), ("new", (drill_probe.FEATURE,)))
+    }
+    world, spec = World().evolve(heartbeats=beats), drain_scenario("http://api.shop.test/")
+    assert check_drill_fields(world, spec) == []
+    assert check_drill_fields(world, spec.model_copy(update={"requests_per_second": 2})) == [
+        "these processes are too old for requestsPerSecond: old"
+    ]
