@@ -1,11 +1,46 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the API needs from the peers of a `gtm up` node. `gtm.standalone.peers` implements it."""
 
-from typing import Protocol, runtime_checkable
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
+
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.transactions import Actor
+from gtm.model._peers import OverrideSelector, PeerOutcome
+from gtm.model.document import DrillPlan, DrillPlanSpec
+from gtm.model.override import Override
+
+if TYPE_CHECKING:
+    from gtm.control.drills.repository import DrillRepository
 
 
 class Peers(Protocol):
-    pass
+    """The other nodes. No method raises an error for a peer that is down."""
+
+    @property
+    def drills(self) -> "DrillRepository":
+        """A repository that takes each step of a drill on the peers too."""
+        ...
+
+    async def change_overrides(
+        self,
+        actor: Actor,
+        added: Mapping[str, Override],
+        removed_ids: Sequence[str] = (),
+        selectors: Sequence[OverrideSelector] = (),
+    ) -> list[PeerOutcome]:
+        """On each peer, set `added`, and remove the overrides that have these IDs or match a selector."""
+        ...
+
+    async def fail_back(self, actor: Actor, services: Sequence[str], cluster: str) -> list[PeerOutcome]: ...
+
+    async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
+        """Return the peers' failed safety checks, and the obstacles that `--force` does not override."""
+        ...
+
+    async def leaves_to_peer(self, plan: DrillPlan) -> bool:
+        """Return whether another node starts this scheduled drill."""
+        ...
 
 
 @runtime_checkable
@@ -16,3 +51,11 @@ class _MayHavePeers(Protocol):
 def peers_of(manager: object) -> Peers | None:
     """Return None in a fleet, and for a node that lists no peers."""
     return manager.peers() if isinstance(manager, _MayHavePeers) else None
+
+
+def drill_repository(manager: Manager) -> "DrillRepository":
+    """Return the repository through which a drill runs."""
+    from gtm.control.drills.repository import DrillRepository  # Its safety checks import this module.
+
+    peers = peers_of(manager)
+    return peers.drills if peers else DrillRepository(manager)

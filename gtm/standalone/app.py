@@ -16,6 +16,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator
+from gtm.control._peers import Peers
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.publish.lease import PublisherIdentity
@@ -34,6 +35,7 @@ from gtm.standalone.discovery import StandaloneInstance, serve_instance_discover
 from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.peer_answers import PeerAnswers
+from gtm.standalone.peers.forwarding import Forwarder
 from gtm.standalone.peers.link import PeerLink
 from gtm.standalone.publication_takeover import PublicationTakeover
 from gtm.standalone.removed_names import RemovedNamesSaver
@@ -106,6 +108,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table)
         own_name = settings.name if "name" in settings.model_fields_set else ""
         self._link = PeerLink(settings.peers, settings.dns.listen, own_name) if settings.peers else None
+        self._forwarder = Forwarder(self, self._link) if self._link else None
         self._saved_plan_digest = ""
         self._first_plan_time = self._saved_plan_time = 0.0
         self.subscribe(self._save_plan_time)
@@ -131,8 +134,12 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         """Return the file that this process serves, for the API."""
         return ResourceFile(str(self._file), str(self._settings.state_dir), self._sync.owned)
 
-    def peers(self) -> PeerLink | None:
-        return self._link
+    def peers(self) -> Peers | None:
+        return self._forwarder
+
+    def settled(self) -> bool:
+        """A drill is back to normal only once the peers are, too."""
+        return super().settled() and not (self._forwarder and self._forwarder.drills.awaits_restore)
 
     def database(self) -> None:
         """Tell the API that there is no etcd to measure."""
@@ -190,6 +197,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         yield Task("comparing name servers", partial(self._peer_answers.run, self))
         yield Task("checking drains", self._drain_monitor.run)
         yield Task("saving removed names", self._removed_names.run)
+        if self._forwarder:
+            yield Task("drill heartbeats to peers", self._forwarder.drills.run)
 
     async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:
         settings = self._settings

@@ -14,22 +14,26 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
+from gtm.api.handlers._forwarding import write_and_forward
 from gtm.api.handlers.fleet import documents_response
 from gtm.api.http.conditional import require_if_match
 from gtm.api.http.progress import with_progress
 from gtm.api.http.responses import Forbidden, json_response, read_body
 from gtm.api.http.route import declared_route
 from gtm.api.roles import Role, namespace_error, role_error, role_for_documents
+from gtm.control._peers import peers_of
 from gtm.control._plan_time import _start_of_duration
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes._override_switch import wait_for_latest_overrides
 from gtm.control.writes.bulk import wait_until_visible
 from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import deletion_warnings, prepare_text
-from gtm.control.writes.transactions import Actor, check_not_emptying, override_lock_errors
+from gtm.control.writes.transactions import Actor, _new_override_id, check_not_emptying, override_lock_errors
 from gtm.health.fleet import view_fleet
 from gtm.health.overrides import is_unexpired
+from gtm.model._peers import OverrideSelector
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, FractionOfOne, OverrideId, ServiceName, Side
@@ -41,6 +45,7 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast
 from gtm.routing.simulation.scenarios import with_override_changes
+from gtm.store import keys
 from gtm.store.bulk.staging import FractionDoneCallback, no_progress
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS
 from gtm.supervision import log_and_suppress
@@ -110,9 +115,13 @@ class Removal(DryRunRequest):
     ids: list[OverrideId] = []
     """The ids of the overrides to remove. Give either `ids` or `cluster`."""
     cluster: str = ""
-    """Remove the overrides of this cluster or address. Used only if `ids` is empty."""
+    """Remove the overrides of this cluster or address. With `ids`, only the peers of `gtm up` use it: they
+    also remove the cluster's overrides that have the same scopes as these."""
     action: Action | None = None
     """With `cluster`, remove only overrides with this action. The default is all actions."""
+    scopes: list[ServiceName] = []
+    """With `cluster`, remove only these services' overrides. An empty name means the whole cluster. Only a
+    `gtm up` node with peers accepts this, because its peers' ids may differ."""
 
 
 class Confirmation(msgspec.Struct, forbid_unknown_fields=True):
@@ -211,54 +220,42 @@ class ChangeHandlers:
             if body.dry_run
             else actor_of(request, body.reason, forced=body.force, services=[body.service])
         )
-        world = self._manager.world
-        body.cluster = _canonical_subject(body.cluster)
-        await asyncio.to_thread(_validate_override, body, world)
-        if actor is not None and body.for_s is not None:
-            started_at = await _start_of_duration(self._manager)
-            world = self._manager.world.evolve(clock=started_at)
-        override = Override(
-            cluster=body.cluster,
-            action=body.action,
-            owner=caller_of(request).name,
-            reason=body.reason,
-            created_at=world.clock,
-            expires_at=None if body.for_s is None else world.clock + body.for_s,
-            service=body.service,
-            weight=body.weight,
-            step=1.0 if is_address_or_host_name(body.cluster) else body.step,
-            every_s=body.every_s,
-            side=body.side or msgspec.UNSET,
-        )
+        world, override = await _build_override(self._manager, body, caller_of(request).name)
         if actor is None:
             return await dry_run_overrides(self._manager, (), [override])
         _protect_fleet_weight(request, world, override)
-        override_id = await transactions.write_override(self._manager.store, world, override, actor)
+        override_id = _new_override_id(override)
+        write = transactions.write_override(self._manager.store, world, override, actor, override_id)
+        peers = await write_and_forward(self._manager, write, actor, {override_id: override})
         bound = self._manager.plan.services_bound_to(_drained_clusters([override]))
-        return json_response({"id": override_id, **({"bound_services": bound} if bound else {})})
+        return json_response({"id": override_id, **({"bound_services": bound} if bound else {}), **peers})
 
     async def remove_overrides(self, request: web.Request) -> web.Response:
         """Remove overrides by id or by cluster. With `dry_run`, only forecast the effect."""
         body = await read_body(request, Removal)
+        has_peers = peers_of(self._manager) is not None and not body.dry_run
+        if has_peers:
+            await wait_for_latest_overrides(self._manager)
         world = self._manager.world
-        subject = _canonical_subject(body.cluster)
-        ids = body.ids or [
-            override_id
-            for override_id, override in sorted(world.overrides.items())
-            if override.cluster == subject and body.action in (None, override.action)
-        ]
+        selector = _selector_of(body, world)
+        ids = body.ids or [name for name, each in sorted(world.overrides.items()) if selector.matches(each)]
         services = [_owning_service(world, override_id) for override_id in ids]
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force, services=services)
         if not (body.ids or body.cluster):
             raise ConfigError(["overrides: give ids or a cluster"])
-        if not ids:
-            action_text = f"{body.action.value} " if body.action else ""
-            raise NotFound([f"{subject}: no {action_text}override is set; see `gtm override list`"])
+        if body.scopes and not has_peers:
+            raise ConfigError(["scopes: needs a `gtm up` node with peers, and no dry run; give ids instead"])
         if actor is None:
-            return await dry_run_overrides(self._manager, transactions.validate_override_ids(world, ids), ())
-        return json_response(
-            {"removed": await transactions.remove_overrides(self._manager.store, world, ids, actor)}
-        )
+            return await dry_run_overrides(self._manager, _require_overrides(world, ids, selector), ())
+        # After a missed peer, the repeated request finds nothing to remove here.
+        removed = _stored_ids(world, ids) if has_peers else _require_overrides(world, ids, selector)
+        write = transactions.remove_overrides(self._manager.store, world, removed, actor) if removed else None
+        # Unknown ids have no scope, and must not select every scope on the peers.
+        selectors = [selector] if body.cluster and (selector.scopes or not body.ids) else []
+        peers = await write_and_forward(self._manager, write, actor, {}, ids, selectors)
+        if not (removed or any(outcome.error or outcome.changes for outcome in peers["peers"])):
+            _require_overrides(world, ids, selector)
+        return json_response({"removed": removed, **peers})
 
     async def confirm(self, request: web.Request) -> web.Response:
         """Confirm the pending bulk deletions."""
@@ -267,6 +264,54 @@ class ChangeHandlers:
         require_reason(body.reason)
         count = await transactions.confirm_deletions(self._manager.store, self._manager.world, actor)
         return json_response({"confirmed": count})
+
+
+def _selector_of(body: Removal, world: World) -> OverrideSelector:
+    scopes = body.scopes or sorted(
+        {world.overrides[name].service for name in body.ids if name in world.overrides}
+    )
+    return OverrideSelector(
+        _canonical_subject(body.cluster), (body.action,) if body.action else (), tuple(scopes)
+    )
+
+
+def _stored_ids(world: World, ids: Sequence[str]) -> list[str]:
+    return [
+        name
+        for name in dict.fromkeys(ids)
+        if name in world.overrides or keys.override(name) in world.rejected
+    ]
+
+
+def _require_overrides(world: World, ids: Sequence[str], selector: OverrideSelector) -> list[str]:
+    """Return `ids` without duplicates. Raises NotFound if it is empty, and ConfigError for an unknown id."""
+    if not ids:
+        action_text = "".join(f"{action.value} " for action in selector.actions)
+        raise NotFound([f"{selector.cluster}: no {action_text}override is set; see `gtm override list`"])
+    return transactions.validate_override_ids(world, ids)
+
+
+async def _build_override(manager: Manager, body: NewOverride, owner: str) -> tuple[World, Override]:
+    """Validate a request. Return its override, and the state to check it against."""
+    world = manager.world
+    body.cluster = _canonical_subject(body.cluster)
+    await asyncio.to_thread(_validate_override, body, world)
+    if not body.dry_run and body.for_s is not None:
+        started_at = await _start_of_duration(manager)
+        world = manager.world.evolve(clock=started_at)
+    return world, Override(
+        cluster=body.cluster,
+        action=body.action,
+        owner=owner,
+        reason=body.reason,
+        created_at=world.clock,
+        expires_at=None if body.for_s is None else world.clock + body.for_s,
+        service=body.service,
+        weight=body.weight,
+        step=1.0 if is_address_or_host_name(body.cluster) else body.step,
+        every_s=body.every_s,
+        side=body.side or msgspec.UNSET,
+    )
 
 
 def require_role(request: web.Request, role: Role, action_description: str) -> None:

@@ -10,6 +10,7 @@ from aiohttp import web
 from gtm.api.handlers.changes import ReasonedRequest, actor_of, require_reason
 from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, read_body
+from gtm.control._peers import drill_repository, peers_of
 from gtm.control.drills import history
 from gtm.control.drills.clients import plan_drill_clients
 from gtm.control.drills.kill_switch import start_blockers
@@ -125,6 +126,11 @@ class DrillReads:
         now = self._manager.world.clock
         unforceable = await start_blockers(store, now, forced=True)
         failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
+        if peers := peers_of(self._manager):
+            spec = DrillPlanSpec.model_validate(assessment.scenario)
+            peer_checks, peer_obstacles = await peers.check_drill(spec, is_lab=body.lab)
+            failed_checks += [*peer_obstacles, *peer_checks]
+            unforceable += peer_obstacles
         skipped = check_recovery(self._manager.world, scenario.spec, observer_of(self._manager))
         fields = {
             "refusals": skipped + failed_checks,
@@ -141,7 +147,7 @@ class DrillChanges:
     def __init__(self, manager: Manager, local_drills: InProcessDrills) -> None:
         self._manager = manager
         self._local_drills = local_drills
-        self._repository = DrillRepository(manager)
+        self._repository = drill_repository(manager)
 
     async def begin(self, request: web.Request) -> web.Response:
         """Acquire the lock for a drill. The caller runs the drill and sends heartbeats."""

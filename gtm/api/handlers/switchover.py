@@ -5,13 +5,11 @@ Switching off drains a cluster. Switching on removes its drains and force-downs.
 combined change, so moving between two clusters never passes through a state with neither.
 """
 
-import asyncio
-import uuid
-
 import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
+from gtm.api.handlers._forwarding import write_and_forward
 from gtm.api.handlers.changes import (
     DryRunRequest,
     actor_of,
@@ -20,16 +18,19 @@ from gtm.api.handlers.changes import (
     require_reason,
 )
 from gtm.api.http.responses import json_response, read_body
+from gtm.control._peers import peers_of
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes._override_switch import switch_overrides, wait_for_latest_overrides
 from gtm.control.writes.failback import fail_back
+from gtm.control.writes.transactions import _new_override_id
+from gtm.model._peers import OverrideSelector
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ClusterName, FractionOfOne, ServiceName
 from gtm.model.override import Action, Override
 from gtm.model.world import World
-from gtm.routing.guards.overrides import check_switch
-from gtm.store import codec, keys
+from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Put
 
 _OFF_ACTIONS = (Action.DRAIN, Action.FORCE_DOWN)
@@ -76,35 +77,26 @@ class Switches:
         """Switch clusters on and off in one transaction. With `dry_run`, only forecast the effect."""
         body = await read_body(request, Switch)
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
+        if peers_of(self._manager):
+            await wait_for_latest_overrides(self._manager)
         world = self._manager.world
-        store = self._manager.store
         _validate_cluster_switchover(body, world)
+        selectors = [
+            OverrideSelector(name, _OFF_ACTIONS, ("",) if body.cluster_wide else ()) for name in body.on
+        ]
         removed_ids = [
             name
             for name, override in sorted(world.overrides.items())
-            if override.cluster in body.on
-            and override.action in _OFF_ACTIONS
-            and not (body.cluster_wide and override.service)
+            if any(selector.matches(override) for selector in selectors)
         ]
         owner = caller_of(request).name
         drains = [_drain_override(cluster, body, owner, world.clock) for cluster in body.off]
         if actor is None:
             return await dry_run_overrides(self._manager, removed_ids, drains)
-        failed_checks = await asyncio.to_thread(check_switch, world, removed_ids, drains)
-        transactions.raise_unless_forced(failed_checks, actor)
-        drains_by_id = {
-            f"{Action.DRAIN.value}-{drain.cluster}-{uuid.uuid4().hex[:8]}": drain for drain in drains
-        }
-        if drains_by_id or removed_ids:
-            compares, bump = transactions.overrides_guard(world)
-            compares += await transactions.require_unlocked(store, actor)
-            operations = transactions.override_removal_operations(world, removed_ids)
-            operations += [
-                Put(keys.override(name), codec.encode(drain)) for name, drain in drains_by_id.items()
-            ]
-            details = {"overrides": [*drains_by_id], "removed": removed_ids, "overruled": failed_checks}
-            await transactions.commit(store, world, compares, [*operations, bump], actor, "switch", details)
-        return json_response({"set": [*drains_by_id], "removed": removed_ids})
+        added = {_new_override_id(drain): drain for drain in drains}
+        write = switch_overrides(self._manager.store, world, removed_ids, added, actor, "switch")
+        peers = await write_and_forward(self._manager, write, actor, added, selectors=selectors)
+        return json_response({"set": [*added], "removed": removed_ids, **peers})
 
     async def failback(self, request: web.Request) -> web.Response:
         """End the wait for failback of healthy clusters. With `dry_run`, only report the effect."""
@@ -116,7 +108,10 @@ class Switches:
         )
         if not body.services:
             raise ConfigError(["services: name at least one service"])
-        return json_response(await fail_back(self._manager, body.services, body.cluster, actor))
+        result = await fail_back(self._manager, body.services, body.cluster, actor)
+        if actor is not None and (peers := peers_of(self._manager)):
+            result.peers = await peers.fail_back(actor, body.services, body.cluster)
+        return json_response(result)
 
     async def lock(self, request: web.Request) -> web.Response:
         """Lock overrides against changes. Running drills can still remove their own."""

@@ -11,6 +11,7 @@ from msgspec import Struct
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import DrillScope, State
+from gtm.model._peers import PeerOutcome
 from gtm.model.ids import (
     AuditSequenceNumber,
     AuthMethodName,
@@ -191,6 +192,8 @@ class OverrideSet(Struct):
     """The id to use when removing the override."""
     bound_services: tuple[str, ...] = ()
     """The services that a drain leaves in the cluster, because they are bound to it."""
+    peers: tuple[PeerOutcome, ...] = ()
+    """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
 class Removed(Struct):
@@ -198,6 +201,8 @@ class Removed(Struct):
 
     removed: list[OverrideId]
     """Their ids."""
+    peers: tuple[PeerOutcome, ...] = ()
+    """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
 class Switched(Struct):
@@ -207,6 +212,8 @@ class Switched(Struct):
     """The ids of the new overrides."""
     removed: list[OverrideId]
     """The ids of the removed overrides."""
+    peers: tuple[PeerOutcome, ...] = ()
+    """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
 class Locked(Struct):

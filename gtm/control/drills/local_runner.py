@@ -13,9 +13,9 @@ import msgspec
 import structlog
 from immutables import Map
 
+from gtm.control._peers import drill_repository
 from gtm.control.drills.clients import allowed_networks_of, plan_drill_clients, secrets_dir_of
 from gtm.control.drills.recovery_runs import advance_recovery
-from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager
 from gtm.control.views import fleet
 from gtm.control.views.alerts import active_incidents
@@ -102,7 +102,7 @@ class InProcessDrillControl:
         self._spec = spec
         self._actor = actor
         self._plan_name = plan_name
-        self._repository = DrillRepository(manager)
+        self._repository = drill_repository(manager)
         self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> State:
@@ -157,8 +157,7 @@ class InProcessDrillControl:
         return msgspec.convert(value, type=DrillFleetStatus)
 
     async def targets(self) -> SharesBySource:
-        rows = fleet.service_views(self._manager.plan)
-        return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
+        return _planned_shares(self._manager)
 
     async def client_plan(self, spec: DrillPlanSpec) -> DrillClientPlan:
         return await plan_drill_clients(self._manager, await self._repository.assess(spec))
@@ -193,6 +192,11 @@ class InProcessDrillControl:
             if service_plan is not None
             else ["all sources"]
         )
+
+
+def _planned_shares(manager: Manager) -> SharesBySource:
+    rows = fleet.service_views(manager.plan)
+    return {f"{row['service']} from {row['source']}": row["targets"] for row in rows}
 
 
 def _build_runner(control: InProcessDrillControl) -> Runner:

@@ -12,6 +12,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.health.fleet import view_fleet
+from gtm.model._peers import PeerOutcome
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.override import Action, Override
@@ -39,6 +40,8 @@ class FailbackResult(msgspec.Struct):
     """Why a named service cannot fail back. A dry run also lists the failed safety checks."""
     notes: list[str]
     """The services that do not wait, and what keeps other traffic from returning."""
+    peers: list[PeerOutcome] | msgspec.UnsetType = msgspec.UNSET
+    """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
 async def fail_back(

@@ -287,14 +287,20 @@ async def _commit_after_bulk(
     return (await commit(store, world, compares, operations, actor, audit_action, audit_details)).revision
 
 
-async def write_override(store: Store, world: World, override: Override, actor: Actor) -> str:
+def _new_override_id(override: Override) -> str:
+    return f"{override.action.value}-{override.cluster}-{uuid.uuid4().hex[:8]}"
+
+
+async def write_override(
+    store: Store, world: World, override: Override, actor: Actor, override_id: str = ""
+) -> str:
     """Write an override and return its id. Raises GuardRefused, with the forecast, if a safety check fails.
 
     Raises StaleWrite if any override changed after `world`, because the forecast is then out of date.
     """
     failed_checks = await asyncio.to_thread(check_switch, world, (), [override])
     raise_unless_forced(failed_checks, actor)
-    override_id = f"{override.action.value}-{override.cluster}-{uuid.uuid4().hex[:8]}"
+    override_id = override_id or _new_override_id(override)
     compares, bump = overrides_guard(world)
     compares += await require_unlocked(store, actor)
     put = Put(keys.override(override_id), codec.encode(override))

@@ -13,6 +13,7 @@ from contextlib import suppress
 
 import structlog
 
+from gtm.control._peers import peers_of
 from gtm.control.drills.kill_switch import decode_entry
 from gtm.control.drills.local_runner import InProcessDrillControl, _build_runner
 from gtm.control.drills.repository import DrillRepository
@@ -102,6 +103,8 @@ class DrillSchedule:
                 continue
             attempts_today = await self._drills_on_day(name, now.date())
             if any(state.phase for state in attempts_today):
+                continue
+            if (peers := peers_of(self._manager)) and await peers.leaves_to_peer(plan):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
             control = InProcessDrillControl(self._manager, plan.spec, actor, name, is_scheduled=True)

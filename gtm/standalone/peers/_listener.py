@@ -11,12 +11,12 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
+from gtm.retry import Backoff
 from gtm.settings.address import ListenAddress
 from gtm.waiting import cancel_and_wait
 
 MAX_HANDSHAKES = 64
 _HANDSHAKE_TIMEOUT_S = 10.0
-_ACCEPT_RETRY_S = 0.1
 
 _ProtocolFactory = Callable[[], asyncio.Protocol]
 
@@ -39,6 +39,7 @@ async def listening(
 async def _accept(listener: socket.socket, context: ssl.SSLContext, factory: _ProtocolFactory) -> None:
     loop = asyncio.get_running_loop()
     handshakes: list[asyncio.Task[None]] = []
+    backoff = Backoff(0.01, 1.0)
 
     async def shake_hands(connection: socket.socket) -> None:
         with suppress(OSError):
@@ -51,8 +52,9 @@ async def _accept(listener: socket.socket, context: ssl.SSLContext, factory: _Pr
             try:
                 connection, _ = await loop.sock_accept(listener)
             except OSError:
-                await asyncio.sleep(_ACCEPT_RETRY_S)
+                await backoff.wait()
                 continue
+            backoff.reset()
             handshakes = [task for task in handshakes if not task.done()]
             if len(handshakes) >= MAX_HANDSHAKES:
                 handshakes.pop(0).cancel()  # The oldest goes, so that idle connections keep no peer out.

@@ -17,7 +17,6 @@ from typing import Any, Generic, TypeVar
 
 import aiohttp
 import msgspec
-import structlog
 from aiohttp import web
 
 from gtm.manager.settings import PeerSettings
@@ -25,12 +24,11 @@ from gtm.model.errors import ConfigError, GtmError
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.standalone.peers._listener import listening
 from gtm.standalone.peers._tls import read_secret, tls_contexts
+from gtm.supervision import log_and_suppress
 
 T = TypeVar("T")
 _MAX_REQUEST_BYTES = 4 << 20
 _UPGRADE = "runs a release of gtm that does not understand this request; upgrade both nodes"
-
-_log = structlog.get_logger()
 
 
 class Empty(msgspec.Struct):
@@ -81,7 +79,7 @@ class PeerLink:
     @property
     def addresses(self) -> tuple[str, ...]:
         """The listed addresses, except those known to be this node's."""
-        return tuple(address for address in self._listed if address not in self._own)
+        return tuple(str(address) for address in self._listed if address not in self._own)
 
     def offer(self, call: str, request_type: type[T], handler: Callable[[T], Awaitable[object]]) -> None:
         """Serve `call`. If `handler` raises GtmError, the caller gets its message as a rejection."""
@@ -144,14 +142,14 @@ class PeerLink:
     async def _serve(self, request: web.BaseRequest) -> web.Response:
         envelope = _Envelope(self.name, self._instance, self._instances)
         if request.headers.get("Gtm-Instance") != self._instance:
-            try:
-                envelope.value = msgspec.Raw(msgspec.json.encode(await self._handle(request)))
-            except (_UnknownCall, msgspec.DecodeError):
-                envelope.rejection = _UPGRADE
-            except GtmError as error:
-                envelope.rejection = f"rejected it: {'; '.join(str(error).splitlines())}"
-            except Exception:
-                _log.exception("peer_call_failed", path=request.path)
+            with log_and_suppress("peer_call_failed", path=request.path) as outcome:
+                try:
+                    envelope.value = msgspec.Raw(msgspec.json.encode(await self._handle(request)))
+                except (_UnknownCall, msgspec.DecodeError):
+                    envelope.rejection = _UPGRADE
+                except GtmError as error:
+                    envelope.rejection = f"rejected it: {'; '.join(str(error).splitlines())}"
+            if outcome.error:
                 envelope.rejection = "had an internal error; see its log"
         return web.Response(body=msgspec.json.encode(envelope), content_type="application/json")
 

@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
+from gtm.cli.commands.traffic._peers import describe_peers, missed_peers, require_every_peer
 from gtm.cli.commands.traffic.overrides import ForceOption, ReasonOption
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
@@ -54,9 +55,11 @@ async def failback(
     def print_result(console: Console) -> None:
         for service, clusters in response["returning"].items():
             console.print(f"{service} {'would fail' if dry_run else 'fails'} back to {', '.join(clusters)}")
-        for note in response["notes"]:
+        for note in (*response["notes"], *describe_peers(response)):
             console.print(note)
 
     show(response, output, print_result)
     if response["refused"]:
-        raise GuardRefused("\n".join(f"cannot fail back: {text}" for text in response["refused"]))
+        rejections = [f"cannot fail back: {text}" for text in response["refused"]]
+        raise GuardRefused("\n".join([*rejections, *missed_peers(response)]))
+    require_every_peer(response)

@@ -3,7 +3,9 @@
 
 import sys
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
 import msgspec
 
@@ -76,6 +78,22 @@ def ids_in_scopes(cluster: str, overrides: Sequence[ListedOverride], scopes: Col
             [f"{cluster}: no such override is set for {names}; see `gtm override list`", *others]
         )
     return [override.id for override in overrides if override.service in scopes]
+
+
+async def _request_removal(
+    client: ApiClient, request: dict[str, object], overrides: Sequence[ListedOverride], scopes: Sequence[str]
+) -> Any:
+    """Remove those of `overrides` that have these scopes, or all of them. Return the response."""
+    # With IDs, the request cannot end an override that was set while the operator read the question.
+    ids = [override.id for override in overrides]
+    try:
+        ids = ids_in_scopes(str(request["cluster"]), overrides, scopes) if scopes else ids
+    except ConfigError:
+        if client.scheme == "http" and not request["dry_run"]:  # A peer of `gtm up` may still have one.
+            with suppress(ConfigError):
+                return await client.delete("overrides", {**request, "scopes": scopes})
+        raise
+    return await client.delete("overrides", {"ids": ids, **request})
 
 
 def confirm_several_scopes(overrides: Sequence[ListedOverride]) -> None:

@@ -11,13 +11,14 @@ from rich.text import Text
 
 from gtm.api.client import ApiClient
 from gtm.cli.commands.inspect.status import overrides_table
+from gtm.cli.commands.traffic._peers import describe_peers, missed_peers, require_every_peer
 from gtm.cli.commands.traffic.drain_wait import AddressDrainTracker, ClusterDrainTracker
 from gtm.cli.commands.traffic.override_scope import (
     ScopeOptions,
+    _request_removal,
     confirm_several_scopes,
     describe_removal,
     fetch_overrides,
-    ids_in_scopes,
 )
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
@@ -147,7 +148,8 @@ async def drain(
     While it waits, the command shows the remaining traffic. Clients that ignore the TTL are forwarded to
     other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
     closes no connections. Ctrl-C stops the wait but not the drain. With `gtm up`, --wait also waits for the
-    zone's other name servers, and fails if one is down.
+    zone's other name servers, and fails if one is down. The node's peers get the drain too. If one does not,
+    the drain stays in effect here and the exit code is 1.
 
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
@@ -180,11 +182,16 @@ async def drain(
         response |= await _demand_advice(client, cluster, service, options["for_s"])
         if output is Output.TABLE:
             show(response, output, partial(show_drain_advice, response))
-        if wait:
+        if wait and not missed_peers(response):
             progress.override_id = response["id"]
             await _wait_until_drained(progress, timeout_s)
     undrain_command = f"gtm undrain {cluster} {scope_flag(service)}"
-    show_line(response, output, f"{response['id']} is set; end it with: {undrain_command}")
+    _show_change(response, output, f"{response['id']} is set; end it with: {undrain_command}")
+
+
+def _show_change(response: dict[str, Any], output: Output, *lines: str) -> None:
+    show_line(response, output, "\n".join([*lines, *describe_peers(response)]))
+    require_every_peer(response)
 
 
 async def _demand_advice(
@@ -258,20 +265,16 @@ async def _remove_overrides(
             client, [cluster_or_address], must_be_current=not options["dry_run"]
         )
         matching = [override for override in overrides if action in (None, override.action)]
-        # With IDs, the request cannot end an override that was set while the operator read the question.
-        ids = [override.id for override in matching]
-        if scopes := await scope.resolve(client):
-            ids = ids_in_scopes(cluster_or_address, matching, scopes)
-        elif not options["dry_run"]:
+        scopes = await scope.resolve(client)
+        if not (scopes or options["dry_run"]):
             confirm_several_scopes(matching)
-        response = await client.delete(
-            "overrides", {"ids": ids, "cluster": cluster_or_address, "action": action, **options}
-        )
+        request = {"cluster": cluster_or_address, "action": action, **options}
+        response = await _request_removal(client, request, matching, scopes)
     if options["dry_run"]:
         show_dry_run(response, output)
         return
-    lines = [f"removed: {', '.join(response['removed'])}", *describe_removal(overrides, response["removed"])]
-    show_line(response, output, "\n".join(lines))
+    summary = f"removed: {', '.join(response['removed']) or 'nothing on this node'}"
+    _show_change(response, output, summary, *describe_removal(overrides, response["removed"]))
 
 
 @app.command("set")
@@ -323,7 +326,7 @@ async def set_override(
     if dry_run:
         show_dry_run(response, output)
         return
-    show_line(response, output, f"{response['id']} is set")
+    _show_change(response, output, f"{response['id']} is set")
 
 
 @app.command("list")
@@ -418,7 +421,7 @@ async def switch(
         show_dry_run(response, output)
         return
     summary = f"{len(response['set'])} set, {len(response['removed'])} removed, at once"
-    show_line(response, output, "\n".join([summary, *describe_removal(overrides, response["removed"])]))
+    _show_change(response, output, summary, *describe_removal(overrides, response["removed"]))
 
 
 @app.command("lock")

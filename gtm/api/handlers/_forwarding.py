@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Makes a change of overrides on this node, and then on the peers of `gtm up`."""
+
+from collections.abc import Awaitable, Mapping, Sequence
+
+from gtm.control._peers import peers_of
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes.transactions import Actor
+from gtm.model._peers import OverrideSelector, PeerOutcome
+from gtm.model.errors import NotSaved
+from gtm.model.override import Override
+
+
+async def write_and_forward(
+    manager: Manager,
+    local_write: Awaitable[object] | None,
+    actor: Actor,
+    added: Mapping[str, Override],
+    removed_ids: Sequence[str] = (),
+    selectors: Sequence[OverrideSelector] = (),
+) -> dict[str, list[PeerOutcome]]:
+    """Return the response's `peers` field, if there are peers. They get no change that this node rejects."""
+    peers = peers_of(manager)
+    try:
+        if local_write is not None:
+            await local_write
+    except NotSaved as error:  # The change is in effect, although this node's disk is full.
+        outcomes = await peers.change_overrides(actor, added, removed_ids, selectors) if peers else []
+        missed = (f"peer {outcome.peer} {outcome.error}" for outcome in outcomes if outcome.error)
+        raise NotSaved(". ".join([str(error), *missed])) from error
+    return {"peers": await peers.change_overrides(actor, added, removed_ids, selectors)} if peers else {}

@@ -1,0 +1,150 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sends an operator's changes to the peers, and applies those that the peers send.
+
+Only the API sends, and a received change never passes through the API. So no change is forwarded twice.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import msgspec
+
+from gtm.api.handlers.changes import NewOverride, _build_override
+from gtm.control.manager_protocol import Manager
+from gtm.control.writes._override_switch import switch_overrides, wait_for_latest_overrides
+from gtm.control.writes.failback import fail_back
+from gtm.control.writes.transactions import Actor
+from gtm.health.overrides import is_unexpired
+from gtm.model._peers import OverrideSelector, PeerOutcome
+from gtm.model.document import DrillPlan, DrillPlanSpec
+from gtm.model.errors import GuardRefused, StaleWrite
+from gtm.model.override import Override
+from gtm.retry import Backoff
+from gtm.standalone.peers._drill_follower import DrillFollower
+from gtm.standalone.peers._drill_leader import DrillLeader
+from gtm.standalone.peers._messages import Sender, describe_override
+from gtm.standalone.peers.link import PeerLink
+
+_TIMEOUT_S = 10.0
+_ATTEMPTS = 5
+
+
+class _OverrideChange(msgspec.Struct, forbid_unknown_fields=True):
+    sender: Sender
+    added: dict[str, NewOverride]
+    removed_ids: Sequence[str]
+    selectors: Sequence[OverrideSelector]
+
+
+class _Failback(msgspec.Struct, forbid_unknown_fields=True):
+    sender: Sender
+    services: Sequence[str]
+    cluster: str
+
+
+class _Applied(msgspec.Struct):
+    changes: tuple[str, ...] = ()
+    kept: tuple[str, ...] = ()
+
+
+class Forwarder:
+    """Implements `gtm.control._peers.Peers`."""
+
+    def __init__(self, manager: Manager, link: PeerLink) -> None:
+        self._manager = manager
+        self._link = link
+        self._applying = asyncio.Lock()
+        self.drills = DrillLeader(manager, link)
+        self._drill_follower = DrillFollower(manager, link)
+        link.offer("overrides", _OverrideChange, self._on_override_change)
+        link.offer("failback", _Failback, self._on_failback)
+
+    async def change_overrides(
+        self,
+        actor: Actor,
+        added: Mapping[str, Override],
+        removed_ids: Sequence[str] = (),
+        selectors: Sequence[OverrideSelector] = (),
+    ) -> list[PeerOutcome]:
+        requests = {override_id: _as_request(override) for override_id, override in added.items()}
+        change = _OverrideChange(Sender.of(actor, self._link.name), requests, removed_ids, selectors)
+        return await self._send("overrides", change)
+
+    async def fail_back(self, actor: Actor, services: Sequence[str], cluster: str) -> list[PeerOutcome]:
+        return await self._send("failback", _Failback(Sender.of(actor, self._link.name), services, cluster))
+
+    async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
+        return await self.drills.check_peers(spec, is_lab=is_lab)
+
+    async def leaves_to_peer(self, plan: DrillPlan) -> bool:
+        return await self._drill_follower.leaves_to_peer(plan)
+
+    async def _send(self, call: str, request: object) -> list[PeerOutcome]:
+        outcomes = []
+        for reply in await self._link.call(call, request, _Applied, timeout_s=_TIMEOUT_S):
+            applied = reply.value or _Applied()
+            outcomes.append(PeerOutcome(reply.address, reply.error, applied.changes, applied.kept))
+        return outcomes
+
+    async def _on_override_change(self, change: _OverrideChange) -> _Applied:
+        async with self._applying:
+            apply = partial(self._apply, change)
+            return await Backoff(0.05, 0.5).call(apply, retry_on=StaleWrite, max_attempts=_ATTEMPTS)
+
+    async def _apply(self, change: _OverrideChange) -> _Applied:
+        manager, actor = self._manager, change.sender.actor()
+        await wait_for_latest_overrides(manager)
+        world, added = manager.world, {}
+        for override_id, request in change.added.items():
+            if override_id not in world.overrides:  # The sender may list this node under two addresses.
+                world, added[override_id] = await _build_override(manager, request, actor.name)
+        removed = {
+            override_id: override
+            for override_id, override in sorted(world.overrides.items())
+            if override_id in change.removed_ids or any(each.matches(override) for each in change.selectors)
+        }
+        action = _audit_action(list(added.values()), has_removals=bool(removed))
+        await switch_overrides(manager.store, world, list(removed), added, actor, action)
+        clusters = {each.cluster for each in change.selectors} | {each.cluster for each in removed.values()}
+        return _Applied(
+            changes=(
+                *(f"set {override_id}" for override_id in added),
+                *(f"ended the {describe_override(override)}" for override in removed.values()),
+            ),
+            kept=tuple(
+                describe_override(override)
+                for override_id, override in sorted(world.overrides.items())
+                if override.cluster in clusters
+                and override_id not in removed
+                and is_unexpired(override, world.clock)
+            ),
+        )
+
+    async def _on_failback(self, request: _Failback) -> _Applied:
+        result = await fail_back(self._manager, request.services, request.cluster, request.sender.actor())
+        changes = [f"{name} fails back to {', '.join(each)}" for name, each in result.returning.items()]
+        if result.refused:
+            raise GuardRefused("\n".join([*result.refused, *changes]))
+        return _Applied((*changes, *result.notes))
+
+
+def _as_request(override: Override) -> NewOverride:
+    """Replace the times with a duration, because each node has its own plan time."""
+    return NewOverride(
+        cluster=override.cluster,
+        action=override.action,
+        service=override.service,
+        weight=override.weight,
+        for_s=None if override.expires_at is None else override.expires_at - override.created_at,
+        step=override.step,
+        every_s=override.every_s,
+        side=None if override.side is msgspec.UNSET else override.side,
+        reason=override.reason,
+    )
+
+
+def _audit_action(added: Sequence[Override], *, has_removals: bool) -> str:
+    if not added:
+        return "remove-override"
+    return "switch" if has_removals or len(added) > 1 else added[0].action.value
