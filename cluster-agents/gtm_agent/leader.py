@@ -90,6 +90,9 @@ class Leader:
         heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
         heartbeat.network_policy_conflicts = local_cluster.network_policy_conflicts
         heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
+        link_checks = local_cluster.gateway_server.link_checks
+        link_checks.get_world = lambda: fleet_state_cache.world
+        heartbeat.failed_links = link_checks.failed_links
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
         self._reporter = ClusterReporter(
             settings.cluster,
@@ -116,6 +119,7 @@ class Leader:
         )
         if gateways := local.gateway_server.replicas:
             yield Task("drains", partial(follow_drains, self._store, self._settings.cluster, gateways))
+            yield Task("peer profiles", partial(local.gateway_server.link_checks.read_profiles, self._store))
             credentials = partial(grpc_channel_credentials, self._identities.control)
             send = partial(
                 send_gate_states,

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from gtm.incidents._failed_links import failed_link_incidents
 from gtm.incidents._lockouts import lockout_incidents
 from gtm.incidents.activity import override_activity, rollout_activity
 from gtm.incidents.causes import merge_by_cause
@@ -91,6 +92,7 @@ def compute_incidents(
         *etcd_incidents(world, process_facts, plan),
         *takeover_incidents(world, plan, process_facts),
         *stored(_traffic_incidents(world, plan, process_facts)),
+        *stored(failed_link_incidents(world, plan)),
         *stored(leader_incidents(world, plan)),
         *stored(single_active_incidents(world, plan, is_etcd_connected=is_connected)),
         *takeover_conflict_incidents(world),

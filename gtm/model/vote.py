@@ -93,6 +93,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Up to 50 background tasks that failed in the last minute or have unusable input."""
     empty_signals: dict[ServiceName, Sentence] | msgspec.UnsetType = msgspec.UNSET
     """Why an agent's signal queries keep giving no data, for up to 50 services."""
+    failed_links: dict[ClusterName, str] | msgspec.UnsetType = msgspec.UNSET
+    """The peers that an agent's gateways cannot call, each with a cause such as `peer-rejects`."""
     removed_names: dict[DnsName, QueryCount] | msgspec.UnsetType = msgspec.UNSET
     """Query counts of the names that a DNS node has stopped answering and that are still in use."""
     dns_listeners: tuple[tuple[str, int], ...] | msgspec.UnsetType = msgspec.UNSET

@@ -73,6 +73,7 @@ class HeartbeatLease:
         """Returns why an agent's signal queries keep giving no data, by service."""
         self.pods_without_sidecar: Callable[[], tuple[str, ...]] = tuple
         """Returns the pods that injection missed in an agent's cluster."""
+        self.failed_links: Callable[[], dict[str, str]] = dict
         self.network_policy_conflicts: Callable[[], tuple[NetworkPolicyConflict, ...]] = tuple
         """Returns the conflicts between NetworkPolicies and the gateways in an agent's cluster."""
         self.pending_deletions: Callable[[], Mapping[str, int]] = dict
@@ -207,6 +208,7 @@ class HeartbeatLease:
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,
             pods_without_sidecar=self.pods_without_sidecar() or UNSET,
+            failed_links=self.failed_links() or UNSET,
             network_policy_conflicts=self.network_policy_conflicts() or UNSET,
             pending_deletions=dict(heapq.nsmallest(_MAX_LISTED, pending_deletions.items())) or UNSET,
             pending_deletion_count=len(pending_deletions) or UNSET,

@@ -21,6 +21,7 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.gates.envoy_gates import EnvoyGates
 from gtm.xds.gates.idle_checks import with_min_check_interval
 from gtm.xds.gateway import capabilities
+from gtm.xds.gateway._link_checks import LinkCheckInserter
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.gateway.localize import (
     EndpointsByService,
@@ -81,6 +82,8 @@ class ReplicaPipeline:
     gates: EnvoyGates
     hops: InternalHopInserter = field(default_factory=InternalHopInserter)
     pins: MetadataPins = field(default_factory=MetadataPins)
+    link_checks: LinkCheckInserter | None = None
+    """Only for an Envoy whose xDS server hands out link checks."""
 
     def adapt(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
         for step in self.steps():
@@ -102,6 +105,8 @@ class ReplicaPipeline:
             capabilities.keep_sessions,
             # Gates and hops change endpoint metadata, and only the final values need a pin.
             self._pin_metadata,
+            # No pass above applies to the check's own listeners.
+            self._add_link_checks,
         )
 
     def _add_gates(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
@@ -114,6 +119,9 @@ class ReplicaPipeline:
 
     def _pin_metadata(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
         return self.pins.apply(snapshot) if extensions else snapshot  # Only a real Envoy lists extensions.
+
+    def _add_link_checks(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
+        return self.link_checks.apply(snapshot, extensions) if self.link_checks else snapshot
 
 
 def add_runtime_layer(snapshot: XdsSnapshot, faults: FaultRuntimeValues, gates: EnvoyGates) -> XdsSnapshot:

@@ -244,6 +244,26 @@ async def link_cut(scene: Scene) -> None:
         await scene.traffic.settle()
 
 
+async def link_checks(scene: Scene) -> None:
+    """Wait until the bystanders' gateway has checked its peers again. Healthy links must open no incident."""
+    fleet = scene.fleet
+    admins = [fleet.envoy_admins()[gateway.name] for gateway in fleet.topology.cluster("eu").gateways]
+
+    async def passed() -> int:
+        pages = [await fetch(f"{admin}/stats?filter=gtm-link-peers.upstream_rq_200") for admin in admins]
+        return sum(int(line.rpartition(" ")[2]) for page in pages for line in page.splitlines())
+
+    async def has_checked() -> bool:
+        return await passed() > before
+
+    scene.announce("eu checks its links")
+    before = await passed()
+    await wait_until(has_checked, "a link check has passed")
+    async with fleet.client() as api:
+        incidents = (await api.get("status"))["incidents"]
+    scene.run.errors += [each["summary"] for each in incidents if each["kind"] == "link-failed"]
+
+
 async def cluster_membership(scene: Scene) -> None:
     """Remove the third cluster as the manual describes, and add it again."""
     fleet, agent = scene.fleet, f"agent-{THIRD_CLUSTER}"

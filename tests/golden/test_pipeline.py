@@ -6,6 +6,7 @@ from functools import reduce
 import pytest
 
 from gtm.xds.gates.envoy_gates import EnvoyGates
+from gtm.xds.gateway._link_checks import LinkCheckInserter
 from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.pipeline import ReplicaPipeline, add_runtime_layer
 from gtm.xds.resource import LISTENER
@@ -23,7 +24,8 @@ def test_the_final_output_is_valid(case):
 def output_without(case, step_name):
     agent = published(case)
     gates, extensions = agent.session.gates, agent.session.extensions
-    steps = [step for step in ReplicaPipeline(gates).steps() if step.__name__ != step_name]
+    pipeline = ReplicaPipeline(gates, link_checks=LinkCheckInserter(agent.session.name))
+    steps = [step for step in pipeline.steps() if step.__name__ != step_name]
     snapshot = reduce(lambda result, step: step(result, extensions), steps, agent.gateway_snapshot)
     return envoy_output(case, add_runtime_layer(snapshot, {}, gates))
 
@@ -60,4 +62,5 @@ def test_the_input_of_each_other_pass_changes_a_golden_file(case, changed_input)
 def test_the_released_adapter_builds_the_same_listeners(case):
     agent = published(case)
     adapted = adapt_to_extensions(agent.gateway_snapshot, agent.session.extensions)
-    assert adapted.of(LISTENER) == agent.snapshot.of(LISTENER)
+    with_checks = LinkCheckInserter(agent.session.name).apply(adapted, agent.session.extensions)
+    assert with_checks.of(LISTENER) == agent.snapshot.of(LISTENER)

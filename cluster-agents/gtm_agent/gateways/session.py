@@ -18,6 +18,7 @@ from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.waiting import wait_for_event
 from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
+from gtm.xds.gateway._link_checks import LinkCheckInserter
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -97,7 +98,7 @@ class GatewaySession:
         self._target: XdsSnapshot | None = None
         self.extensions: frozenset[str] = frozenset()
         self.gates = EnvoyGates(node_id, uuid.uuid4().hex[:8])
-        self._pipeline = ReplicaPipeline(self.gates)
+        self._pipeline = ReplicaPipeline(self.gates, link_checks=LinkCheckInserter(node_id))
         self._counters_due = asyncio.Event()
         self._gates_ordered_at_s = time.monotonic()
         self._published: XdsSnapshot | None = None

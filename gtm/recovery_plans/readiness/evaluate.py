@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from gtm.health._link_checks import failed_links
 from gtm.health.liveness import liveness
 from gtm.model.document import RecoveryPlan
 from gtm.model.hook import HookRole
@@ -31,6 +32,7 @@ from gtm.recovery_plans.readiness.roles import (
 )
 from gtm.recovery_plans.readiness.standbys import active_cluster, scalable_services, unfinished_run
 from gtm.recovery_plans.run.messages import describe_step
+from gtm.routing.simulation._failed_links import describe_link
 from gtm.switchover.observation import Group, observe_groups
 
 NOT_CURRENT = "this process has no current state from etcd; see `gtm status`"
@@ -145,6 +147,8 @@ class _Evaluation:
             return [(Readiness.NOT_READY, f"the run to {run.target} has stopped: {run.message}")]
         findings = [(Readiness.NOT_READY, text) for text in self._wrong_roles()]
         findings += self._standby_findings()
+        links = self._failed_links_to_standby()
+        findings += [(Readiness.NOT_READY, text) for caller, text in links.items() if caller != self._active]
         findings += [(Readiness.NOT_READY, text) for text in (*self._database_problems(), *problems)]
         findings += self._check_findings()
         record = self._world.readiness.get(self._plan.plan_key, ReadinessRecord())
@@ -169,7 +173,18 @@ class _Evaluation:
             if roles.is_standby_a_primary:
                 yield f"{recorded}, but its database in {self._standby} is a primary"
 
+    def _failed_links_to_standby(self) -> dict[str, str]:
+        """Return a sentence by calling cluster. The active cluster's link matters only while it survives."""
+        links, clusters = failed_links(self._world), self._world.clusters()
+        return {
+            caller: describe_link(links, caller, self._standby)
+            for caller in sorted(links)
+            if self._standby in links[caller] and clusters[caller].spec.state == "active"
+        }
+
     def _planned_move_problems(self) -> Iterator[str]:
+        if problem := self._failed_links_to_standby().get(self._active):
+            yield problem
         if self._roles and self._active and not is_agent_live(self._world, self._active):
             yield f"the agent of {self._active} is silent, so gtm cannot close that site"
         for step in self._plan.spec.switchovers:

@@ -7,8 +7,9 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from gtm.health._link_checks import failed_links
 from gtm.model.ids import ServiceKey
-from gtm.model.plan import RoutingPlan
+from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.readiness import (
     BoundService,
     NeededRecovery,
@@ -32,6 +33,7 @@ from gtm.recovery_plans.readiness.evaluate import (
 from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.recovery_plans.readiness.standbys import unfinished_run
 from gtm.routing.impairments import _clusters_of
+from gtm.routing.simulation._failed_links import FailedLinks, describe_link, failed_peers
 from gtm.routing.simulation.impact import Outlook
 from gtm.routing.simulation.plan_diff import Comparison
 from gtm.routing.single_active.following import single_active_groups
@@ -229,11 +231,21 @@ def _manager_findings(world: World, site: str) -> Iterator[Finding]:
         yield Readiness.NOT_READY, "no manager is running at another site"
 
 
+def _needed_failed_link(links: FailedLinks, service: ServicePlan, site: str, site_of: dict[str, str]) -> str:
+    """Describe a failed link that surviving callers would need after the loss of a site, or return ''."""
+    for route in service.routes:
+        if (failed := failed_peers(links, route)) and site_of.get(route.source.name) != site:
+            remaining = {cluster for cluster in _clusters_of(route) if site_of[cluster] != site}
+            if remaining and remaining <= failed.keys():
+                return describe_link(links, route.source.name, min(remaining))
+    return ""
+
+
 def _stranded_services(
     world: World, routing: RoutingPlan, site_of: dict[str, str], reporting: set[str]
 ) -> dict[str, dict[str, Finding]]:
     """Return, by site and name, the ordinary services that the other sites might not carry."""
-    capacity = FleetCapacity(world)
+    capacity, links = FleetCapacity(world), failed_links(world)
     stranded: dict[str, dict[str, Finding]] = {site: {} for site in site_of.values()}
     for name, service in sorted(routing.services.items()):
         if service.active or service.bound_to or (inputs := capacity.service(ServiceKey.parse(name))) is None:
@@ -246,6 +258,8 @@ def _stranded_services(
             spare_rps = capacity.spare_rps(inputs, others)
             if not all(remaining):
                 stranded[site][name] = Readiness.NOT_READY, f"{name} cannot fail over to another site"
+            elif links and (problem := _needed_failed_link(links, service, site, site_of)):
+                stranded[site][name] = Readiness.NOT_READY, f"{name} cannot fail over: {problem}"
             elif spare_rps is not None and spare_rps < 0:
                 stranded[site][name] = (
                     Readiness.NOT_READY,

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from immutables import Map
 from msgspec.structs import replace
 
+from gtm.health._link_checks import failed_links
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import ImpairmentState
@@ -20,6 +21,7 @@ from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import compute_plan
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
+from gtm.routing.simulation._failed_links import describe_link, is_cut_off
 from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 from gtm.routing.single_active.commands import move_command
 
@@ -64,6 +66,7 @@ def check_override(world: World, override: Override) -> list[str]:
             rejections += last_cluster_rejections
             if is_address and not last_cluster_rejections:
                 rejections += _check_last_of_family(override, service, before, after)
+            rejections += _check_failed_links(world, override, service, before, after)
             rejections += _check_only_impaired_left(override, service, before, after)
             rejections += _check_endpoints_left(override, service, before, after)
             rejections += _check_minimum_clusters(world, override, service, before, after)
@@ -150,6 +153,21 @@ def _check_last_cluster(
         command = f"`{move_command(world, ServiceKey.parse(service))}`"
         return [f"{summary}, and no passive cluster takes over; first run {command}"]
     return [f"{summary} for {sources}; forecast: {_describe_forecast(broken_routes[0])}"]
+
+
+def _check_failed_links(
+    world: World, override: Override, service: str, before: RoutingPlan, after: RoutingPlan
+) -> list[str]:
+    """Reject a drain that leaves a cluster's callers only the clusters that its gateways cannot call."""
+    if override.action is not Action.DRAIN or not (links := failed_links(world)):
+        return []
+    return [
+        f"{service}: drain of {override.cluster} needs a failed link: "
+        + describe_link(links, route.source.name, route.targets[0].cluster)
+        for route in after.services[service].routes
+        if is_cut_off(links, route)
+        and not is_cut_off(links, _matching_route(before, service, route) or route)
+    ]
 
 
 def _check_last_of_family(

@@ -23,6 +23,7 @@ from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of, offered_load
 from gtm.routing.inputs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
+from gtm.routing.simulation._failed_links import failed_link_outcomes
 from gtm.routing.simulation.plan_diff import (
     ClusterTotal,
     Comparison,
@@ -126,8 +127,9 @@ def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
 
 def forecast_from_baseline(baseline: ForecastBaseline, new_world: World, new_plan: RoutingPlan) -> Outlook:
     changes = compare_with_baseline(baseline.comparison, new_world, new_plan)
+    outcomes = (*changes.outcomes, *failed_link_outcomes(new_world, new_plan))
     return Outlook(
-        **asdict(changes),
+        **asdict(msgspec.structs.replace(changes, outcomes=outcomes)),
         impact=compute_impact(baseline, new_world, new_plan, changes),
         addresses=tuple(_address_changes(baseline.comparison.current.plan, new_plan)) or msgspec.UNSET,
     )

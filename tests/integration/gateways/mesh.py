@@ -99,6 +99,7 @@ class Site:
     bind_address: str = ""
     host_certificates: tuple | None = None
     client_ranges: ClientAddressRanges | None = None
+    extra_services: tuple = ()
 
     def __post_init__(self) -> None:
         self.board = SnapshotCache()
@@ -128,7 +129,7 @@ class Site:
             view_for_peer=self._identify,
             on_status=self._on_status,
             registry=CollectorRegistry(),
-            extra_services=(reports.register,),
+            extra_services=(reports.register, *self.extra_services),
         )
 
     async def start_server(self, port: int = 0) -> None:

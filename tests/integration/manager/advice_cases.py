@@ -26,6 +26,7 @@ from gtm.store.fold import restore_world
 from tests.simulation.gray_loop import TWO, Loop, signal
 from tests.support import lockouts, standby_fleet, targets
 from tests.support import single_active_fleet as single
+from tests.support.failed_links import with_failed_links
 from tests.support.fleet_records import WEB, report, service
 from tests.support.regions import client_map, regional_service
 from tests.support.rollout_guide import MANIFEST
@@ -250,6 +251,7 @@ CASES = [
     Case("listener-out", partial(voted_out, sides={"public": VOTED_OUT}), "eu/public"),
     Case("gateway-out", partial(voted_out, gateways={"eu-gw-1/public": VOTED_OUT}), "eu/public"),
     Case("link-down", partial(voted_out, links={"us": VOTED_OUT}), "eu/ingress"),
+    Case("link-failed", lambda: with_failed_links(rejected_config(), "eu", "us"), "bad regex"),
     Case("config-rejected", rejected_config, "bad regex"),
     Case("address-failing", failing_target, "status 503"),
     Case("failover-held", partial(failing_target, "a", routing={"withoutQuorum": "hold"}), "status 503"),

@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An agent checks the links to the clusters that it is no witness of, and so does not watch."""
+
+import asyncio
+
+from gtm.health._link_checks import LinkFailure
+from gtm.model.report import ClusterProfile
+from gtm.store import codec, keys
+from gtm.store.memory import MemoryStore
+from gtm.store.protocol import Put
+from gtm.waiting import cancel_and_wait
+from gtm.xds.gateway._link_checks import parse_poll
+from gtm_agent.gateways import _link_checks
+from tests.support.gateway_world import Fleet, gateway
+
+
+async def test_unwatched_peer_is_checked_and_its_new_address_replaces_a_failing_one(monkeypatch):
+    monkeypatch.setattr(_link_checks, "_READ_PAUSE_S", 0)
+    monkeypatch.setattr(_link_checks, "peer_spiffe_ids_from_grpc", lambda _: ())
+    store, now_s = MemoryStore(), 0.0
+    service = _link_checks.LinkCheckService("eu", lambda _, node: node.id, lambda: now_s)
+    service.get_world = Fleet(domains={"eu": "eu.test", "us": "us.test"}).world
+    reader = asyncio.create_task(service.read_profiles(store))
+    try:
+        for address in ("192.0.2.1", "192.0.2.2"):
+            profile = ClusterProfile(gateways=(gateway("us-1", address),))
+            await store.commit([], [Put(keys.profile("us"), codec.encode(profile))])
+            checked = set()
+            for _ in range(8):
+                now_s += 5
+                for line in (await service._poll(b"eu-1", None)).decode().splitlines():
+                    check_id, _, target = line.split()
+                    checked.add(target)
+                    await service._poll(f"eu-1\n{check_id};UF;;Connection_refused".encode(), None)
+                for _ in range(20):
+                    await asyncio.sleep(0)
+            assert f"{address}:15443" in checked
+    finally:
+        await cancel_and_wait(reader)
+
+
+def test_response_of_another_cluster_fails_and_a_local_limit_is_no_result():
+    response = parse_poll(b"eu-1\n1;-;spiffe://ap.test/gtm/gateway/ap;via_upstream ")[1]
+    assert (response.failure_of("ap"), response.failure_of("us")) == (None, LinkFailure.CALLER_REJECTS)
+    assert not parse_poll(b"eu-1\n1;UO;;upstream_reset_before_response_started{overflow} ")[1].is_conclusive
