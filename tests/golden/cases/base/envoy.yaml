@@ -223,6 +223,72 @@ Cluster:
         keepalive_interval: 10
         keepalive_probes: 6
         keepalive_time: 30
+  gtm-link-check:
+    load_assignment:
+      cluster_name: gtm-link-check
+      endpoints:
+      - lb_endpoints:
+        - endpoint:
+            address:
+              envoy_internal_address:
+                server_listener_name: gtm-link-check
+    name: gtm-link-check
+  gtm-link-peers:
+    cleanup_interval: 600s
+    connect_timeout: 10s
+    lb_policy: CLUSTER_PROVIDED
+    name: gtm-link-peers
+    original_dst_lb_config:
+      http_header_name: x-gtm-address
+      use_http_header: true
+    transport_socket:
+      name: envoy.transport_sockets.tls
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
+        common_tls_context:
+          tls_certificate_sds_secret_configs:
+          - name: gateway:certificate
+            sds_config:
+              ads: {}
+              resource_api_version: V3
+          tls_params:
+            tls_maximum_protocol_version: TLSv1_3
+            tls_minimum_protocol_version: TLSv1_3
+          validation_context_sds_secret_config:
+            name: trust:gateways
+            sds_config:
+              ads: {}
+              resource_api_version: V3
+        max_session_keys: 0
+    type: ORIGINAL_DST
+    typed_extension_protocol_options:
+      envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+        '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+        common_http_protocol_options:
+          idle_timeout: 1s
+          max_requests_per_connection: 1
+        explicit_http_config:
+          http_protocol_options: {}
+        upstream_http_protocol_options:
+          auto_sni: true
+  gtm-links:
+    health_checks:
+    - healthy_threshold: 1
+      http_health_check:
+        path: /
+      interval: 5s
+      no_traffic_interval: 5s
+      timeout: 5s
+      unhealthy_threshold: 1
+    load_assignment:
+      cluster_name: gtm-links
+      endpoints:
+      - lb_endpoints:
+        - endpoint:
+            address:
+              pipe:
+                path: '@gtm-gates-0681b7a202526a3b-links'
+    name: gtm-links
   gtm-metadata-pins:
     eds_cluster_config:
       eds_config:
@@ -1611,6 +1677,109 @@ Listener:
     name: eu|peer
     per_connection_buffer_limit_bytes: 65536
     stat_prefix: eu|peer
+  gtm-link-check:
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          http_filters:
+          - name: envoy.filters.http.lua
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+              default_source_code:
+                inline_string: "\nlocal function call_agent(handle, suffix, asynchronous)\n  local text = (handle:metadata():get(\"node\")
+                  .. suffix):sub(1, 4096)\n  return handle:httpCall(\"gtm-agent\", {\n    [\":method\"] = \"POST\",
+                  [\":path\"] = handle:metadata():get(\"method\"), [\":authority\"] = \"gtm\",\n    [\"content-type\"]
+                  = \"application/grpc\", [\"te\"] = \"trailers\"},\n    string.char(0, 0, 0, math.floor(#text /
+                  256), #text % 256) .. text, 2000, asynchronous)\nend\n\nfunction envoy_on_response(handle)\n  call_agent(handle,
+                  \"\\n\" .. (handle:headers():get(\"x-gtm-result\") or \"\"), true)\nend\n"
+          - name: envoy.filters.http.router
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          internal_address_config:
+            cidr_ranges:
+            - address_prefix: 255.255.255.255
+              prefix_len: 32
+          route_config:
+            validate_clusters: false
+            virtual_hosts:
+            - domains:
+              - '*'
+              name: gtm-link-check
+              routes:
+              - match:
+                  prefix: /
+                metadata:
+                  filter_metadata:
+                    envoy.filters.http.lua:
+                      method: /gtm.gateway.v1.Links/Poll
+                      node: eu-gw
+                      path: /.gtm/ready
+                response_headers_to_add:
+                - append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                  header:
+                    key: x-gtm-result
+                    value: '%REQ(x-gtm-check)%;%RESPONSE_FLAGS%;%UPSTREAM_PEER_URI_SAN%;%RESPONSE_CODE_DETAILS%
+                      %UPSTREAM_TRANSPORT_FAILURE_REASON%'
+                route:
+                  cluster: gtm-link-peers
+                  timeout: 10s
+          stat_prefix: gtm-link-check
+    internal_listener: {}
+    name: gtm-link-check
+    stat_prefix: gtm-link-check
+  gtm-links:
+    address:
+      pipe:
+        path: '@gtm-gates-0681b7a202526a3b-links'
+    filter_chains:
+    - filters:
+      - name: envoy.filters.network.http_connection_manager
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          http_filters:
+          - name: envoy.filters.http.lua
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+              default_source_code:
+                inline_string: "\nlocal function call_agent(handle, suffix, asynchronous)\n  local text = (handle:metadata():get(\"node\")
+                  .. suffix):sub(1, 4096)\n  return handle:httpCall(\"gtm-agent\", {\n    [\":method\"] = \"POST\",
+                  [\":path\"] = handle:metadata():get(\"method\"), [\":authority\"] = \"gtm\",\n    [\"content-type\"]
+                  = \"application/grpc\", [\"te\"] = \"trailers\"},\n    string.char(0, 0, 0, math.floor(#text /
+                  256), #text % 256) .. text, 2000, asynchronous)\nend\n\nfunction envoy_on_request(handle)\n  local
+                  headers, reply = call_agent(handle, \"\", false)\n  local checks = headers[\":status\"] == \"200\"
+                  and reply or \"\"\n  for id, sni, address in checks:sub(6):gmatch(\"(%d+) (%S+) (%S+)\\n\") do\n
+                  \   handle:httpCall(\"gtm-link-check\", {\n      [\":method\"] = \"GET\", [\":path\"] = handle:metadata():get(\"path\"),
+                  [\":authority\"] = sni,\n      [\"x-gtm-check\"] = id, [\"x-gtm-address\"] = address}, \"\", 30000,
+                  true)\n  end\n  handle:respond({[\":status\"] = \"200\"}, \"\")\nend\n"
+          - name: envoy.filters.http.router
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.router.v3.Router
+          internal_address_config:
+            cidr_ranges:
+            - address_prefix: 255.255.255.255
+              prefix_len: 32
+          route_config:
+            validate_clusters: false
+            virtual_hosts:
+            - domains:
+              - '*'
+              name: gtm-links
+              routes:
+              - direct_response:
+                  status: 500
+                match:
+                  prefix: /
+                metadata:
+                  filter_metadata:
+                    envoy.filters.http.lua:
+                      method: /gtm.gateway.v1.Links/Poll
+                      node: eu-gw
+                      path: /.gtm/ready
+          stat_prefix: gtm-links
+    name: gtm-links
+    stat_prefix: gtm-links
   ingress:
     address:
       socket_address:

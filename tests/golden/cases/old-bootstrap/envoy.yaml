@@ -3,6 +3,9 @@ Cluster:
   ap|peer-http1: (removed)
   eu|peer: (removed)
   eu|peer-http1: (removed)
+  gtm-link-check: (removed)
+  gtm-link-peers: (removed)
+  gtm-links: (removed)
   shop/web|egress:
     transport_socket_matches:
       (order):
@@ -141,6 +144,8 @@ Listener:
     ignore_global_conn_limit: (removed)
     socket_options: (removed)
   eu|peer: (removed)
+  gtm-link-check: (removed)
+  gtm-links: (removed)
   ingress:
     filter_chains:
       '[0]':
