@@ -24,6 +24,7 @@ TIMEOUT_S = 10.0
 """Allows for three round trips of 300 ms with several retransmissions."""
 _INTERVAL_S = 30.0
 """How often one of the cluster's Envoys checks a working link."""
+_MIN_BATCH = 8
 _FAILED_INTERVAL_S = 15.0
 """How often each Envoy checks a failed link. A link that has just begun to fail is checked at every poll."""
 _FAILED_AFTER_S = 50.0
@@ -122,9 +123,12 @@ class LinkChecks:
         # The IDs follow the clock, so that a late result for a previous process matches no check.
         self._last_id = max(self._last_id, int(now_s * 1000))
         checks = []
-        for peer, link in self._links.items():
+        # One worker thread makes all handshakes of a poll, so those of working links are spread out.
+        routine_left = max(_MIN_BATCH, math.ceil(len(self._links) * POLL_INTERVAL_S / _INTERVAL_S))
+        for peer, link in sorted(self._links.items(), key=lambda item: item[1].started_s):
             link.expire(now_s)
-            if address := link.take_due_address(node_id, now_s):
+            if (link.failures or routine_left) and (address := link.take_due_address(node_id, now_s)):
+                routine_left -= not link.failures
                 self._last_id += 1
                 checks.append(LinkCheck(self._last_id, peer, address, now_s))
         self._pending |= {check.id: check for check in checks}

@@ -155,6 +155,7 @@ def _cluster_of(listener: Listener) -> Cluster:
     address = cluster.load_assignment.endpoints.add().lb_endpoints.add().endpoint.address
     if listener.HasField("internal_listener"):
         address.envoy_internal_address.server_listener_name = listener.name
+        _set_single_use(cluster, HttpProtocolOptions())  # A burst of checks must leave no idle connections.
     else:
         address.CopyFrom(listener.address)
     return cluster
@@ -172,13 +173,17 @@ def _peers_cluster() -> Cluster:
     cluster.cleanup_interval.CopyFrom(proto_duration(600))
     cluster.transport_socket.CopyFrom(_mutual_upstream(names.GATEWAY_TRUST, "", ()))
     options = HttpProtocolOptions()
-    options.explicit_http_config.http_protocol_options.SetInParent()
     options.upstream_http_protocol_options.auto_sni = True
-    options.common_http_protocol_options.max_requests_per_connection.value = 1
     # A handshake that ends after its request has timed out must not serve a later check.
     options.common_http_protocol_options.idle_timeout.CopyFrom(proto_duration(1))
-    pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
+    _set_single_use(cluster, options)
     return cluster
+
+
+def _set_single_use(cluster: Cluster, options: HttpProtocolOptions) -> None:
+    options.explicit_http_config.http_protocol_options.SetInParent()
+    options.common_http_protocol_options.max_requests_per_connection.value = 1
+    pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
 
 
 def poll_reply(checks: Iterable[LinkCheck]) -> bytes:

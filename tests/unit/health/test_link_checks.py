@@ -92,6 +92,13 @@ def test_healthy_fleet_costs_one_handshake_per_peer_in_30_s_however_many_gateway
     assert cluster.started == 200 * 10
 
 
+def test_checks_of_200_peers_are_spread_over_the_interval():
+    cluster = Cluster({f"c{n}": Peer(["a"]) for n in range(200)})
+    cluster.run(5)
+    assert cluster.started == 34
+    assert cluster.run(300, lambda _, check: TIMEOUT if check.peer == "c199" else None) <= 100
+
+
 def test_only_other_clusters_with_their_own_ingress_listeners_are_checked():
     world = worlds.world(healthy=dict.fromkeys(("eu", "us", "lost", "agentless", "external", "public"), 1))
     own = profile("us").gateways[0]

@@ -233,6 +233,13 @@ Cluster:
               envoy_internal_address:
                 server_listener_name: gtm-link-check
     name: gtm-link-check
+    typed_extension_protocol_options:
+      envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+        '@type': type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+        common_http_protocol_options:
+          max_requests_per_connection: 1
+        explicit_http_config:
+          http_protocol_options: {}
   gtm-link-peers:
     cleanup_interval: 600s
     connect_timeout: 10s
