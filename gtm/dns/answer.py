@@ -276,11 +276,12 @@ def _answer_from_lookup(
     edns = query.edns
     subnet = edns.subnet if edns is not None and table.uses_ecs(question.name.lower()) else None
     client_address = subnet.client() if subnet is not None and subnet.source_prefixlen else client
+    is_unlocated = subnet is not None and table.localities.is_located_by_resolver(client_address)
     result = lookup(
         table,
         question.name,
         question.qtype,
-        table.localities.locate(client_address),
+        table.localities.locate(client if is_unlocated else client_address),
         draw,
         dnssec_ok=edns is not None and edns.dnssec_ok,
         client=unmapped(client_address),

@@ -31,6 +31,7 @@ from gtm.dns.compiler.headless import with_ready_endpoints
 from gtm.dns.compiler.host_claims import HostClaims, apex_of
 from gtm.dns.compiler.steered_sets import compile_steered_sets
 from gtm.dns.geo.client_map import Geography, compile_client_map
+from gtm.dns.geo.ranges import pack_intervals
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, parent_of
 from gtm.dns.zone import Zone, ZoneError
@@ -99,6 +100,7 @@ def compile_table(
             sorted({name_from_text(origin.rstrip(".") + ".").lower() for origin in missing} - tables.keys())
         ),
         stale,
+        pack_intervals(localities.by_resolver) if localities.by_resolver else b"",
     )
     if serial is None:
         serial = plan.position.serial if plan else 1

@@ -5,8 +5,9 @@ The state is immutable. gtm.store.fold derives a new one from the previous one a
 """
 
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from immutables import Map
 
@@ -29,6 +30,8 @@ from gtm.model.document import (
 )
 from gtm.model.document.istio.destination_rule import apply_locality_rules
 from gtm.model.document.target import ServiceTargetPart
+from gtm.model.geography._sub_areas import Site
+from gtm.model.geography.cloud_regions import coordinates_of_region
 from gtm.model.hook import HookInventory
 from gtm.model.ids import (
     ClusterName,
@@ -158,7 +161,7 @@ class World:
     """The keys whose current value is unreadable, with the reason. Their last good record stays in effect."""
     held: Map[StoreKey, StoreRevision] = field(default_factory=Map)
     """The bulk-deleted keys that await confirmation, with the revision of the deletion."""
-    _by_kind: dict[type[Document | RegisteredWitness | ServiceTargetPart], list[Any]] = field(
+    _by_kind: dict[type[Document | RegisteredWitness | ServiceTargetPart | Site], list[Any]] = field(
         default_factory=dict, init=False, repr=False, compare=False
     )
     """Lazy cache of sorted resources by kind, shared by states that have the same resources."""
@@ -270,8 +273,30 @@ class World:
         return self._sorted_documents(DnsPublication)
 
     def client_map(self) -> ClientMap | None:
-        """Return the ClientMap, or the first by name if there are several."""
-        return next(iter(self._sorted_documents(ClientMap)), None)
+        """Return the ClientMap, or the first by name if there are several, with the sites' sub-areas."""
+        stored = next(iter(self._sorted_documents(ClientMap)), None)
+        if stored is None or not (stored.spec.has_areas and stored.spec.maxmind):
+            return stored
+        profiles, client_map = self._by_kind.get(Site, (None, stored))
+        if profiles is not self.profiles:
+            sub_areas = stored.spec.sub_areas_around(self._located_sites(stored.spec.locates_sites))
+            if sub_areas != client_map.spec.sub_areas:  # callers detect changes by identity
+                spec = stored.spec.with_sub_areas(sub_areas) if sub_areas else stored.spec
+                client_map = stored.model_copy(update={"spec": spec})
+            self._by_kind[Site] = [self.profiles, client_map]
+        return cast("ClientMap", client_map)
+
+    def _located_sites(self, uses_cloud_regions: bool) -> Iterator[Site]:
+        """Yield the clusters that have a position, whatever their health, so a failover reads no file."""
+        clusters = self.clusters()
+        for name in self.cluster_names():
+            region, position = name, None
+            if cluster := clusters.get(name):
+                profile = self.profiles.get(name)
+                region = cluster.spec.locality.region or name
+                position = cluster.spec.coordinates or (profile.coordinates if profile else None)
+            if position := position or (coordinates_of_region(region) if uses_cloud_regions else None):
+                yield Site(name, position.latitude, position.longitude)
 
     def region_table(self) -> RegionTable | None:
         """Return the RegionTable, or the first by name if there are several."""

@@ -48,6 +48,16 @@ spec:
   healthCheck: {protocol: HTTP, port: %d, interval: 1s, timeout: 1s, fall: 1, rise: 1}
 ---
 apiVersion: gtm.internal/v1alpha1
+kind: GlobalService
+metadata: {namespace: shop, name: nearby}  # These sites split the European areas.
+spec:
+  hosts: [nearby.shop.test]
+  targets:
+    - {cluster: eu-west-1, address: 127.0.43.2, check: false}
+    - {cluster: eu-west-2, address: 127.0.43.3, check: false}
+    - {cluster: eu-west-3, address: 127.0.43.4, check: false}
+---
+apiVersion: gtm.internal/v1alpha1
 kind: ClientMap
 metadata: {name: default}
 spec: %s

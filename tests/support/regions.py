@@ -2,10 +2,12 @@
 """Builds a service with one target in each of several regions, and its client maps."""
 
 from gtm.model.document import ClientMap
-from tests.support.targets import results, service, voted
+from tests.support.mmdb import write_mmdb
+from tests.support.targets import fleet, results, service, voted
 
 PLACES = {"eu": (50.1, 8.7), "us": (38.9, -77.4), "ap": (1.3, 103.8)}
 CLOUD_REGIONS = ("eu-central-1", "us-east-1", "ap-southeast-1")
+NEARBY_REGIONS = ("eu-west-1", "eu-west-2", "eu-west-3", "eu-central-1")
 
 
 def coordinates(name):
@@ -30,6 +32,22 @@ def client_map(regions=tuple(PLACES), *, has_coordinates=False):
 
 def area_map():
     return ClientMap.model_validate({"metadata": {"name": "default"}, "spec": {"maxmind": "/city.mmdb"}})
+
+
+def regional_world(sites, *documents, routing=None):
+    """Return a state with one service at these sites, and the built-in areas unless `documents` has a map."""
+    has_map = any(isinstance(document, ClientMap) for document in documents)
+    return fleet(regional_service(sites, routing), *documents, *([] if has_map else [area_map()]))
+
+
+def write_city_file(directory, positions):
+    """Write a file that puts 20.0.N.0/24 at the Nth position, in Ireland. Return its path."""
+    networks = {
+        f"20.0.{index}.0/24": {"country_code": "IE", "latitude": float(north), "longitude": float(east)}
+        for index, (north, east) in enumerate(positions)
+    }
+    write_mmdb(directory / "city.mmdb", networks)
+    return directory / "city.mmdb"
 
 
 def with_first_site_down(world):

@@ -25,6 +25,8 @@ class ClientLocation(Struct):
     """The ISO 3166-2 codes without the country, most specific first."""
     area: str = ""
     """The built-in area of the entry's coordinates."""
+    sub_area: str = ""
+    """The part of that area around a site, if the coordinates are in one."""
 
 
 class ClientMapReads:
@@ -43,7 +45,9 @@ class ClientMapReads:
         if client_map is None or client_map.spec.maxmind is None:
             return json_response(ClientLocation())
         try:
-            location = await asyncio.to_thread(look_up_geoip_place, Path(client_map.spec.maxmind), client)
+            location = await asyncio.to_thread(
+                look_up_geoip_place, Path(client_map.spec.maxmind), client, client_map.spec.sub_areas
+            )
         except ConfigError as error:
             return error_response(503, "unavailable", list(error.faults))
         return json_response(ClientLocation(*location))

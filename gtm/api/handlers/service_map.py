@@ -68,7 +68,7 @@ def _look_up(
     place, errors = None, list[str]()
     if client_map is not None and client_map.spec.maxmind:
         try:
-            place = look_up_geoip_place(Path(client_map.spec.maxmind), client)
+            place = look_up_geoip_place(Path(client_map.spec.maxmind), client, client_map.spec.sub_areas)
         except ConfigError as error:
             errors += error.faults
     answer = client_answer(world, plan, key, client, place, served)

@@ -6,7 +6,7 @@ from itertools import takewhile
 from typing import TypeVar
 
 from gtm.cli.watch import Row
-from gtm.model.geography.areas import AREA_NAMES, UNLOCATED
+from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, area_of_locality
 
 _Item = TypeVar("_Item")
 _MAX_NAMED = 3
@@ -20,7 +20,7 @@ def group_areas(
     groups: dict[Hashable, list[_Item]] = {}
     for index, item in enumerate(items):
         kind, _, name = source_of(item).partition(":")
-        is_area = kind == "clients" and (name in AREA_NAMES or name == UNLOCATED)
+        is_area = kind == "clients" and (area_of_locality(name) or name == UNLOCATED)
         groups.setdefault((key(item),) if is_area else index, []).append(item)
     return list(groups.values())
 

@@ -98,6 +98,10 @@ def client_answer(
         notes = (
             ["The zone ignores client subnets, so enter the resolver's address."] if ignores_subnets else []
         )
+        if not ignores_subnets and served.localities.is_located_by_resolver(client):
+            notes.append(
+                "If a resolver sends this private address as a client subnet, its own address is used."
+            )
     elif hosts:
         planned = _planned_table(world, plan, key, source)
         answers = [_records(planned, _PLANNED_HOST, rtype, client) for rtype in _ADDRESS_TYPES]

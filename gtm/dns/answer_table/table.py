@@ -93,6 +93,9 @@ class TableBody(msgspec.Struct, frozen=True, array_like=True):
     """The IPv6 intervals of the client localities, from `pack_intervals`."""
     missing: tuple[bytes, ...] = ()
     stale: bool = False
+    by_resolver: bytes = b""
+    """`ClientLocalities.by_resolver`, from `pack_intervals`. It is omitted if empty, which keeps the digests
+    of earlier releases. They ignore it."""
 
 
 _ENCODER = msgspec.msgpack.Encoder()
@@ -169,7 +172,10 @@ class AnswerTable:
         self.zones_ignoring_ecs = frozenset(key for key, zone in body.zones.items() if not zone.client_subnet)
         self.encoded_zones = encoded_zones or {}
         self.localities = localities or ClientLocalities(
-            body.localities, unpack_intervals(32, body.v4), unpack_intervals(128, body.v6)
+            body.localities,
+            unpack_intervals(32, body.v4),
+            unpack_intervals(128, body.v6),
+            unpack_intervals(128, body.by_resolver) if body.by_resolver else None,
         )
         self.soas: Mapping[bytes, Rrset] = {key: _soa(zone, serial) for key, zone in body.zones.items()}
         self.digest = digest or hashlib.sha256(bytes((not_ready,)) + encoded_body).hexdigest()[:16]
@@ -377,9 +383,10 @@ def build_table(
             zones[key] = previous_encoded[key]
         else:
             zones[key] = msgspec.Raw(_ENCODER.encode(zone))
+    fields = msgspec.structs.astuple(msgspec.structs.replace(body, zones=zones))
     return AnswerTable(
         body,
-        _ENCODER.encode(msgspec.structs.replace(body, zones=zones)),
+        _ENCODER.encode(fields if body.by_resolver else fields[:-1]),
         soa_serial,
         not_ready=False,
         findings=findings,

@@ -230,9 +230,10 @@ class ResponseCache:
         ecs_address = shape.ecs_address
         if ecs_address is not None and self.table.zones_ignoring_ecs and is_valid_qname(query, qname_end):
             ecs_address = ecs_address if self.table.uses_ecs(lower_name) else None
-        locality = (
-            self.locality(client_ip) if ecs_address is None else self.table.localities.locate(ecs_address)
-        )
+        if ecs_address is None or self.table.localities.is_located_by_resolver(ecs_address):
+            locality, address = self._locate_client(client_ip)
+        else:
+            locality, address = self.table.localities.locate(ecs_address), ecs_address
         pool = (self._udp_pools if transport == "udp" else self._tcp_pools)[locality]
         key = query[2:12] + lower_name + query[qname_end : qname_end + 4] + shape.normalized_opt
         entry = self._find(pool, key)
@@ -248,7 +249,6 @@ class ResponseCache:
             )
             if wire is not None:
                 return wire[:-2] + shape.rdlength_and_unscoped_options
-            address = ecs_address or self._locate_client(client_ip)[1]
             entry = self._create_entry(b"\0\0" + key, qname_end, address, transport, locality)
             if entry is None:
                 return self._answer_uncached(query, client_ip, transport)

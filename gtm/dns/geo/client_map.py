@@ -5,15 +5,23 @@ Adjacent intervals of one locality are merged, so that EDNS Client Subnet scopes
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network
 from typing import TYPE_CHECKING
 
-from gtm.dns.geo.packed_integers import count_up_to, pack_integers
-from gtm.dns.geo.ranges import AddressIntervals, ClientLocalities, IPAddress, unmapped, unpack_intervals
+from gtm.dns.geo.packed_integers import PackedIntegers, count_up_to, pack_integers
+from gtm.dns.geo.ranges import (
+    _MAPPED,
+    AddressIntervals,
+    ClientLocalities,
+    IPAddress,
+    unmapped,
+    unpack_intervals,
+)
 from gtm.dns.geo.record_layouts import GeoIpCodes
-from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, area_of_country
+from gtm.model.geography._sub_areas import SubArea
+from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, area_of_country, area_of_locality
 from gtm.model.syntax.ip_prefix import parse_prefix
 
 if TYPE_CHECKING:  # the reader process starts faster without the resource models
@@ -22,6 +30,11 @@ if TYPE_CHECKING:  # the reader process starts faster without the resource model
 Network = IPv4Network | IPv6Network
 NO_LOCALITY = -1
 """The locality index of addresses that no prefix or place matches."""
+_PRIVATE_NETWORKS = (
+    *("10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.168.0.0/16"),
+    *("::1/128", "fc00::/7", "fe80::/10"),
+)
+"""RFC 1918, RFC 4193, shared address space (RFC 6598), loopback and link-local addresses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,12 +59,23 @@ class PlaceLocalityIndex:
     locality_by_country: Mapping[str, int]
     locality_by_subdivision: Mapping[str, int]
     locality_by_area: Mapping[str, int] = field(default_factory=dict)
+    """Also has the sub-areas."""
+    sub_areas: tuple[SubArea, ...] = ()
 
-    def find(self, continent: str, country: str, subdivision_suffixes: Iterable[str], area: str = "") -> int:
+    def find(
+        self,
+        continent: str,
+        country: str,
+        subdivision_suffixes: Iterable[str],
+        area: str = "",
+        sub_area: str = "",
+    ) -> int:
         """Return the index of the locality, or NO_LOCALITY. Without an `area`, the country's area applies."""
         locality = self.find_listed(continent, country, subdivision_suffixes)
         if locality != NO_LOCALITY:
             return locality
+        if sub_area in self.locality_by_area:
+            return self.locality_by_area[sub_area]
         return self.locality_by_area.get(area or area_of_country(country) or "", NO_LOCALITY)
 
     def find_listed(self, continent: str, country: str, subdivision_suffixes: Iterable[str]) -> int:
@@ -66,11 +90,13 @@ class PlaceLocalityIndex:
 def places_of(spec: "ClientMapSpec") -> PlaceLocalityIndex:
     """Return the continents, countries and subdivisions that the localities list, and the map's areas."""
     index = {name: position for position, name in enumerate(locality_names(spec))}
+    areas = sorted({*AREA_NAMES, *(part.name for part in spec.sub_areas)}) if spec.has_areas else []
     return PlaceLocalityIndex(
         {place: index[locality.name] for locality in spec.localities for place in locality.continents},
         {place: index[locality.name] for locality in spec.localities for place in locality.countries},
         {place: index[locality.name] for locality in spec.localities for place in locality.subdivisions},
-        {area: index[area] for area in sorted(AREA_NAMES)} if spec.has_areas else {},
+        {area: index[area] for area in areas},
+        spec.sub_areas,
     )
 
 
@@ -128,9 +154,10 @@ def describe_client_rule(
     if places_of(spec).find_listed(place.continent, place.country, place.subdivisions) != NO_LOCALITY:
         return located
     if spec.has_areas and place.area:
-        return f"{located}, at coordinates in the area {place.area}" if location else located + place.area
-    if spec.has_areas and (area := area_of_country(place.country)):
-        return f"{located}, without coordinates; the area of {place.country} is {area}"
+        area = place.sub_area or place.area
+        return f"{located}, at coordinates in the area {area}" if location else located + area
+    if spec.has_areas and (country_area := area_of_country(place.country)):
+        return f"{located}, without coordinates; the area of {place.country} is {country_area}"
     if not location:
         return f"no prefix covers it, {spec.maxmind} has no location for it, and {otherwise}"
     return f"{located}, which no locality lists; {otherwise}"
@@ -168,13 +195,38 @@ def _compile(spec: "ClientMapSpec", geoip_locality_ranges: Geography | None) -> 
     if not geography.locality_names:
         v4, v6 = _fill_gaps(v4, fallback), _fill_gaps(v6, fallback)
     elif geography.locality_names != names:
-        new_indices = [index.get(name, fallback) for name in geography.locality_names]
+        # The clients of a removed sub-area stay in its area, whose residency rule still holds for them.
+        areas = {name: index[name] for name in AREA_NAMES} if spec.has_areas else {}
+        new_indices = [
+            index.get(name, areas.get(area_of_locality(name) or "", fallback))
+            for name in geography.locality_names
+        ]
         v4, v6 = _reindex(v4, new_indices), _reindex(v6, new_indices)
-    return ClientLocalities(
-        names,
-        _overlay(v4, _flatten_prefixes(32, networks[32])),
-        _overlay(v6, _flatten_prefixes(128, networks[128])),
+    listed_v4, listed_v6 = (
+        merge_intervals(bits, _flatten_prefixes(bits, networks[bits])) for bits in (32, 128)
     )
+    localities = ClientLocalities(names, _overlay(v4, listed_v4), _overlay(v6, listed_v6))
+    if len(names) == 1:
+        return localities
+    by_resolver = _unlisted_private_ranges({32: listed_v4, 128: listed_v6}, {32: v4, 128: v6}, fallback)
+    return replace(localities, by_resolver=by_resolver)
+
+
+def _unlisted_private_ranges(
+    listed_by_bits: Mapping[int, AddressIntervals],
+    located_by_bits: Mapping[int, AddressIntervals],
+    fallback: int,
+) -> AddressIntervals:
+    """Return `ClientLocalities.by_resolver`. A company's own GeoIP file may locate private addresses too."""
+    points = [(0, 0)]
+    for bits, first, length in map(parse_prefix, _PRIVATE_NETWORKS):
+        offset = _MAPPED if bits == 32 else 0
+        for start, end, owner in listed_by_bits[bits].clip(first, first + (1 << bits - length)):
+            if owner == NO_LOCALITY:
+                parts = located_by_bits[bits].clip(start, end)
+                points += [(offset + part, int(locality == fallback)) for part, _, locality in parts]
+                points.append((offset + end, 0))
+    return merge_intervals(128, sorted(points))
 
 
 def _fill_gaps(intervals: AddressIntervals, fallback: int) -> AddressIntervals:
@@ -184,7 +236,9 @@ def _fill_gaps(intervals: AddressIntervals, fallback: int) -> AddressIntervals:
 
 def _reindex(intervals: AddressIntervals, new_indices: Sequence[int]) -> AddressIntervals:
     """Merging neighbors would delay the plan. Until the file is read again, some scopes are narrower."""
-    localities = [new_indices[index] for index in intervals.locality_indices]
+    # As UTF-16 text, a million indices are translated without a loop in Python.
+    text = pack_integers(intervals.locality_indices, 2).decode("utf-16-be")
+    localities = PackedIntegers(text.translate(new_indices).encode("utf-16-be"), 2)
     return AddressIntervals(intervals.address_bits, intervals.starts, localities)
 
 
@@ -211,10 +265,9 @@ def _flatten_prefixes(
     return points
 
 
-def _overlay(base: AddressIntervals, start_locality_pairs: Sequence[tuple[int, int]]) -> AddressIntervals:
+def _overlay(base: AddressIntervals, overlay: AddressIntervals) -> AddressIntervals:
     """Overlay the prefixes on `base`. Its intervals are copied as bytes, because there may be millions."""
     bits, width = base.address_bits, base.address_bits // 8
-    overlay = merge_intervals(bits, start_locality_pairs)
     if overlay.locality_indices == (NO_LOCALITY,):
         return base
     base_starts, base_localities = pack_integers(base.starts, width), pack_integers(base.locality_indices, 2)

@@ -21,13 +21,17 @@ class LocationRules(msgspec.Struct, frozen=True):
     """The part of a client map that turns a GeoIP record into a locality."""
 
     locality_names: tuple[str, ...]
+    """A sub-area has its area's name here, and its own in `places`. After a rollback, a release without
+    sub-areas then keeps their clients in the area."""
     places: PlaceLocalityIndex
     fallback_index: int
 
     @classmethod
     def of(cls, spec: "ClientMapSpec") -> Self:
         names = locality_names(spec)
-        return cls(names, places_of(spec), names.index(spec.fallback_locality))
+        areas = {part.name: part.area for part in spec.sub_areas}
+        stored_names = tuple(areas.get(name, name) for name in names)
+        return cls(stored_names, places_of(spec), names.index(spec.fallback_locality))
 
 
 class ReadRequest(msgspec.Struct, frozen=True):
@@ -53,7 +57,10 @@ class LocationTable(msgspec.Struct, frozen=True):
 
     def geography(self) -> Geography:
         v4, v6 = unpack_intervals(32, self.v4), unpack_intervals(128, self.v6)
-        return Geography(v4, v6, self.warnings, self.request.rules.locality_names)
+        names = list(self.request.rules.locality_names)
+        for area, index in self.request.rules.places.locality_by_area.items():
+            names[index] = area
+        return Geography(v4, v6, self.warnings, tuple(names))
 
 
 def encode_location_table(table: LocationTable) -> bytes:

@@ -20,6 +20,7 @@ from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import PLACE_KEYS, GeoIpCodes, place_from_mmdb_record
 from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError
+from gtm.model.geography._sub_areas import SubArea, SubAreaFinder
 
 if TYPE_CHECKING:
     from gtm.model.document import ClientMapSpec
@@ -43,7 +44,7 @@ class GeographyCache:
             return None
         path = Path(spec.maxmind)
         with self._lock:
-            key = (path, file_change_stamp(path), spec.all_localities)
+            key = (path, file_change_stamp(path), spec.all_localities, spec.sub_areas)
             if key != self._cache_key:
                 self._geography = read_geography(path, places_of(spec))
                 self._cache_key = key
@@ -62,7 +63,9 @@ def _as_config_error(mmdb_path: Path) -> Iterator[None]:
         ) from error
 
 
-def look_up_geoip_place(mmdb_path: Path, client: IPAddress) -> GeoIpCodes:
+def look_up_geoip_place(
+    mmdb_path: Path, client: IPAddress, sub_areas: Collection[SubArea] = ()
+) -> GeoIpCodes:
     """Look up one client, without reading the whole file. Raises ConfigError."""
     client = unmapped(client)
     # Plain reads are slower than a mapping, but cannot end this process if the file is truncated meanwhile.
@@ -75,7 +78,7 @@ def look_up_geoip_place(mmdb_path: Path, client: IPAddress) -> GeoIpCodes:
             embedded = client.teredo[0] if client.teredo else client.sixtofour
             if embedded and record == reader.get(embedded):
                 return GeoIpCodes()
-        return place_from_mmdb_record(record)
+        return place_from_mmdb_record(record, SubAreaFinder(sub_areas))
 
 
 def read_geography(
@@ -88,9 +91,10 @@ def read_geography(
     from gtm.dns.geo.mmdb_tree import read_intervals  # loads NumPy, which `gtm up` leaves to its child
 
     locality_by_place: dict[GeoIpCodes, int] = {}
+    sub_areas = SubAreaFinder(places.sub_areas)
 
     def locality_of(record: object) -> int:
-        place = place_from_mmdb_record(record)
+        place = place_from_mmdb_record(record, sub_areas)
         if place not in locality_by_place:
             locality_by_place[place] = places.find(*place)
         return locality_by_place[place]

@@ -5,7 +5,7 @@ gtm.dns.geo.client_map compiles a ClientMap into maximal intervals per address f
 binary search. Scopes depend only on the map, so they stay the same when health changes.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv6Address
 
@@ -42,6 +42,12 @@ class AddressIntervals:
         """Return the locality index of an address."""
         return self.locality_indices[count_up_to(self.starts, address) - 1]
 
+    def clip(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
+        """Return the start, end and locality of each interval's part from `start` to just before `end`."""
+        first, last = count_up_to(self.starts, start), count_up_to(self.starts, end - 1)
+        borders = self.starts[first:last]
+        return zip((start, *borders), (*borders, end), self.locality_indices[first - 1 : last], strict=True)
+
     def scope(self, address: int) -> int:
         """Return the length of the widest prefix around the address within one interval (RFC 7871 section
         7.2.1).
@@ -63,6 +69,12 @@ class ClientLocalities:
     names: tuple[str, ...] = ("",)
     v4: AddressIntervals = field(default=AddressIntervals(32))
     v6: AddressIntervals = field(default=AddressIntervals(128))
+    by_resolver: AddressIntervals | None = None
+    """1 for the private addresses that the map does not locate, otherwise 0. IPv4 addresses are mapped."""
+
+    def is_located_by_resolver(self, subnet: IPAddress) -> bool:
+        """Return whether the resolver's address replaces this client subnet (RFC 7871 section 11.3)."""
+        return self.by_resolver is not None and bool(self.by_resolver.find(_as_ipv6(subnet)))
 
     def locate(self, client: IPAddress) -> int:
         """Return the index of the client's locality. An IPv4-mapped address counts as IPv4."""
@@ -72,14 +84,25 @@ class ClientLocalities:
     def scope(self, client: IPAddress) -> int:
         """Return the length, in the client's own family, of the widest prefix around it within one locality.
 
-        `::ffff:0:0/96` holds IPv4 addresses, so no other IPv6 scope may cover it.
+        `::ffff:0:0/96` holds IPv4 addresses, so no other IPv6 scope may cover it. No scope covers both
+        subnets that the resolver's address replaces and others, because their answers differ.
         """
+        scope = self._locality_scope(client)
+        if self.by_resolver is None:
+            return scope
+        return max(scope, self.by_resolver.scope(_as_ipv6(client)) - (128 - client.max_prefixlen))
+
+    def _locality_scope(self, client: IPAddress) -> int:
         if client.version == 4:
             return self.v4.scope(int(client))
         if unmapped(client) is not client:
             return _MAPPED_BITS + self.v4.scope(int(unmapped(client)))
         differing_bits = (int(client) ^ _MAPPED).bit_length()
         return max(self.v6.scope(int(client)), 128 - differing_bits + 1)
+
+
+def _as_ipv6(client: IPAddress) -> int:
+    return int(client) | _MAPPED if client.version == 4 else int(client)
 
 
 def unmapped(client: IPAddress) -> IPAddress:

@@ -7,6 +7,7 @@ DB-IP and IP2Location use the nested layout. IPinfo and ip-location-db use flat 
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from gtm.model.geography._sub_areas import SubAreaFinder
 from gtm.model.geography.areas import UNLOCATED, area_of_coordinates
 
 _COUNTRIES = {
@@ -43,34 +44,41 @@ class GeoIpCodes(NamedTuple):
     subdivisions: tuple[str, ...] = ()
     area: str = ""
     """The built-in area of the record's coordinates."""
+    sub_area: str = ""
+    """The part of that area around a site, if the coordinates are in one."""
 
 
 def place_from_api(location: Mapping[str, str]) -> GeoIpCodes:
     """Convert the response of `GET client-location`. Older managers send no area."""
     subdivisions = tuple(location["subdivisions"])
-    return GeoIpCodes(location["continent"], location["country"], subdivisions, location.get("area", ""))
+    areas = location.get("area", ""), location.get("sub_area", "")
+    return GeoIpCodes(location["continent"], location["country"], subdivisions, *areas)
 
 
-def place_from_mmdb_record(record: object) -> GeoIpCodes:
+def place_from_mmdb_record(record: object, sub_areas: SubAreaFinder | None = None) -> GeoIpCodes:
     if not isinstance(record, dict):
         return GeoIpCodes()
     codes = _nested_place(record)
-    return GeoIpCodes(*(codes if any(codes) else _flat_place(record)), _area(record))
+    return GeoIpCodes(*(codes if any(codes) else _flat_place(record)), *_areas(record, sub_areas))
 
 
-def _area(record: Mapping[str, object]) -> str:
+def _areas(record: Mapping[str, object], sub_areas: SubAreaFinder | None) -> tuple[str, str]:
+    """Return the area and the sub-area."""
     location = record.get("location")
     fields = location if isinstance(location, dict) else record
     latitude, longitude = fields.get("latitude"), fields.get("longitude")
     if latitude is None:
         latitude, longitude = fields.get("lat"), fields.get("lng")
     if not (isinstance(latitude, _COORDINATE_TYPES) and isinstance(longitude, _COORDINATE_TYPES)):
-        return ""
+        return "", ""
     try:
-        area = area_of_coordinates(float(latitude), float(longitude))
+        north, east = float(latitude), float(longitude)
     except ValueError:
-        return ""
-    return "" if area == UNLOCATED else area
+        return "", ""
+    area = area_of_coordinates(north, east)
+    if area == UNLOCATED:
+        return "", ""
+    return area, sub_areas.find(area, north, east) if sub_areas else ""
 
 
 def _nested_place(record: Mapping[str, object]) -> _Codes:

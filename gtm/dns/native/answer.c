@@ -107,7 +107,7 @@ static size_t write_negative(struct server *s, const struct query *q, const stru
 
 /* Writes the next variant of a cached answer. The rotation advances only if the response is sent. */
 static size_t write_cached(struct server *s, const struct query *q, const struct entry *entry, int uses_subnet,
-                           uint8_t *out)
+                           uint8_t min_scope, uint8_t *out)
 {
     uint32_t index = entry->rotation ? entry->rotation->order[entry->rotation->at] : 0;
     const struct variant *v = index < entry->count ? entry->variants[index] : NULL;
@@ -123,7 +123,9 @@ static size_t write_cached(struct server *s, const struct query *q, const struct
         out[5 + 2 * i] = (uint8_t)counts[i];
     }
     memcpy(out + size, v->body, v->size);
-    uint8_t scope = uses_subnet && entry->steered ? scope_of(s->table, &q->client) : 0;
+    uint8_t scope = 0;
+    if (uses_subnet && entry->steered && (scope = scope_of(s->table, &q->client)) < min_scope)
+        scope = min_scope;
     size = (uint32_t)append_opt(s, q, entry, scope, out, size + v->size);
     if (!size)
         return 0;
@@ -184,10 +186,12 @@ static size_t look_up(struct server *s, const struct query *q, const struct addr
     int uses_subnet = q->has_subnet && q->source && !zone->ignores_subnet;
     if (uses_subnet && is_mapped(&q->client))
         return 0;
-    uint32_t locality = locate(t, uses_subnet ? &q->client : from);
+    uint8_t min_scope = 0;
+    int locates_subnet = uses_subnet && !is_located_by_resolver(t, &q->client, &min_scope);
+    uint32_t locality = locate(t, locates_subnet ? &q->client : from);
     const struct entry *entry = entry_find(&s->entries, entry_key(node_index, wants_dnssec, q->qtype, locality));
     if (entry)
-        return write_cached(s, q, entry, uses_subnet, out);
+        return write_cached(s, q, entry, uses_subnet, min_scope, out);
     if ((wants_dnssec && zone->is_signed) || node->flags & NODE_ALIAS ||
         (zone->has_cut_or_dname && under_cut_or_dname(t, q, label, apex, zone_index)) ||
         (node->flags & NODE_STEERED &&

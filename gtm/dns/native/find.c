@@ -105,6 +105,32 @@ static uint8_t common_prefix_bits(unsigned __int128 difference)
     return (uint8_t)(high ? __builtin_clzll(high) : 64 + (low ? __builtin_clzll(low) : 64));
 }
 
+/* Returns the length of the widest prefix around `wanted` within its 128-bit interval, and stores that interval. */
+static uint32_t scope_128(const unsigned __int128 *starts, uint32_t count, unsigned __int128 wanted, uint32_t *interval)
+{
+    uint32_t low = 0, scope = 0, other;
+    BISECT(starts, count, wanted, low);
+    if (low)
+        scope = common_prefix_bits(wanted ^ (starts[low] - 1)) + 1u;
+    if (low + 1 < count && (other = common_prefix_bits(wanted ^ starts[low + 1]) + 1u) > scope)
+        scope = other;
+    *interval = low;
+    return scope;
+}
+
+/* Whether the resolver's address replaces this client subnet (RFC 7871 section 11.3). `min_scope` receives the length
+ * of the widest prefix around the subnet for which the result is the same. */
+int is_located_by_resolver(const struct table *t, const struct address *a, uint8_t *min_scope)
+{
+    uint32_t interval, mapped_bits = a->size == 4 ? 96 : 0;
+    if (!t->by_resolver_count)
+        return 0;
+    unsigned __int128 wanted = mapped_bits ? 0xFFFF00000000u | big_endian(a->bytes, 4) : big_endian_128(a->bytes);
+    uint32_t scope = scope_128(t->by_resolver_starts, t->by_resolver_count, wanted, &interval);
+    *min_scope = (uint8_t)(scope > mapped_bits ? scope - mapped_bits : 0);
+    return t->by_resolver[interval];
+}
+
 /* Returns the length of the widest prefix that contains the address and lies within its interval. That is one bit
  * more than the address shares with the nearest addresses outside. No IPv6 prefix covers ::ffff:0:0/96, which is
  * reserved for IPv4. */
@@ -121,11 +147,7 @@ uint8_t scope_of(const struct table *t, const struct address *a)
         return (uint8_t)scope;
     }
     unsigned __int128 wanted = big_endian_128(a->bytes);
-    BISECT(t->v6_starts, t->v6_count, wanted, low);
-    scope = common_prefix_bits(wanted ^ (unsigned __int128)0xFFFF << 32) + 1u;
-    if (low && (other = common_prefix_bits(wanted ^ (t->v6_starts[low] - 1)) + 1u) > scope)
-        scope = other;
-    if (low + 1 < t->v6_count && (other = common_prefix_bits(wanted ^ t->v6_starts[low + 1]) + 1u) > scope)
-        scope = other;
-    return (uint8_t)scope;
+    scope = scope_128(t->v6_starts, t->v6_count, wanted, &low);
+    other = common_prefix_bits(wanted ^ (unsigned __int128)0xFFFF << 32) + 1u;
+    return (uint8_t)(other > scope ? other : scope);
 }

@@ -66,6 +66,10 @@ struct table {
     uint32_t *v4_blocks, v4_block_bits;
     unsigned __int128 *v6_starts;
     uint16_t *v4_owners, *v6_owners;
+    /* gtm.dns.geo.ranges.ClientLocalities.by_resolver. The count is 0 if the table has none. */
+    uint32_t by_resolver_count;
+    unsigned __int128 *by_resolver_starts;
+    uint16_t *by_resolver;
 };
 
 struct address {
@@ -216,6 +220,7 @@ uint32_t find_node(const struct table *t, const struct query *q, uint32_t label,
 void prefetch_nodes(const struct table *t, const struct query *queries, unsigned count);
 int find_records(const struct table *t, uint32_t map, uint16_t type, struct reader *rrset);
 uint32_t locate(const struct table *t, const struct address *a);
+int is_located_by_resolver(const struct table *t, const struct address *a, uint8_t *min_scope);
 uint8_t scope_of(const struct table *t, const struct address *a);
 
 /* entries.c */

@@ -246,6 +246,17 @@ static int read_localities(struct table *t, struct reader *r)
     return !t->v4_starts[0] && !t->v6_starts[0] && index_v4_blocks(t);
 }
 
+static int read_by_resolver(struct table *t, struct reader *r)
+{
+    const uint8_t *starts;
+    if (!(t->by_resolver_count = read_intervals(r, 16, &starts, &t->by_resolver)) ||
+        !(t->by_resolver_starts = calloc(t->by_resolver_count, sizeof *t->by_resolver_starts)))
+        return 0;
+    for (uint32_t i = 0; i < t->by_resolver_count; i++)
+        t->by_resolver_starts[i] = big_endian_128(starts + 16 * (size_t)i);
+    return !t->by_resolver_starts[0];
+}
+
 static int read_missing(struct table *t, struct reader *r)
 {
     uint64_t count, size;
@@ -264,13 +275,13 @@ static int read_body(struct table *t)
 {
     struct reader r = {t->bytes, t->bytes + t->size};
     uint64_t fields, count;
-    if (!expect(&r, KIND_LIST, &fields) || fields < 5 || fields > 6 || !expect(&r, KIND_MAP, &count))
+    if (!expect(&r, KIND_LIST, &fields) || fields < 5 || fields > 7 || !expect(&r, KIND_MAP, &count))
         return 0;
     while (count--)
         if (!read_zone(t, &r))
             return 0;
     return skip_item(&r) && read_localities(t, &r) && read_missing(t, &r) && (fields == 5 || skip_item(&r)) &&
-           r.at == r.end;
+           (fields < 7 || read_by_resolver(t, &r)) && r.at == r.end;
 }
 
 static uint32_t *slots_for(uint32_t count, uint32_t *mask)
@@ -345,5 +356,7 @@ void table_free(struct table *t)
     free(t->v6_starts);
     free(t->v4_owners);
     free(t->v6_owners);
+    free(t->by_resolver_starts);
+    free(t->by_resolver);
     free(t);
 }

@@ -34,6 +34,7 @@ from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec, DnsZone
 from gtm.model.errors import ConfigError
+from gtm.model.geography.areas import area_of_locality
 from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
@@ -331,11 +332,17 @@ class AnswerOutput:
         if self._table is None and (saved := self._pool.table) and spec and spec.maxmind:
             localities = saved.localities
             is_located = len(localities.v4.starts) > 1 or len(localities.v6.starts) > 1
-            if is_located and localities.names == locality_names(spec):
+            if is_located and _without_sub_areas(localities.names) == _without_sub_areas(
+                locality_names(spec)
+            ):
                 self._inherited_geography = Geography(localities.v4, localities.v6, (), localities.names)
         if self._background is None or not self._background.is_first_read_pending:
             self._inherited_geography = None
         return self._inherited_geography
+
+
+def _without_sub_areas(names: tuple[str, ...]) -> set[str]:
+    return {area_of_locality(name) or name for name in names}
 
 
 def _client_map_of(world: World) -> ClientMapSpec | None:

@@ -14,7 +14,7 @@ from itertools import islice
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
-from gtm.dns.geo.client_map import Geography, compile_client_map
+from gtm.dns.geo.client_map import Geography, compile_client_map, locality_names
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.manager.outputs.build_queue import BuildPriority, BuildQueue
 from gtm.manager.outputs.sharding import ManagerShard
@@ -80,7 +80,7 @@ class ClientMapCache:
             )
         if geography is None:
             return None
-        if previous_spec != spec or previous_geography is not geography:
+        if previous_geography is not geography or _needs_compiling(previous_spec, spec, geography):
             compiled = compile_client_map(spec, geography)
             # Rounding searches the starts many times, which is slow in their packed form.
             self._client_ranges = prepare_client_ranges(
@@ -91,6 +91,14 @@ class ClientMapCache:
             )
             self._compiled_from = (spec, geography)
         return self._client_ranges
+
+
+def _needs_compiling(previous: ClientMapSpec | None, spec: ClientMapSpec, geography: Geography) -> bool:
+    """Compiling takes seconds, so new sub-areas wait for the GeoIP table that has their clients."""
+    if previous is None or previous == spec:
+        return previous is None
+    has_only_other_sites = previous.with_sub_areas(()) == spec.with_sub_areas(())
+    return not has_only_other_sites or geography.locality_names in ((), locality_names(spec))
 
 
 def assignment_view_name(cluster: str) -> str:

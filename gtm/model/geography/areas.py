@@ -19,6 +19,8 @@ FEATURE = "client-areas"
 
 _CELLS_PER_DEGREE = 4
 _MAX_LISTED_AREAS = 5
+_NEAR = "-near-"
+"""Joins an area and a site in the name of a sub-area."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +89,15 @@ def area_of_country(code: str) -> str | None:
     return _AREA_BY_COUNTRY.get(code)
 
 
+def area_of_locality(name: str) -> str | None:
+    """Return the area that a locality is, or is a sub-area of. Return None for any other locality."""
+    area = name.partition(_NEAR)[0]
+    return area if area in AREA_NAMES else None
+
+
 def abbreviate_areas(names: Sequence[str]) -> str:
     """Join localities or traffic sources for a message, with a count in place of a long list of areas."""
-    others = [name for name in names if name.removeprefix("clients:") not in AREA_NAMES]
+    others = [name for name in names if not area_of_locality(name.removeprefix("clients:"))]
     area_count = len(names) - len(others)
     return ", ".join([*others, f"{area_count} areas"] if area_count > _MAX_LISTED_AREAS else names)
 

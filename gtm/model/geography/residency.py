@@ -27,7 +27,7 @@ def allowed_regions_by_locality(
         if rules := [frozenset(residency[name]) for name in names if name in residency]:
             allowed[locality.name] = frozenset.intersection(*rules)
     if not AREA_NAMES.isdisjoint(allowed):
-        unlisted = {UNLOCATED, *AREA_NAMES}
+        unlisted = {UNLOCATED, *AREA_NAMES, *(part.name for part in client_map.sub_areas)}
     elif any(locality.name in allowed and _needs_geoip(locality) for locality in localities):
         unlisted = {UNLOCATED}  # These localities' clients are unlocated until the GeoIP file has been read.
     else:

@@ -14,6 +14,7 @@ from gtm.model.document import Document, GlobalService
 from gtm.model.hosts.ownership import is_synced
 from gtm.model.ids import DocumentKey
 from gtm.policy.analysis._tcp_identity import check_identity_routes, check_protected_ports
+from gtm.policy.analysis._unused_sites import sites_without_clients
 from gtm.policy.analysis.authorization import check_policy_bypasses
 from gtm.policy.analysis.authorization_paths import check_path_bypasses
 from gtm.policy.analysis.authorization_wildcards import check_wildcard_denies
@@ -486,5 +487,6 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     manual_failover,
     regions_too_few,
     client_localities,
+    sites_without_clients,
 )
 """All rules, in the order in which the reference lists them."""

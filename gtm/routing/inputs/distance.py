@@ -12,7 +12,7 @@ jitter, and a ring would hide differences of thousands of kilometres.
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gtm.health.fleet import ClusterView
 from gtm.model.document import ClientLocalityPart, ClientMapSpec, RegionPairPart, RegionTable
@@ -54,6 +54,8 @@ class TrafficSource:
     """Whether its round-trip times are rounded to latency rings."""
     is_unlocated: bool = False
     """Whether it is the built-in locality of the clients that may be anywhere."""
+    detour_km: float = 0.0
+    """Added to each distance when a round-trip time is estimated."""
 
 
 class RegionPairLookup:
@@ -127,7 +129,7 @@ def traffic_sources(world: World, cluster_views: Mapping[str, ClusterView]) -> t
     if client_map is None:
         sources.append(TrafficSource(source=Source(SourceKind.CLIENTS, DEFAULT_CLIENTS)))
     else:
-        sources += [_client_traffic_source(client_map.spec, part) for part in client_map.spec.all_localities]
+        sources += _client_traffic_sources(client_map.spec, world.region_table())
     return tuple(sorted(sources, key=lambda origin: origin.source))
 
 
@@ -174,7 +176,7 @@ def round_trip_ms(
 def _round_trip_ms(
     traffic_source: TrafficSource, view: ClusterView, regions: RegionPairLookup, distance_km: float
 ) -> float:
-    light_ms = distance_km / KM_PER_MS
+    light_ms = (distance_km + traffic_source.detour_km) / KM_PER_MS
     measured = traffic_source.rtt_ms_by_cluster.get(view.name, math.nan)
     if 0 <= measured <= MAX_ROUND_TRIP_MS:
         return max(measured, light_ms) if light_ms < math.inf else measured
@@ -213,6 +215,26 @@ def _distance_km(traffic_source: TrafficSource, view: ClusterView) -> float:
     except ValueError:  # an agent reported infinite coordinates
         return math.inf
     return distance if distance >= 0 else math.inf  # NaN means unknown
+
+
+def _client_traffic_sources(client_map: ClientMapSpec, table: RegionTable | None) -> list[TrafficSource]:
+    """Return a source for each client locality.
+
+    A RegionTable prefers a site by giving it a lower time than the estimates from the area's position. The
+    sub-areas of such an area measure from that position by way of their site, so that no estimate shrinks.
+    """
+    sources = {part.name: _client_traffic_source(client_map, part) for part in client_map.all_localities}
+    timed_regions = {
+        name.partition("/")[0]
+        for pair in (table.spec.pairs if table else ())
+        if pair.round_trip is not None
+        for name in (pair.source, pair.destination)
+    }
+    for part in client_map.sub_areas:
+        if part.name != part.area and not timed_regions.isdisjoint((part.area, "*")):
+            km = great_circle_km(_AREA_COORDINATES[part.area], Coordinates(part.latitude, part.longitude))
+            sources[part.name] = replace(sources[part.name], detour_km=km)
+    return list(sources.values())
 
 
 def _client_traffic_source(client_map: ClientMapSpec, part: ClientLocalityPart) -> TrafficSource:

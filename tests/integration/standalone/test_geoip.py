@@ -151,3 +151,25 @@ async def test_a_missing_file_is_reported_once_with_its_fix(set_up):
         assert incident["summary"].endswith("count as unlocated, with the short TTL")
         assert "spec.maxmind" in incident["next_step"]
         assert not status["findings"]
+
+
+async def test_clients_fail_over_while_a_new_site_waits_for_the_read_and_then_get_it(set_up):
+    up, path, sites = set_up
+    paris, until_first_gets = "127.0.45.1", partial(until_answer_for, up.port, WWW, FIRST_CLIENT)
+    replace_large_file(path, {"country_code": "FR", "latitude": 48.86, "longitude": 2.35}, FRANKFURT)
+    until_second_gets = partial(until_answer_for, up.port, WWW, SECOND_CLIENT)
+    async with up.running(*ALLOW):
+        await until_first_gets(EU, LONG_TTL)
+        target = f"  targets:\n    - {{cluster: eu-west-3, address: {paris}, check: false}}\n"
+        up.file.write_text(up.file.read_text().replace("  targets:\n", target))
+        async with reader_paused(up.process.pid):
+            await until_first_gets(EU, SHORT_TTL)
+            sites[EU].response = DOWN
+            await until_second_gets(paris)
+            sites[EU].response = OK
+            await until_second_gets(EU)
+        await until_first_gets(paris)
+        query = await up.gtm("dns", "query", WWW, "--client", FIRST_CLIENT, "-o", "json")
+        trace = query.json()["trace"]
+        assert trace["locality"] == "western-europe-near-eu-west-3"
+        assert trace["shares"]

@@ -21,6 +21,7 @@ from gtm.dns.tools.trace import TraceInputs
 from gtm.dns.zone import Zone, ZoneError, parse_zone, zone_from_document
 from gtm.dns.zone_files import make_include_reader, zone_file_text
 from gtm.model.document import ClientMap, DnsZone, GlobalService
+from gtm.model.geography._sub_areas import SubArea
 from gtm.model.plan import RoutingPlan
 
 
@@ -58,6 +59,8 @@ async def fetch_fleet(
     service_bodies = await manager.get("documents", kind="GlobalService", implied="true")
     services = [GlobalService.model_validate(body) for body in service_bodies]
     spec = client_maps[0].spec if client_maps else None
+    if spec and spec.has_areas and client_location and client_location.sub_area:
+        spec = spec.with_sub_areas((SubArea(client_location.sub_area, client_location.area),))
     valid_origins = {zone.key for zone in zones}
     table = compile_table(
         SignedZones().sign(zones, [pair.key for pair in key_pairs], time.time()),

@@ -192,26 +192,29 @@ async def _trace(
     try:
         client = ecs_address or source_address
         fleet, geoip_error = await _fetch_fleet_for_client(manager, client)
-        if client != source_address and not fleet.table.uses_ecs(
-            name_from_text(query_name.removesuffix(".") + ".").lower()
-        ):
+        uses_ecs = fleet.table.uses_ecs(name_from_text(query_name.removesuffix(".") + ".").lower())
+        is_private = uses_ecs and fleet.table.localities.is_located_by_resolver(client)
+        if client != source_address and (is_private or not uses_ecs):
             client = source_address
             fleet, geoip_error = await _fetch_fleet_for_client(manager, client)
         answer_trace = trace(fleet.table, query_name, rtype, client, fleet.trace_inputs)
     except (InvalidNameError, RdataError) as error:
         raise ConfigError([f"{query_name} {rtype}: {error}"]) from error
-    client_map = fleet.trace_inputs.client_map
-    if client_map is None or client_map.maxmind is None:
+    client_map, notes = fleet.trace_inputs.client_map, []
+    if is_private and ecs_address not in (None, client):
+        notes.append(f"{ecs_address} is private and matches no prefix, so the source address is used")
+    if client_map is not None and client_map.maxmind is not None:
+        answer_trace = await _as_served(manager, answer_trace, client)
+        if geoip_error:
+            notes.append(
+                "warning: the GeoIP lookup failed, so the DNS node may have used another locality: "
+                f"{geoip_error}"
+            )
+    elif not notes:
         return answer_trace
-    warning = (
-        f"warning: the GeoIP lookup failed, so the DNS node may have used another locality: {geoip_error}"
-    )
-    answer_trace = await _as_served(manager, answer_trace, client)
-    # One database entry does not tell how far its locality extends.
+    # Neither one database entry nor the source address tells how far the subnet's answer extends.
     scope = answer_trace.scope if reply.scope is None else reply.scope
-    return replace(
-        answer_trace, scope=scope, steps=(warning, *answer_trace.steps) if geoip_error else answer_trace.steps
-    )
+    return replace(answer_trace, scope=scope, steps=(*notes, *answer_trace.steps))
 
 
 async def _as_served(manager: ApiClient, answer_trace: "QueryTrace", client: IPAddress) -> "QueryTrace":

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `ClientMap` resource, which maps client IP addresses to localities (GeoDNS)."""
 
-from functools import cache
+from collections.abc import Iterable
+from functools import cache, lru_cache
 from typing import Annotated, Literal, Self
 
 from pydantic import Field, model_validator
@@ -14,7 +15,8 @@ from gtm.model.document_base import (
     Part,
     raise_validation_errors,
 )
-from gtm.model.geography.areas import AREAS, UNLOCATED
+from gtm.model.geography._sub_areas import Site, SubArea, split_areas
+from gtm.model.geography.areas import AREA_NAMES, AREAS, UNLOCATED
 from gtm.model.ids import FilePath
 from gtm.model.syntax.ip_prefix import ParsedIpPrefix, parse_prefix
 
@@ -55,6 +57,12 @@ def _built_in_localities() -> tuple[ClientLocalityPart, ...]:
     return (*areas, ClientLocalityPart(name=UNLOCATED, locality=LocalityPart(region=UNLOCATED)))
 
 
+@lru_cache(maxsize=4096)  # Every plan lists the localities.
+def _sub_area_locality(part: SubArea, area_locality: LocalityPart) -> ClientLocalityPart:
+    coordinates = CoordinatesPart(latitude=part.latitude, longitude=part.longitude)
+    return ClientLocalityPart(name=part.name, locality=area_locality, coordinates=coordinates)
+
+
 class ClientMapSpec(Part):
     """Maps client addresses to localities: by longest prefix, then by GeoIP lookup, then to `default`.
 
@@ -93,6 +101,23 @@ class ClientMapSpec(Part):
             return self.localities
         listed = {locality.name for locality in self.localities}
         return (*self.localities, *(part for part in _built_in_localities() if part.name not in listed))
+
+    @property
+    def sub_areas(self) -> tuple[SubArea, ...]:
+        """The parts of areas around sites. Only the map from `World.client_map` has any."""
+        return ()
+
+    def sub_areas_around(self, sites: Iterable[Site]) -> tuple[SubArea, ...]:
+        """Return the sub-areas for these sites. An area that a locality has moved elsewhere stays whole."""
+        moved = {
+            part.name for part in self.localities if part.coordinates or part.locality.region != part.name
+        }
+        return split_areas(tuple(sites), AREA_NAMES - moved, frozenset(part.name for part in self.localities))
+
+    def with_sub_areas(self, sub_areas: tuple[SubArea, ...]) -> "ClientMapSpec":
+        """Return a copy in which these sub-areas are localities."""
+        fields = {name: getattr(self, name) for name in ClientMapSpec.model_fields}
+        return _SplitClientMapSpec.model_construct(self.model_fields_set, **fields, parts=sub_areas)
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
@@ -140,6 +165,24 @@ class ClientMapSpec(Part):
                         errors.append(f"{subject} already belongs to {owners[field, code]}")
                     owners[field, code] = locality.name
         return errors
+
+
+class _SplitClientMapSpec(ClientMapSpec):
+    """A map with the sub-areas of a fleet's sites. They are derived, and never stored."""
+
+    parts: tuple[SubArea, ...] = Field((), exclude=True)
+
+    @property
+    def sub_areas(self) -> tuple[SubArea, ...]:
+        return self.parts
+
+    @property
+    def all_localities(self) -> tuple[ClientLocalityPart, ...]:
+        localities = {locality.name: locality for locality in super().all_localities}
+        for part in self.parts:
+            if part.name != part.area:
+                localities[part.name] = _sub_area_locality(part, localities[part.area].locality)
+        return tuple(localities.values())
 
 
 class ClientMap(ClusterWideBase):

@@ -61,11 +61,11 @@ def spec(path: Path) -> ClientMapSpec:
         ("12.0.0.1", "rest", 8),
         ("13.0.0.1", "europe", 8),
         ("9.9.9.9", "rest", 7),
-        ("200.0.0.1", "rest", 1),
+        ("200.0.0.1", "rest", 5),  # up to 192.168.0.0/16, which the resolver locates
         ("2001:db8:1::1", "europe", 33),
         ("2001:db8:8001::1", "america", 33),
         ("::ffff:11.65.0.1", "america", 106),
-        ("::1", "rest", 81),
+        ("::1:0:0", "rest", 96),
         ("3000::1", "rest", 4),
     ],
 )
