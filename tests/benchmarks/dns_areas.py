@@ -57,9 +57,9 @@ def plan_and_table() -> tuple[RoutingPlan, AnswerTable]:
         }
     )
     areas = ClientMap.model_validate({"metadata": {"name": "default"}, "spec": {"maxmind": str(city_file())}})
-    plan, _ = compute_plan(World(documents=Map({service.key: service, areas.key: areas})))
-    zones = [parse_zone(ZONE_HEAD, "bench.test")]
-    return plan, compile_table(zones, plan, areas.spec, geography=GeographyCache().read(areas.spec))
+    world = World(documents=Map({service.key: service, areas.key: areas}))
+    plan, spec, zones = compute_plan(world)[0], world.client_map().spec, [parse_zone(ZONE_HEAD, "bench.test")]
+    return plan, compile_table(zones, plan, spec, geography=GeographyCache().read(spec))
 
 
 def start_gdnsd(directory: Path, port: int) -> Peer:
@@ -85,7 +85,8 @@ def subnet_query(address: int) -> bytes:
 
 def check_answers(port: int, plan: RoutingPlan, table: AnswerTable, addresses: list[int]) -> None:
     """Check that each answer is its area's, and that its scope is the widest prefix within that area."""
-    starts = [*table.localities.v4.starts, 1 << 32]
+    private = table.localities.by_resolver.clip(0xFFFF << 32, 1 << 48)
+    starts = sorted({*table.localities.v4.starts, *(start & 0xFFFFFFFF for start, _, _ in private), 1 << 32})
     for address in addresses:
         reply = dns.query.udp(dns.message.from_wire(subnet_query(address)[2:]), "127.0.0.1", 10, port)
         route = plan.services["bench/www"].route(

@@ -10,6 +10,7 @@ What differs and why:
 - All down: gdnsd's simplefo answers the primary alone; a service that fails open offers every cluster.
 - A scope in IPv6: gdnsd keeps IPv4 in the same tree, so that beside it its prefixes are narrower; neither
   gives a client another answer.
+- A private subnet that no prefix lists: gtm locates the resolver instead, so both maps list those networks.
 """
 
 import math
@@ -28,6 +29,7 @@ import pytest
 
 from gtm.dns.answer import answer
 from gtm.dns.answer_table.table import AnswerTable
+from gtm.dns.geo.client_map import _PRIVATE_NETWORKS
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
 from gtm.model.document import ClientMapSpec
@@ -204,7 +206,9 @@ def geo_config(nets: dict[IPv4Network | IPv6Network, str]) -> str:
 def test_client_networks_and_scopes(tmp_path: Path) -> None:
     """Of every subnet the same cluster, TTL and scope; in IPv6 the scope may be wider than gdnsd's."""
     rng = random.Random(SEED)
-    nets = random_nets(rng)
+    nets = dict.fromkeys(
+        (ip_network(net) for net in _PRIVATE_NETWORKS if net != "::1/128"), "ap"
+    ) | random_nets(rng)
     subnets = list(asked_subnets(rng, list(nets)))
     asked = [question("web", subnet) for subnet in subnets]
     zone = HEAD + f"web {TTL} DYNA geoip!web\n"

@@ -96,6 +96,16 @@ def test_a_private_subnet_that_the_geoip_file_locates_keeps_its_location(tmp_pat
     assert localities.is_located_by_resolver(ip_address("10.2.2.0"))
 
 
+def test_a_private_subnet_that_the_geoip_file_puts_in_the_default_locality_stays_there(tmp_path):
+    europe = {"name": "east", "locality": {"region": "eu"}, "countries": ["DE"]}
+    path, localities = tmp_path / "city.mmdb", [europe, {"name": "west", "locality": {"region": "us"}}]
+    spec = ClientMapSpec(maxmind=str(path), default="west", localities=localities)
+    write_mmdb(path, {"10.1.0.0/16": {"country_code": "DE"}, "10.2.0.0/16": {"country_code": "US"}})
+    localities = compile_client_map(spec, read_geography(path, places_of(spec)))
+    assert not localities.is_located_by_resolver(ip_address("10.2.2.0"))
+    assert localities.is_located_by_resolver(ip_address("192.168.2.0"))
+
+
 def test_the_subnets_that_stand_for_a_locality_do_not_depend_on_the_resolver():
     subnets = subnets_by_locality(TABLE.localities, 200)["west"]
     assert {frozenset(ask(EAST, str(subnet))[0]) for subnet in subnets} == {frozenset(ask(WEST)[0])}

@@ -208,7 +208,9 @@ def _compile(spec: "ClientMapSpec", geoip_locality_ranges: Geography | None) -> 
     localities = ClientLocalities(names, _overlay(v4, listed_v4), _overlay(v6, listed_v6))
     if len(names) == 1:
         return localities
-    by_resolver = _unlisted_private_ranges({32: listed_v4, 128: listed_v6}, {32: v4, 128: v6}, fallback)
+    by_resolver = _unlisted_private_ranges(
+        {32: listed_v4, 128: listed_v6}, {32: v4, 128: v6}, fallback, has_default=not spec.has_areas
+    )
     return replace(localities, by_resolver=by_resolver)
 
 
@@ -216,16 +218,21 @@ def _unlisted_private_ranges(
     listed_by_bits: Mapping[int, AddressIntervals],
     located_by_bits: Mapping[int, AddressIntervals],
     fallback: int,
+    *,
+    has_default: bool,
 ) -> AddressIntervals:
     """Return `ClientLocalities.by_resolver`. A company's own GeoIP file may locate private addresses too."""
     points = [(0, 0)]
     for bits, first, length in map(parse_prefix, _PRIVATE_NETWORKS):
-        offset = _MAPPED if bits == 32 else 0
-        for start, end, owner in listed_by_bits[bits].clip(first, first + (1 << bits - length)):
+        offset, end = _MAPPED if bits == 32 else 0, first + (1 << bits - length)
+        located = located_by_bits[bits]
+        if has_default and any(locality != fallback for _, _, locality in located.clip(first, end)):
+            continue  # The file covers this network, and its gaps look like the default locality's clients.
+        for start, stop, owner in listed_by_bits[bits].clip(first, end):
             if owner == NO_LOCALITY:
-                parts = located_by_bits[bits].clip(start, end)
+                parts = located.clip(start, stop)
                 points += [(offset + part, int(locality == fallback)) for part, _, locality in parts]
-                points.append((offset + end, 0))
+                points.append((offset + stop, 0))
     return merge_intervals(128, sorted(points))
 
 

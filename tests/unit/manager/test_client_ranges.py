@@ -3,11 +3,13 @@
 
 import asyncio
 import threading
+from dataclasses import replace
 
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.geo.maxmind import GeographyCache
-from gtm.manager.outputs.xds import AssignmentOutput, assignment_view_name
+from gtm.dns.geo.client_map import locality_names, places_of
+from gtm.dns.geo.maxmind import GeographyCache, read_geography
+from gtm.manager.outputs.xds import AssignmentOutput, ClientMapCache, assignment_view_name
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import ClientMap
 from gtm.waiting import cancel_and_wait
@@ -16,6 +18,7 @@ from gtm.xds.server.snapshot_cache import SnapshotCache
 from tests.benchmarks.assignments import reachable_world
 from tests.benchmarks.routing_worlds import Size
 from tests.support.mmdb import write_mmdb
+from tests.support.regions import NEARBY_REGIONS, regional_world, write_city_file
 from tests.support.waiting import until
 
 
@@ -58,3 +61,21 @@ async def test_a_slow_geoip_file_delays_no_assignment_and_changes_only_the_prefi
     finally:
         disk.may_read.set()
         await cancel_and_wait(task)
+
+
+def test_a_new_site_compiles_no_prefixes_until_the_file_has_been_read_again(tmp_path):
+    path, disk = write_city_file(tmp_path, [(53.35, -6.26)]), GeographyCache()
+
+    def read_for(spec):
+        geography = replace(read_geography(path, places_of(spec), 0), locality_names=locality_names(spec))
+        disk.read = lambda _: geography
+
+    before, after = (
+        regional_world(sites).client_map().spec for sites in (NEARBY_REGIONS[1:], NEARBY_REGIONS)
+    )
+    cache = ClientMapCache(disk)
+    read_for(before)
+    ranges = cache.read(before)
+    assert cache.read(after) is ranges
+    read_for(after)
+    assert "british-isles-near-eu-west-1" in dict(cache.read(after).tags.networks)

@@ -8,20 +8,24 @@ GeoIP file exists.
 import asyncio
 import json
 import sys
+import time
 from ipaddress import ip_address
 from pathlib import Path
 
-from gtm.dns.geo.background import BackgroundGeography
+from gtm.dns.geo.background import SAVED_TABLE, BackgroundGeography
 from gtm.dns.geo.client_map import compile_client_map
 from gtm.model.document import ClientMapSpec
 
 
+def wait_for(path):
+    while not path.exists():
+        time.sleep(0.05)
+
+
 async def read_file(geography, spec):
-    """Return once the table is being saved. `asyncio.run` waits for that thread."""
-    is_read = asyncio.Event()
     geography.follow(spec)
-    task = asyncio.create_task(geography.run(is_read.set))
-    await is_read.wait()
+    task = asyncio.create_task(geography.run(lambda: None))
+    await asyncio.to_thread(wait_for, Path(state_dir, SAVED_TABLE))
     task.cancel()
 
 

@@ -172,7 +172,7 @@ def test_affinity_scope_is_never_wider_than_its_prefix_rfc7871_7_2_1() -> None:
     table = build(plan(web=both()), services=AFFINE)
     assert scope_of(table, "198.51.100.0/24")[0] == 24
     assert scope_of(table, "2001:db8:1:2::/64")[0] == 56
-    assert scope_of(build(plan(web=both())), "198.51.100.0/24")[0] == 1
+    assert scope_of(build(plan(web=both())), "198.51.100.0/24")[0] == 6
 
 
 def test_affinity_shares_are_the_weights_and_a_leaving_cluster_moves_only_its_own() -> None:
