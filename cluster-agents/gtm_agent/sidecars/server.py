@@ -10,7 +10,7 @@ import json
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -29,6 +29,7 @@ from gtm.xds.resources.listener.tcp_sessions import SESSION_CAPABILITIES, TCP_SE
 from gtm.xds.resources.tls.secrets import key_pair
 from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm.xds.sidecar._export_gaps import LastInbound, kept_inbound, services_of_pod, unexported_services
 from gtm.xds.sidecar.interception import InterceptedServices, build_interception, intercepted_services
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarNodeMetadata
 from gtm.xds.sidecar.sidecar_snapshot import SidecarClusterSettings, build_sidecar_snapshot, inbound_resources
@@ -45,6 +46,8 @@ _POLL_S = 1.0
 _RETRY_S = 10.0
 _REAUTHENTICATE_S = 1800.0
 """The maximum age of a connection. Each new one presents the token again, so renewals end with the token."""
+_RECONNECT_S = 300.0
+"""How long the agent remembers a disconnected group's inbound resources, which a gap in an export needs."""
 
 
 @dataclass(slots=True)
@@ -64,6 +67,8 @@ class _SidecarGroup:
     options: SidecarNodeMetadata
     capabilities: frozenset[str]
     last_snapshot_inputs: object = None
+    last_inbound: LastInbound = field(default_factory=LastInbound)
+    disconnected_at_s: float = 0.0
 
 
 class SidecarXdsServer:
@@ -98,6 +103,7 @@ class SidecarXdsServer:
         self._trust_domain = workload_trust_domain(settings.ca, settings.certificate_ttl, agent_identities)
         self._snapshots = SnapshotCache()
         self._groups_by_view: dict[str, _SidecarGroup] = {}
+        self._disconnected_groups: dict[str, _SidecarGroup] = {}
         self._certificates: dict[WorkloadServiceAccount, _SidecarCertificateState] = {}
         self._signer_pem = b""
         self._changed = asyncio.Event()
@@ -158,17 +164,28 @@ class SidecarXdsServer:
     def _on_status(self, group_key_json: str, _node_id: str, status: ClientStatus) -> None:
         if status.connected and group_key_json not in self._groups_by_view:
             namespace, account, options, capabilities = json.loads(group_key_json)
+            previous = self._disconnected_groups.pop(group_key_json, None)
             self._groups_by_view[group_key_json] = _SidecarGroup(
                 WorkloadServiceAccount(namespace, account),
                 SidecarNodeMetadata(**options),
                 frozenset(capabilities),
+                last_inbound=previous.last_inbound if previous else LastInbound(),
             )
             self._changed.set()
 
     def _forget_disconnected(self) -> None:
+        now_s = time.monotonic()
         for name in [name for name in self._groups_by_view if not self._snapshots.is_watched(name)]:
-            del self._groups_by_view[name]
+            group = self._groups_by_view.pop(name)
+            self._disconnected_groups[name] = replace(
+                group, last_snapshot_inputs=None, disconnected_at_s=now_s
+            )
             self._snapshots.withdraw(name)
+        self._disconnected_groups = {
+            name: group
+            for name, group in self._disconnected_groups.items()
+            if now_s - group.disconnected_at_s < _RECONNECT_S
+        }
         workloads = {view.workload for view in self._groups_by_view.values()}
         self._certificates = {
             workload: self._certificates.get(workload) or _SidecarCertificateState() for workload in workloads
@@ -202,19 +219,25 @@ class SidecarXdsServer:
             current = replace(current, egress_addresses=local.egress_addresses)
             if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
                 self._intercepted = current
+        exported = {service.key for service, _ in self._intercepted.services_with_resources}
         for name, group in self._groups_by_view.items():
             secret = self._certificates.get(group.workload, _SidecarCertificateState()).sds_secret
-            inbound = inbound_resources(assignment, group.workload.namespace, group.options.service)
+            (namespace, account), service = group.workload, group.options.service
+            inbound = inbound_resources(assignment, namespace, service) or kept_inbound(
+                assignment, ServiceKey(namespace, service), group.last_inbound.packed
+            )
+            unexported = unexported_services(assignment, group.last_inbound.services, exported)
             intercepted = self._intercepted if group.options.intercept else None
-            if intercepted and network.blocks_caller(group.workload.namespace, group.options.pod_labels):
+            if intercepted and network.blocks_caller(namespace, group.options.pod_labels):
                 intercepted = replace(intercepted, are_gateways_blocked=True)
-            inputs = (local, secret, inbound, intercepted)
+            inputs = (local, secret, inbound, intercepted, unexported)
             if secret is None or group.last_snapshot_inputs == inputs:
                 continue
-            interception = []
+            interception, services = [], unexported
             if intercepted is not None:
-                namespace, account = group.workload
-                interception = build_interception(intercepted, namespace, group.options, account)
+                interception = build_interception(intercepted, namespace, group.options, account, unexported)
+                services += services_of_pod(intercepted.services_with_resources, namespace, group.options)
+            group.last_inbound = LastInbound(inbound[0] if inbound else None, services)
             snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
             if TCP_SESSIONS in group.capabilities:
                 snapshot = keep_tcp_sessions(snapshot, group.capabilities)

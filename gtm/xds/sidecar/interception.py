@@ -26,6 +26,7 @@ from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.original_host import ORIGINAL_HEADER
 from gtm.xds.resources.route.route_actions import header_value_option
 from gtm.xds.sidecar import http, injected_clusters
+from gtm.xds.sidecar._export_gaps import ServicesWithResources, services_of_pod
 from gtm.xds.sidecar._identity_ports import IdentityPort, read_identity_ports
 from gtm.xds.sidecar.injected_service import (
     ORIGINAL_DESTINATION,
@@ -43,7 +44,7 @@ _WITH_IDENTITY = f"{http.GATEWAYS}|identity"
 class InterceptedServices:
     """The cluster's exported Services, each with its packed resources, and the workloads' trust bundles."""
 
-    services_with_resources: tuple[tuple[ExportedKubernetesService, Resource], ...] = ()
+    services_with_resources: ServicesWithResources = ()
     trust_secret: Resource | None = None
     egress_addresses: tuple[tuple[str, int], ...] = ()
     are_gateways_blocked: bool = False
@@ -77,14 +78,19 @@ def build_interception(
     pod_namespace: str,
     options: SidecarNodeMetadata,
     service_account: str = "",
+    unexported: ServicesWithResources = (),
 ) -> list[Resource]:
-    """Build an injected sidecar's additional resources. The namespace and account must be authenticated."""
+    """Build an injected sidecar's additional resources. The namespace and account must be authenticated.
+
+    The pod keeps enforcing the policies of the `unexported` services.
+    """
+    served = (*services_of_pod(intercepted.services_with_resources, pod_namespace, options), *unexported)
     caller = f"/ns/{pod_namespace}/sa/{service_account}"
     permitted = frozenset(port.server_name for port in intercepted.identity_ports if port.admits(caller))
     resources = [
         *injected_clusters.fixed_resources(),
         *_outbound_resources(intercepted, options.ip_families, permitted),
-        *_inbound_resources(intercepted, pod_namespace, options),
+        *_inbound_resources(served, options),
     ]
     if intercepted.identity_ports:
         resources.append(
@@ -220,16 +226,14 @@ def _chain_for(addresses: Iterable[str], port: int) -> listener_components_pb2.F
     return chain
 
 
-def _inbound_resources(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
-) -> Iterator[Resource]:
+def _inbound_resources(services: ServicesWithResources, options: SidecarNodeMetadata) -> Iterator[Resource]:
     """Yield the inbound listener, and the listeners of container ports to which it hands connections."""
     capture = _capture_listener("inbound-capture")
     _set_addresses(capture, _WILDCARD, options.ip_families, INBOUND_CAPTURE_PORT)
     capture.use_original_dst.value = True
     capture.traffic_direction = base_pb2.INBOUND
     yield make_resource(LISTENER, capture.name, capture)
-    served = _served_ports(intercepted, pod_namespace, options)
+    served = _served_ports(services, options)
     yield injected_clusters.port_announcements(
         [number for number, port in served.items() if port.needs_inbound_proxy],
         [number for number, port in served.items() if port.has_policies],
@@ -244,17 +248,14 @@ def _inbound_resources(
 
 
 def _served_ports(
-    intercepted: InterceptedServices, pod_namespace: str, options: SidecarNodeMetadata
+    services: ServicesWithResources, options: SidecarNodeMetadata
 ) -> dict[int, ServicePortResources]:
     """Map container ports to Service ports.
 
     If Services share a port, one whose GlobalService lists it applies, preferably one with policies.
     """
-    labels, named_ports = options.pod_labels, options.container_ports
-    ports: list[ServicePortResources] = []
-    for service, packed in intercepted.services_with_resources:
-        if service.key.namespace == pod_namespace and service.selector and service.selector <= labels:
-            ports.extend(service_ports(service, packed))
+    named_ports = options.container_ports
+    ports = [port for service, packed in services for port in service_ports(service, packed)]
     ports = [port for port in ports if port.is_listed or port.has_policies]
     ports.sort(key=lambda port: (not port.is_listed, not port.has_policies))
     served: dict[int, ServicePortResources] = {}
