@@ -4,19 +4,31 @@
 import asyncio
 import contextlib
 import ssl
+from functools import partial
 
 import pytest
 import pytest_asyncio
 
-from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE
+from gtm.federation.ca.authority import Authority
+from gtm.model.ids import ServiceKey
+from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
+from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, tcp_host
 from tests.integration.gateways.mesh import apply, running_mesh
 from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import cluster_trust_domain
 from tests.support.ports import free_port
 from tests.support.skips import not_applicable
-from tests.support.tcp_backend import TcpBackend
-from tests.support.tcp_identity import client_context, manifest, service_policy, tcp_route
+from tests.support.tcp_backend import TcpBackend, answers
+from tests.support.tcp_identity import (
+    MESH,
+    client_context,
+    enforced_identity,
+    manifest,
+    service_policy,
+    tcp_route,
+    workload_context,
+)
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
@@ -226,6 +238,41 @@ async def assert_no_ejection(gateways):
     assert not any(failures.values())
     await gateways.apply(service_policy("private", {"ipBlocks": ["127.0.0.0/8"]}))
     assert await gateways.call("private", site="us") == "private"
+
+
+@pytest.mark.parametrize("allowed", [FRIEND, "127.0.0.0/8"], ids=["gateway denied", "gateway allowed"])
+async def test_an_admitted_client_fails_over_from_a_cluster_without_endpoints(gateways, allowed):
+    routes = gateways.mesh.fleet.routes
+    gateways.mesh.route("shop/db", route("eu", {"us": 100}, ["eu"]), route("us", {"us": 100}))
+    try:
+        await gateways.apply(tcp_route("old", "db"), service_policy("db", {"ipBlocks": [allowed]}))
+        assert {await gateways.call("old") for _ in range(10)} == {"db"}
+    finally:
+        gateways.mesh.publish(routes=routes)
+
+
+async def test_an_outdated_bootstrap_enforces_the_destinations_policy_with_rbac(gateways):
+    eu = gateways.mesh.sites["eu"]
+    extensions, eu.extensions = eu.extensions, eu.extensions - {TCP_SESSIONS}
+    try:
+        await gateways.apply(tcp_route("old", "db"), service_policy("db", {"ipBlocks": [FRIEND]}))
+        assert [await gateways.call("old", source) for source in (FRIEND, STRANGER)] == ["db", ""]
+    finally:
+        eu.extensions = extensions
+
+
+async def test_a_strict_port_is_closed_without_a_certificate_wherever_it_routes(gateways, tmp_path):
+    ca = Authority.create(tmp_path / "ca", MESH)
+    spec = {"selector": {"matchLabels": {"app": "old"}}, "mtls": {"mode": "STRICT"}}
+    strict = manifest("security.istio.io/v1", "PeerAuthentication", spec)
+    manifests = enforced_identity(ca), strict, tcp_route("old", "db")
+    eu, sni = gateways.mesh.sites["eu"], tcp_host(ServiceKey("shop", "old"), gateways.ports["old"])
+    as_workload = partial(answers, eu.address, eu.ports["egress"], workload_context(ca, "orders"), sni)
+    await gateways.apply(*manifests)
+    await gateways.assert_dropped("old")
+    assert await as_workload() == "db"
+    await gateways.apply(*manifests, service_policy("db", None, action="DENY"))
+    assert await as_workload() == ""
 
 
 async def test_rbac_decides_if_only_the_certificate_tells_gateways_apart(gateways):

@@ -237,6 +237,14 @@ Sidecar shop/web:
           - address_prefix: 10.0.0.0
             prefix_len: 8
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -252,34 +260,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -332,6 +312,14 @@ Sidecar shop/web:
           - address_prefix: 127.0.0.0
             prefix_len: 8
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -347,34 +335,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -427,6 +387,14 @@ Sidecar shop/web:
           - address_prefix: 172.16.0.0
             prefix_len: 12
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -442,34 +410,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -522,6 +462,14 @@ Sidecar shop/web:
           - address_prefix: 192.168.0.0
             prefix_len: 16
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -537,34 +485,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -617,6 +537,14 @@ Sidecar shop/web:
           - address_prefix: 0.0.0.0
             prefix_len: 0
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -632,34 +560,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -712,6 +612,14 @@ Sidecar shop/web:
           - address_prefix: '::'
             prefix_len: 0
         filters:
+        - name: gtm.drop
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.filters.network.set_filter_state.v3.Config
+            on_new_connection:
+            - format_string:
+                text_format_source:
+                  inline_string: '-'
+              object_key: envoy.tcp_proxy.cluster
         - config_discovery:
             apply_default_config_without_warming: true
             config_source:
@@ -727,34 +635,6 @@ Sidecar shop/web:
           typed_config:
             '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
             matcher:
-              matcher_list:
-                matchers:
-                - on_match:
-                    action:
-                      name: admitted
-                      typed_config:
-                        '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                        name: admitted
-                  predicate:
-                    and_matcher:
-                      predicate:
-                      - single_predicate:
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                          value_match:
-                            safe_regex:
-                              google_re2: {}
-                              regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
-                      - not_matcher:
-                          single_predicate:
-                            input:
-                              name: identity
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                            value_match:
-                              exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
               on_no_match:
                 action:
                   name: nothing-fits
@@ -863,38 +743,13 @@ Sidecar shop/web:
               '@type': type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBACPerRoute
               rbac:
                 matcher:
-                  matcher_list:
-                    matchers:
-                    - on_match:
-                        action:
-                          name: shop/web
-                          typed_config:
-                            '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                            name: shop/web
-                      predicate:
-                        single_predicate:
-                          custom_match:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.input_matchers.metadata.v3.Metadata
-                              value:
-                                string_match:
-                                  safe_regex:
-                                    regex: spiffe://(?:cluster\.local|ap\.cluster\.gtm\.internal|eu\.cluster\.gtm\.internal|us\.cluster\.gtm\.internal)/ns/shop/sa/orders
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DynamicMetadataInput
-                              filter: gtm.caller
-                              path:
-                              - key: workload
                   on_no_match:
                     action:
-                      name: nothing-fits
+                      name: shop/closed
                       typed_config:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
-                        name: nothing-fits
+                        name: shop/closed
         - match:
             prefix: /
           request_headers_to_add:
@@ -941,77 +796,26 @@ Sidecar shop/web:
                                 filter: gtm.caller
                                 path:
                                 - key: workload
-                    - on_match:
-                        action:
-                          name: shop/web
-                          typed_config:
-                            '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                            name: shop/web
-                      predicate:
-                        single_predicate:
-                          custom_match:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.input_matchers.metadata.v3.Metadata
-                              value:
-                                string_match:
-                                  safe_regex:
-                                    regex: spiffe://(?:cluster\.local|ap\.cluster\.gtm\.internal|eu\.cluster\.gtm\.internal|us\.cluster\.gtm\.internal)/ns/shop/sa/orders
-                          input:
-                            name: identity
-                            typed_config:
-                              '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DynamicMetadataInput
-                              filter: gtm.caller
-                              path:
-                              - key: workload
                   on_no_match:
                     action:
-                      name: nothing-fits
+                      name: shop/closed
                       typed_config:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
-                        name: nothing-fits
+                        name: shop/closed
   TypedExtensionConfig:
     gtm.tcp/inbound|9090//81b24f0f0d44/access:
       name: gtm.tcp/inbound|9090//81b24f0f0d44/access
       typed_config:
         '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
         matcher:
-          matcher_list:
-            matchers:
-            - on_match:
-                action:
-                  name: shop/web
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.config.rbac.v3.Action
-                    name: shop/web
-              predicate:
-                and_matcher:
-                  predicate:
-                  - not_matcher:
-                      single_predicate:
-                        input:
-                          name: identity
-                          typed_config:
-                            '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                        value_match:
-                          exact: spiffe://eu.cluster.gtm.internal/gtm/gateway/eu
-                  - single_predicate:
-                      input:
-                        name: identity
-                        typed_config:
-                          '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput
-                      value_match:
-                        safe_regex:
-                          google_re2: {}
-                          regex: spiffe://(?:cluster\.local|eu\.cluster\.gtm\.internal|workloads\.test)/ns/shop/sa/orders
           on_no_match:
             action:
-              name: nothing-fits
+              name: shop/closed
               typed_config:
                 '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                 action: DENY
-                name: nothing-fits
+                name: shop/closed
         shadow_rules_stat_prefix: audit_
         stat_prefix: access.
     gtm.tcp/inbound|9090//81b24f0f0d44/proxy:

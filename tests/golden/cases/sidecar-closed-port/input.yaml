@@ -1,10 +1,10 @@
-# A policy closes the sidecar's TCP port, so no filter chain connects to the application.
+# A policy denies every caller, so no filter chain of the TCP port connects to the application.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {namespace: shop, name: closed}
 spec:
   action: DENY
-  rules: [{to: [{operation: {ports: ["9090"]}}]}]
+  rules: [{}]
 ---
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
