@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
+from gtm.cli.commands.dns._expected_answers import expected_answers
 from gtm.cli.commands.dns.fetch import fetch_fleet, read_zone
 from gtm.cli.commands.dns.keys import ParentOption, ResolverOption, parse_origin, query_parent_ds
 from gtm.cli.commands.dns.publish import export_endpoints
@@ -36,6 +37,7 @@ from gtm.dns.dnssec.signer import Signer
 from gtm.dns.protocol.key_set import VALIDITY_S
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.table import AnswerTable, compile_table
+from gtm.dns.tools._check_agreement import compare_answers, compare_keys
 from gtm.dns.tools.check_server import check_server, check_servers_agree
 from gtm.dns.tools.check_zone import ZoneFinding, ZoneFindingLevel, check_table, check_zone
 from gtm.dns.tools.export_zone import zone_text
@@ -96,6 +98,9 @@ async def check(
     Signed zones on --server are validated as a resolver would validate them. With --resolver or --parent,
     validation starts at the DS record.
 
+    With several servers, it warns if their keys or answers cannot come from the same configuration. Run it
+    on a `gtm up` node, or pass --api, so that it knows the zone's names and addresses.
+
     Examples:
 
     gtm dns check --zone example.com=example.com.zone
@@ -117,7 +122,7 @@ async def check(
     if zone:
         findings += check_table(compile_table(zones))
     if server:
-        findings += await _check_servers(server, origin or (), parent, resolver)
+        findings += await _check_servers(access, server, origin or (), parent, resolver)
     elif origin:
         raise ConfigError(["--origin: requires --server HOST:PORT"])
     if not zone and not server:
@@ -130,6 +135,7 @@ async def check(
 
 
 async def _check_servers(
+    access: ApiAccess,
     server_flags: Sequence[str],
     origins: Sequence[str],
     parent_servers: Sequence[str] | None,
@@ -146,6 +152,10 @@ async def _check_servers(
         ]
         findings += [finding for _, view in server_views for finding in view.findings]
         findings += check_servers_agree(origin, [view for _, view in server_views])
+        serving = list(dict.fromkeys(address for address, view in server_views if view.soa))
+        if len(serving) > 1:
+            findings += await compare_keys(serving, origin)
+            findings += await compare_answers(serving, origin, await expected_answers(access, origin))
     return findings
 
 
