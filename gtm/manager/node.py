@@ -390,7 +390,11 @@ class PlanningNode(ABC, Generic[NodeSettings]):
             is_store_connected=lambda: self._follower.connected,
             manager_name=self.name,
             list_incidents=self.incident_tracker.update_in_thread,
+            sender_name=self._sender_name(),
         )
+
+    def _sender_name(self) -> str:
+        return self.name
 
     def _make_witness(self) -> WitnessLoop:
         roles = {"manager": self._is_manager, "dns": self._settings.dns is not None}

@@ -100,7 +100,10 @@ def track_conditions(before: FleetAlertConditions, world: World, plan: RoutingPl
         changed = changed or bool(new) or previous != current
         if new:
             began[condition] = began.get(condition, _NONE) | new
-            explanations = (*reasons.get(condition, ()), *_explain_condition(condition, new & current, plan))
+            explanations = (
+                *reasons.get(condition, ()),
+                *_explain_condition(condition, new & current, world, plan),
+            )
             reasons[condition] = distinct_lines(explanations)[:_MAX_EXPLAINED]
         if recovered := {
             name for name in (previous | new) - current if _still_declared(condition, name, world, plan)
@@ -251,21 +254,40 @@ def _still_declared(condition: ClusterAlertCondition, service: str, world: World
 
 
 def _explain_condition(
-    condition: ClusterAlertCondition, affected_services: frozenset[str], plan: RoutingPlan
+    condition: ClusterAlertCondition, affected_services: frozenset[str], world: World, plan: RoutingPlan
 ) -> Iterator[str]:
-    """Yield the plan's own sentences for the first few services."""
+    """Yield the health check's error and the plan's own sentences for the first few services."""
     for name in sorted(affected_services)[:_MAX_EXPLAINED]:
         service = plan.services[name]
+        failed_check = next(_failed_checks(condition, name, world, plan), "")
         if condition.trouble is ConditionKind.ADDRESS:
-            yield f"{condition.address} fails its health check"
+            yield failed_check or f"{condition.address} fails its health check"
         elif condition.trouble is ConditionKind.IMPAIRED:
             if impairment := (service.impaired or {}).get(condition.cluster):
                 yield f"{name}: {impairment.evidence}; {impairment.effect}"
         else:
+            yield failed_check
             for route in service.routes:
                 idle: tuple[Exclusion | Fallback, ...] = (*route.excluded, *route.fallbacks)
                 causes = (entry.because for entry in idle if entry.cluster == condition.cluster)
                 yield from (str(because) for because in causes if because.reason is not Reason.FALLBACK)
+
+
+def _failed_checks(
+    condition: ClusterAlertCondition, service: str, world: World, plan: RoutingPlan
+) -> Iterator[str]:
+    """Yield the witnesses' errors for the condition's address, or else for any address of its cluster."""
+    for _, votes in sorted(world.target_votes.get(ServiceKey.parse(service), {}).items()):
+        for target, results in votes.targets.items():
+            for address, result in results.items():
+                if result.healthy or not result.reason:
+                    continue
+                if condition.address:
+                    is_meant = condition.address in (target, f"{target} {address}")
+                else:
+                    is_meant = _cluster_of(target, service, world, plan) == condition.cluster
+                if is_meant:
+                    yield f"{condition.address or target} fails its health check: {result.reason}"
 
 
 def _describe_split(service_name: str, service: ServicePlan | None) -> str:

@@ -73,18 +73,19 @@ def distinct_lines(candidate_lines: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(filter(None, map(one_line, candidate_lines))))
 
 
-def webhook_body(notification: Notification) -> bytes:
+def webhook_body(notification: Notification, sender_name: str = "") -> bytes:
     """Return the payload that Standard Webhooks recommends: `type`, `timestamp` and `data`."""
-    data = msgspec.to_builtins(notification.message)
+    data = msgspec.to_builtins(notification.message) | ({"sender": sender_name} if sender_name else {})
     timestamp = datetime.fromtimestamp(round(notification.at_s), UTC)
     return msgspec.json.encode({"type": data.pop("type"), "timestamp": timestamp, "data": data})
 
 
-def slack_body(notification: Notification) -> bytes:
+def slack_body(notification: Notification, sender_name: str = "") -> bytes:
     """Return a Slack message in which no text is a mention, a disguised link or formatting."""
     message = notification.message
     timestamp = datetime.fromtimestamp(round(notification.at_s), UTC)
-    text = "\n".join((message.summary, *message.details, f"{timestamp:%Y-%m-%d %H:%M:%S} UTC"))
+    footer = f"{timestamp:%Y-%m-%d %H:%M:%S} UTC" + (f", from {sender_name}" if sender_name else "")
+    text = "\n".join((message.summary, *message.details, footer))
     text = _BARE_MARKUP.sub("\\g<0>\N{ZERO WIDTH SPACE}", text).translate(_SLACK_ENTITIES)
     return msgspec.json.encode({"text": text, "mrkdwn": False, "unfurl_links": False, "unfurl_media": False})
 

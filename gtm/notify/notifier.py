@@ -60,6 +60,7 @@ class Notifier:
         is_store_connected: Callable[[], bool],
         manager_name: str = "",
         list_incidents: ListIncidents | None = None,
+        sender_name: str = "",
     ) -> None:
         self._store = store
         self._settings = settings
@@ -82,7 +83,8 @@ class Notifier:
         self._senders = {}
         self._webhooks: dict[str, WebhookClient] = {}
         for destination in settings.destinations:
-            webhook = self._webhooks[destination.name] = WebhookClient(destination, allowed_networks)
+            webhook = WebhookClient(destination, allowed_networks, sender_name=sender_name)
+            self._webhooks[destination.name] = webhook
             try:
                 webhook.read_files()
             except NotDelivered as error:

@@ -48,7 +48,10 @@ class WebhookClient:
         settings: DestinationSettings,
         allowed_networks: Sequence[str],
         lookup: BlockingHostLookup = system_lookup,
+        *,
+        sender_name: str = "",
     ) -> None:
+        self._sender_name = sender_name
         self._settings = settings
         self._client = AllowListClient(allowed_networks, lookup)
 
@@ -74,7 +77,8 @@ class WebhookClient:
     async def send(self, notification: Notification) -> None:
         """Return once the destination has responded with 2xx. Raises NotDelivered."""
         url, secrets = self.read_files()
-        body = slack_body(notification) if self._settings.format == "slack" else webhook_body(notification)
+        render = slack_body if self._settings.format == "slack" else webhook_body
+        body = render(notification, self._sender_name)
         headers = signed_headers(notification.id, time.time(), body, secrets)
         try:
             async with asyncio.timeout(self._settings.timeout):
