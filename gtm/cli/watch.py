@@ -163,7 +163,16 @@ def status_lines(status: Row) -> dict[str, str]:
         activity[f"active cluster of {', '.join(row['services'])}"] = (
             f"{row['active'] or 'none'}, {row['state']}"
         )
-    return {**etcd, **alarms, **activity, **cluster_lines(status["clusters"]), **gateways, **overrides}
+    peers = {f"peer {row['address']}": describe_node(row) for row in status.get("nodes", ())[1:]}
+    clusters = cluster_lines(status["clusters"])
+    return {**etcd, **alarms, **activity, **peers, **clusters, **gateways, **overrides}
+
+
+def describe_node(node: Row) -> str:
+    """Return the state of a `gtm up` node, with the kinds of its differences."""
+    kinds = dict.fromkeys(difference["kind"] for difference in node["differences"])
+    state = "this node" if node["state"] == "self" else node["state"]
+    return f"{state} in {', '.join(kinds)}" if kinds else state
 
 
 def describe_agent(cluster: Row) -> str:

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 
+from gtm.incidents._peers import peer_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
@@ -54,6 +55,7 @@ def local_answer_incident(dns_node_name: str, plan_deviations: Sequence[DroppedD
 def dns_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield one incident for each node and cluster whose answers differ from the plan or a drain."""
     yield from _incomplete_drain_incidents(process_facts.name_servers)
+    yield from peer_incidents(process_facts.nodes)
     for node, (answers, _) in local_answers_by_node(world, process_facts).items():
         for cluster in sorted({answer.cluster for answer in answers}):
             yield local_answer_incident(node, [answer for answer in answers if answer.cluster == cluster])
@@ -74,7 +76,7 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
             services=tuple(services),
             clusters=() if is_address_or_host_name(drained) else (drained,),
             effect=f"Clients of {abbreviate_names(services)} that ask it can still reach {drained}.",
-            reaction="The override applies only to this node.",
+            reaction="This node has applied the override.",
             next_step=f"{steps} If {drained} is back in service, end the override here.",
         )
 

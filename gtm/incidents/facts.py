@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from gtm.model.expiry import CertificateDates
 from gtm.model.incident import Incident
 from gtm.model.lineage import Takeover
-from gtm.model.name_servers import NameServerCheck
+from gtm.model.name_servers import NameServerCheck, NodeStatus
 from gtm.model.outage import ClusterChecks, GateState, MemberHealth
 from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
@@ -65,6 +65,8 @@ class LocalProcessHealth:
     """The process's failures to load, plan, build or publish."""
     name_servers: Sequence[NameServerCheck] = ()
     """The other name servers that may still answer with a site that this `gtm up` node has drained."""
+    nodes: Sequence[NodeStatus] = ()
+    """This `gtm up` node and its peers."""
     forecast_alerts: Sequence[str] = ()
     answers_differing_from_plan: Sequence[DroppedDnsAddresses] | None = None
     """How the process's DNS answers differ from the plan. None means that its heartbeat applies."""

@@ -23,3 +23,32 @@ class NameServerCheck(msgspec.Struct, frozen=True, kw_only=True):
     """What to do on that server."""
     ttl_s: int = 0
     """The longest TTL in the server's answers."""
+
+
+NodeState = Literal["self", "synced", "settling", "differs", "connecting", "silent"]
+
+
+class NodeDifference(msgspec.Struct, frozen=True, kw_only=True):
+    """One lasting difference between a peer and the responding node."""
+
+    kind: Literal["resources", "overrides", "keys"]
+    """What differs."""
+    text: str
+    """The difference, such as `lacks the drain of eu`."""
+
+
+class NodeStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """A `gtm up` node, as the responding node sees it."""
+
+    name: str
+    """Its `name` setting, or else its DNS address or host name."""
+    address: str = ""
+    """Its entry in `peers.nodes`. Empty for the responding node."""
+    dns: tuple[str, ...] = ()
+    """The `host:port` of each DNS listener. Empty until it has responded."""
+    state: NodeState
+    """`settling` becomes `differs`, and `connecting` becomes `silent`, if the condition lasts."""
+    error: str = ""
+    """Why the latest request to it failed."""
+    differences: tuple[NodeDifference, ...] = ()
+    """The lasting differences."""

@@ -6,7 +6,7 @@ import os
 import pwd
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticato
 from gtm.control._peers import Peers
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.views.alerts import FleetMetrics
+from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.publish.lease import PublisherIdentity
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.node import PlanningNode, serve_http
@@ -32,9 +33,11 @@ from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone import ports
 from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
+from gtm.standalone.drain_check._drills import DrillNameServerCheck
 from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.file_sync import FileSync
 from gtm.standalone.peer_answers import PeerAnswers
+from gtm.standalone.peers._monitor import NodeMonitor, node_label
 from gtm.standalone.peers.forwarding import Forwarder
 from gtm.standalone.peers.link import PeerLink
 from gtm.standalone.publication_takeover import PublicationTakeover
@@ -105,10 +108,12 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._publications.on_takeover(PublicationTakeover(self).adopt)
         listeners, pool = [(address.host, address.port) for address in settings.dns.listen], self._dns.pool
         self._peer_answers = PeerAnswers(listeners)
-        self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table)
-        own_name = settings.name if "name" in settings.model_fields_set else ""
+        own_name = self._sender_name()
         self._link = PeerLink(settings.peers, settings.dns.listen, own_name) if settings.peers else None
         self._forwarder = Forwarder(self, self._link) if self._link else None
+        self._node_monitor = NodeMonitor(self, own_name, settings.dns.listen, lambda: pool.table, self._link)
+        self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table, self._node_monitor.peer_hosts)
+        self._drill_check = DrillNameServerCheck(listeners, settings.state_dir / "dns" / COOKIE_FILE)
         self._saved_plan_digest = ""
         self._first_plan_time = self._saved_plan_time = 0.0
         self.subscribe(self._save_plan_time)
@@ -148,9 +153,19 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         await self._until_answering()  # Behind NAT or a wildcard address, this node also asks itself.
         return await self._drain_monitor.check(override_id)
 
+    async def drill_name_server_failures(self, services: Collection[str], sites: Sequence[str]) -> list[str]:
+        """Return the failed safety check if another name server would keep these sites during a drill."""
+        await self._until_answering()
+        assert self._dns is not None
+        if (table := self._dns.pool.table) is None:
+            return []
+        await self._node_monitor.meet_new_peers()
+        peers = self._node_monitor.peer_hosts()
+        return await self._drill_check.failures(self.world, table, peers, services, sites)
+
     def quorum_facts(self) -> LocalProcessHealth:
         """Return what this node knows of its peers, which are the other name servers."""
-        return LocalProcessHealth(name_servers=self._drain_monitor.problems)
+        return LocalProcessHealth(name_servers=self._drain_monitor.problems, nodes=self._node_monitor.nodes)
 
     def outage_checks(self) -> None:
         """Tell the API that the embedded store has no outages."""
@@ -188,6 +203,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
                 _log.info("serving", file=instance.file, dns=",".join(instance.dns), api=instance.api)
                 self._on_ready(instance, self.world)
 
+    def _sender_name(self) -> str:
+        return node_label(self._settings)
+
     def _publisher_identity(self) -> PublisherIdentity:
         return node_identity(self._settings.state_dir)
 
@@ -195,6 +213,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         yield from super()._tasks()
         yield Task("file", self._sync.run, is_essential=True)
         yield Task("comparing name servers", partial(self._peer_answers.run, self))
+        if self._link:
+            yield Task("comparing peers", self._node_monitor.run)
         yield Task("checking drains", self._drain_monitor.run)
         yield Task("saving removed names", self._removed_names.run)
         if self._forwarder:

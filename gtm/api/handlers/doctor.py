@@ -25,6 +25,7 @@ from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import etcd_database_of
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.views.outage import quorum_facts_of
+from gtm.incidents._peers import peer_incidents
 from gtm.model.errors import StoreUnavailable
 from gtm.recovery_plans.readiness.sites import bound_services
 from gtm.store.protocol import Member
@@ -70,6 +71,7 @@ class Doctor:
         if self._manager.connected:
             with suppress(StoreUnavailable):
                 accepted, _ = await read_accepted(self._manager.store)
+        nodes = quorum_facts_of(self._manager).nodes
         return json_response(
             {
                 "name": self._manager.name,
@@ -84,6 +86,7 @@ class Doctor:
                 "accepted": [accepted[name] for name in risks if name in accepted],
                 "bound_services": bound_services(fleet.world, self._manager.plan),
                 "root_outlook": root_outlook(fleet.world, fleet.now_s),
+                **({"nodes": nodes} if nodes else {}),
             }
         )
 
@@ -129,6 +132,12 @@ class Doctor:
         if resource_file_of(manager):
             risks = [risk for risk in risks if risk.rule not in _FLEET_RULES]
             checked_rules = [rule for rule in checked_rules if rule not in _FLEET_RULES]
+        if len(nodes := quorum_facts_of(manager).nodes) > 1:
+            checked_rules.append("peers")
+            risks += [
+                Risk(rule="peers", what=incident.summary, remedy=incident.next_step)
+                for incident in peer_incidents(nodes)
+            ]
         return fleet, checked_rules, {risk_name(risk.rule, risk.what): risk for risk in risks}
 
     async def _members(self) -> tuple[Member, ...] | None:

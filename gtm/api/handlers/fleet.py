@@ -120,6 +120,7 @@ class FleetHandlers:
         }
         if file := resource_file_of(manager):
             status["standalone"] = {"file": file.path, "state_dir": file.state_dir}
+            status["nodes"] = quorum_facts_of(manager).nodes
         incidents = await tracker_of(manager).update_in_thread(database, self._status_thread)
         status |= {"alarms": [alert_text(incident) for incident in incidents], "incidents": incidents}
         return json_response({**status, "clusters": await self._cluster_rows(world, plan)})

@@ -31,6 +31,7 @@ from gtm.model.ids import (
 )
 from gtm.model.incident import Activity, Incident
 from gtm.model.ledger import ClusterAndSideText, SourceClusterName
+from gtm.model.name_servers import NodeStatus
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
@@ -364,6 +365,8 @@ class Status(Struct):
     """The rollouts, drains and drills that run as planned. They raise no alert."""
     single_active: list[SingleActiveRow] = []
     """The active cluster and any unfinished switchover of the services with `routing.singleActive`."""
+    nodes: list[NodeStatus] = []
+    """Only from `gtm up`: the responding node, and then its peers."""
 
 
 class Risk(Struct):
@@ -398,6 +401,8 @@ class Examination(Struct):
     """The services that are declared to be lost with one cluster. That loss is not in `risks`."""
     root_outlook: RootOutlook | None = None
     """How long an etcd outage the current roots would survive; null without two clusters with gateways."""
+    nodes: list[NodeStatus] = []
+    """Only from `gtm up`: the responding node, and then its peers."""
 
 
 class TrustRow(Struct):

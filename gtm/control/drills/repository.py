@@ -14,6 +14,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from gtm.control.drills._name_servers import with_name_server_check
 from gtm.control.drills.admission import DrillAssessment, assess_drill
 from gtm.control.drills.agent_orders import DrillOrders, delete_orders
 from gtm.control.drills.immediate_return import return_at_once
@@ -74,7 +75,7 @@ class DrillRepository:
             raise ConfigError(errors)
         allowed = await self._orders.allowed_faults(spec, is_lab=is_lab)
         manager = self._manager
-        return await asyncio.to_thread(
+        assessment = await asyncio.to_thread(
             assess_drill,
             manager.world,
             manager.plan,
@@ -83,6 +84,7 @@ class DrillRepository:
             etcd_connected=manager.connected,
             is_lab=is_lab,
         )
+        return await with_name_server_check(manager, assessment)
 
     async def begin(
         self,

@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.protocol.name import name_to_text
+from gtm.dns.tools._sampling import sample
 from gtm.dns.tools.client import QueryFailed
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.override import DRILL_PREFIX, Override
@@ -22,7 +23,7 @@ from gtm.standalone.drain_check.questions import (
     removes_from_dns,
     sample_clients,
 )
-from gtm.standalone.drain_check.servers import NameServer, other_servers, sample
+from gtm.standalone.drain_check.servers import NameServer, PeerHosts, other_servers
 
 _BATCH = 100
 """Shares are whole percentages, so one batch covers the weighted cycle of an idle server."""
@@ -49,7 +50,9 @@ class DrainMonitor:
         manager: Manager,
         listeners: Sequence[tuple[str, int]],
         get_table: Callable[[], AnswerTable | None],
+        get_peers: Callable[[], Sequence[PeerHosts]] = tuple,
     ) -> None:
+        self._get_peers = get_peers
         self._manager = manager
         self._listeners = listeners
         self._get_table = get_table
@@ -110,13 +113,16 @@ class DrainMonitor:
         if zone.client_subnet and any(question.depends_on_client for question in questions):
             per_locality = _SAMPLES if any(question.has_affinity for question in questions) else 1
             clients = await asyncio.to_thread(sample_clients, table.localities, per_locality)
-        advice = f"Run `{command_for(override, world.clock)}` on that server."
-        if zone.transfer:
-            advice += " If it is a secondary, check its zone transfers instead."
+        command = command_for(override, world.clock)
         candidates = [server for server in servers if server.may_be_this_node]
 
         async def check_server(server: NameServer) -> list[NameServerCheck]:
             sampler, checks = _Sampler(server, clients), []
+            advice = f"Run `{command}` on that server, or make it a peer: see docs/operations/drain.md."
+            if any(peer.runs(server) for peer in self._get_peers()):
+                advice = f"Run `{command}` again on this node, which sends it to that peer."
+            elif zone.transfer:
+                advice += " If it is a secondary, check its zone transfers instead."
             for question in questions:
                 count = _BATCH if (str(server), question.service) in settled else _SAMPLES
                 result = await sampler.ask(question, 1 if server.is_secondary else count)

@@ -106,6 +106,10 @@ def canonical(value: str) -> str:
     return str(ip_address(value)) if is_address(value) else value.lower().removesuffix(".")
 
 
+def services_in(table: AnswerTable, zone: ZoneTable) -> set[str]:
+    return set(_one_name_per_service(table, zone))
+
+
 def _one_name_per_service(
     table: AnswerTable, zone: ZoneTable
 ) -> dict[str, tuple[bytes, dict[int, SteeredSet]]]:

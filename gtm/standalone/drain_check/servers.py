@@ -1,23 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds a zone's other name servers, and samples their answers."""
+"""Finds a zone's other name servers."""
 
 import asyncio
-import secrets
 import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
+from typing import NamedTuple
 
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
-from gtm.dns.exchange import exchange
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
-from gtm.dns.tools.client import DnsReply, QueryFailed, build_query, parse_reply
-from gtm.standalone.drain_check.questions import Subnet
 
 _DNS_PORT = 53
-_CONNECT_TIMEOUT_S = 2.0
-_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,6 +26,17 @@ class NameServer:
 
     def __str__(self) -> str:
         return f"{self.name} ({self.endpoints[0][0]})" if self.endpoints else self.name
+
+
+class PeerHosts(NamedTuple):
+    """A peer's entry in the settings, and the addresses that it is known by."""
+
+    entry: str
+    hosts: frozenset[str]
+    may_be_behind_nat: bool
+
+    def runs(self, server: NameServer) -> bool:
+        return not self.hosts.isdisjoint((server.name, *(host for host, _ in server.endpoints)))
 
 
 async def other_servers(
@@ -65,6 +71,16 @@ async def other_servers(
         replace(server, may_be_this_node=not (is_listed or server.is_secondary))
         for server in servers.values()
     ]
+
+
+def own_addresses(table: AnswerTable | None, listeners: Sequence[tuple[str, int]]) -> set[str]:
+    """Return this node's DNS addresses. For a wildcard, those are the ones that its zones give for it."""
+    addresses = {host for host, _ in listeners if not ip_address(host).is_unspecified}
+    for zone in table.zones.values() if table else ():
+        for wire in zone.nodes[zone.origin.lower()].sets[RRType.NS].rdatas:
+            hosts = _glue(table, wire.lower()) if table else ()
+            addresses.update(host for host in hosts if any(_listens_on(own, host) for own, _ in listeners))
+    return addresses
 
 
 def _listens_on(listener: str, host: str) -> bool:
@@ -108,58 +124,3 @@ def _may_transfer(zone: ZoneTable, host: str) -> bool:
     """Only a rule for this one address counts, because a network may also contain `gtm up` nodes."""
     rules = zone.transfer.allow if zone.transfer else ()
     return any(network and ip_network(network) == ip_network(host) for network, _ in rules)
-
-
-async def sample(
-    endpoint: tuple[str, int], name: str, rtype: str, clients: Sequence[Subnet | None]
-) -> list[DnsReply]:
-    """Send one query for each client, and return the distinct responses. Raises QueryFailed."""
-    first_id = secrets.randbelow(65536 - len(clients))
-    bodies = {
-        client: build_query(name, rtype, message_id=0, client_subnet=client)[2:] for client in set(clients)
-    }
-    queries = [(first_id + index).to_bytes(2) + bodies[client] for index, client in enumerate(clients)]
-    try:
-        try:
-            responses = await _over_tcp(endpoint, queries)
-        except (OSError, EOFError):
-            responses = await _over_udp(endpoint, queries)
-    except OSError as error:
-        raise QueryFailed("it does not respond") from error
-    # Parsing is slow, and most responses differ only in their ID and the client address that they echo.
-    distinct = {
-        response[2:].removesuffix(client.network_address.packed if client else b""): response
-        for response, client in zip(responses, clients, strict=True)
-    }
-    replies = await asyncio.to_thread(list, map(parse_reply, distinct.values()))
-    for reply in replies:
-        if reply.rcode not in ("NOERROR", "NXDOMAIN"):
-            raise QueryFailed(f"it responds with {reply.rcode}")
-        if "aa" not in reply.flags:
-            raise QueryFailed("its responses are not authoritative")
-    return replies
-
-
-async def _over_tcp(endpoint: tuple[str, int], queries: Sequence[bytes]) -> list[bytes]:
-    """Pipelined queries (RFC 7766) reach one worker, and response rate limits do not apply to them."""
-    async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-        reader, writer = await asyncio.open_connection(*endpoint)
-    try:
-        writer.write(b"".join(len(query).to_bytes(2, "big") + query for query in queries))
-        async with asyncio.timeout(_TIMEOUT_S):
-            return [await reader.readexactly(int.from_bytes(await reader.readexactly(2))) for _ in queries]
-    finally:
-        writer.close()
-
-
-async def _over_udp(endpoint: tuple[str, int], queries: Sequence[bytes]) -> list[bytes]:
-    tasks = [asyncio.create_task(exchange(endpoint, query)) for query in queries[:1]]
-    try:
-        async with asyncio.timeout(_TIMEOUT_S):
-            await tasks[0]  # A server that is down gets no burst.
-            tasks += [asyncio.create_task(exchange(endpoint, query)) for query in queries[1:]]
-            return [response for response, _ in await asyncio.gather(*tasks)]
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)

@@ -152,6 +152,16 @@ async def test_pages_without_gateways_lead_with_the_addresses(browser, regions):
     assert await browser.run(texts("svg.graph g:has(rect.bad) text")) == ["eu-central-1", "✕ down"]
 
 
+async def test_a_site_has_the_same_colour_on_the_map_and_the_dns_page(browser, regions):
+    await regions.show(browser, "map")
+    await browser.until("document.querySelector('article[data-key=us-east-1]')")
+    on_map = await browser.run("document.querySelector('article[data-key=us-east-1]').className")
+    await browser.run("location.hash = '#/dns'")
+    bar = "[...document.querySelectorAll('.mix span')].find((e) => e.textContent.startsWith('us-east-1'))"
+    await browser.until(bar)
+    assert on_map == "ink-" + await browser.run(f"{bar}.className")
+
+
 async def test_every_page_fits_a_phone(browser, regions):
     await browser.size(390)
     await regions.show(browser, "map")

@@ -15,7 +15,7 @@ import * as map from "/dashboard/map.js";
 import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
-import { clock, duration, isDnsOnly } from "/dashboard/words.js";
+import { clock, duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
 import * as whatif from "/dashboard/whatif.js";
 import * as world from "/dashboard/world.js";
 
@@ -78,7 +78,7 @@ function draw() {
     const { status, entries, choices, ready } = state;
     // The API validates user actions, and the view shows its error message.
     const act = (path, body, send = "post") => api[send](path, body).then(
-      () => { api.forget(); choose({ refused: "" }); return true; },
+      (response) => { api.forget(); choose({ refused: missedPeers(response) }); return true; },
       (error) => { choose({ refused: error.message }); return false; });
     render($("main"), state.fault && h("p", { class: "alarm", role: "alert" }, state.fault),
       !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step.")),
@@ -86,9 +86,9 @@ function draw() {
     // If rendering removed the focused element, move the focus to the heading, which describes the new content.
     if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
     const count = status.incidents.length;
-    document.title = `${count ? `(${count}) ` : ""}${title} · gtm`;
+    document.title = `${count ? `(${count}) ` : ""}${title} · ${status.nodes ? `${nodeName(status)} · ` : ""}gtm`;
     say(`${headline(status.incidents)}. ${status.incidents[0]?.summary ?? ""}`);
-    render($("footer"), h("p", {}, `${status.name} ${status.version} · revision ${status.position} · plan ${status.digests.plan || "none yet"}`));
+    render($("footer"), h("p", {}, `${nodeName(status)} ${status.version} · revision ${status.position} · plan ${status.digests.plan || "none yet"}`));
   }
 }
 

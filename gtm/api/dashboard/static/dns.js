@@ -4,7 +4,7 @@
 import { h } from "/dashboard/dom.js";
 import { chart, rangeOf, rangePicker } from "/dashboard/lines.js";
 import { memberList, mergeFlows, mergeRows } from "/dashboard/sources.js";
-import { colour, groupBy, mix, sourceName } from "/dashboard/words.js";
+import { colour, groupBy, mix, nodeName, sourceName } from "/dashboard/words.js";
 
 const MAX_HOSTS = 60;
 const MAX_ROWS = 1000;
@@ -37,7 +37,7 @@ function queries({ by_rcode: byCode, by_cluster: byCluster }, status, choice, ch
   const clusters = status.clusters.map((cluster) => cluster.name);
   const draw = (label, history, colours) => chart(history, "queries_per_s", { label, unit: "/s", colours });
   return h("section", { class: "card", "aria-labelledby": "queries" },
-    h("div", { class: "head" }, h("h2", { id: "queries" }, `Queries answered by ${status.name}, averaged over 10 s`), rangePicker(choice, choose)),
+    h("div", { class: "head" }, h("h2", { id: "queries" }, `Queries answered by ${nodeName(status)}, averaged over 10 s`), rangePicker(choice, choose)),
     byCode.series.length
       ? h("div", { class: "charts" }, draw("Queries by response code", byCode), byCluster.series.length > 0 && draw("Steered answers by cluster", byCluster, clusters.length <= 8 ? (name) => colour(clusters, name) : undefined))
       : h("p", { class: "quiet" }, status.digests.table ? "This process answered no queries in this time range." : "This process does not serve DNS. Open the dashboard of a DNS node to see its query rates."));

@@ -27,10 +27,11 @@ function adviceText({ forecast }) {
 }
 
 // The forecast and the change use the same request. Undraining names the ids, so it cannot remove a drain that was not shown.
+// A peer may have other ids, so it goes by the cluster.
 export async function load(api, [cluster], choice, draw) {
   if (!cluster) return null;
   const drains = drainsOf(await api.get("overrides"), cluster);
-  const request = drains.length ? { ids: drains.map((drain) => drain.id) } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
+  const request = drains.length ? { ids: drains.map((drain) => drain.id), cluster, action: "drain" } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
   if (!drains.length) askAdvice(api, cluster, expiryOf(choice), draw);
   const send = drains.length ? "remove" : "post";
   return { drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };

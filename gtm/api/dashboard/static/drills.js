@@ -74,7 +74,7 @@ function next({ status, data, choice, choose, act }) {
     current && [
       impact(judged.forecast),
       outcome(judged.forecast.changes, []),
-      judged.refusals.map((text) => h("p", { class: "alarm held" }, prose(text))),
+      judged.refusals.map((text) => h("p", { class: "alarm held lines" }, prose(text))),
       h("form", { class: "choices", onsubmit: begin },
         h("label", {}, "Reason (saved in the report)", h("input", { name: "reason", required: true, maxlength: 200 })),
         h("button", { class: "main", disabled: judged.refusals.length > 0 }, `Start “${judged.scenario.title}”`)),

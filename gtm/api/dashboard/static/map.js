@@ -5,11 +5,9 @@ import { atlas } from "/dashboard/atlas.js";
 import { h, prose } from "/dashboard/dom.js";
 import { explanation } from "/dashboard/explanation.js";
 import { localityName } from "/dashboard/sources.js";
-import { few, sourceName, tag } from "/dashboard/words.js";
+import { colour, few, sourceName, tag } from "/dashboard/words.js";
 
 const TONES = { down: "bad", "out of rotation": "idle", passive: "idle", "in rotation": "good" };
-// The charts' colours without orange and pink, which could be taken for the red of a dead site.
-const COLOURS = ["c0", "c3", "c1", "c7", "c6", "c4"];
 const MAX_LISTED = 4;
 
 export async function load(api, [namespace, name], choice) {
@@ -45,7 +43,8 @@ export function view({ status, data, choice, choose, width }) {
     data?.names.length > (data?.map ? 1 : 0) && h("label", {}, "Service", h("select", { onchange: select }, !data.map && h("option", { value: "" }, "Choose…"),
       data.names.map((name) => h("option", { value: name, selected: name === data.chosen }, name)))));
   if (!data?.map) return [head, h("p", { class: "quiet" }, !data ? "Loading…" : data.chosen ? "This service does not exist." : "No service has a host in DNS yet.")];
-  const sites = data.map.sites.map((site, index) => ({ ...site, tone: site.state === "in rotation" ? COLOURS[index % COLOURS.length] : TONES[site.state] }));
+  const clusters = status.clusters.map((cluster) => cluster.name);
+  const sites = data.map.sites.map((site) => ({ ...site, tone: site.state === "in rotation" ? colour(clusters, site.cluster) : TONES[site.state] }));
   const found = data.found?.lookup === choice.lookup ? data.found : null;
   return [head, mapCard(sites, data.map.clients, found?.answer?.source, status, width), lookupCard(data.chosen, found, choice, choose)];
 }

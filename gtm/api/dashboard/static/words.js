@@ -111,7 +111,15 @@ export function standing(cluster, overrides = []) {
   return { tone: "good", word: "healthy", text: `${cluster.why[0].toUpperCase()}${cluster.why.slice(1)}.` };
 }
 
-export const colour = (clusters, name) => `c${Math.max(0, clusters.indexOf(name)) % 8}`;
+// Orange and pink come last, because on the map they could be taken for the red of a dead site.
+const COLOURS = ["c0", "c3", "c1", "c7", "c6", "c4", "c2", "c5"];
+export const colour = (clusters, name) => COLOURS[Math.max(0, clusters.indexOf(name)) % COLOURS.length];
+
+export const missedPeers = (response) => (response?.peers ?? []).filter(({ error }) => error)
+  .map(({ peer, error }) => `This node made the change, but peer ${peer} ${error}. Repeat the change with the CLI once the peer is back.`).join(" ");
+
+// All `gtm up` nodes have the same `name` by default.
+export const nodeName = (status) => status.nodes?.[0]?.name ?? status.name;
 
 const splitParts = (shares) => Object.entries(shares).filter(([, value]) => value > 0).sort(([a], [b]) => a.localeCompare(b));
 export const splitText = (shares) => splitParts(shares).map(([name, value]) => `${name} ${Math.round(value)} %`).join(", ") || "no traffic";

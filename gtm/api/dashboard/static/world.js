@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The overview page: incidents, planned activity, traffic flow and the health of each cluster.
 
-import { h } from "/dashboard/dom.js";
+import { h, prose } from "/dashboard/dom.js";
 import { checkTable } from "/dashboard/checks.js";
 import { flowPicture } from "/dashboard/flow.js";
 import { activityList, headline, incidentList, singleActiveTable } from "/dashboard/incidents.js";
@@ -40,6 +40,8 @@ export function view({ status: reported, data, mayAct, width }) {
     incidentList(status.incidents),
     activityList(status.activity),
     singleActiveTable(status.single_active),
+    status.nodes?.length > 1 && h("section", { class: "card", "aria-labelledby": "nodes" }, h("h2", { id: "nodes" }, "Nodes"),
+      table("This node and its peers", ["Node", "DNS", "State", "Details"], status.nodes.map(nodeRow))),
     data?.checks.length > 0 && h("section", { class: "card", "aria-labelledby": "addresses" },
       h("div", { class: "head" }, h("h2", { id: "addresses" }, "Addresses"), data.checks.length > LISTED_ADDRESSES && h("a", { href: "#/checks" }, "All addresses")),
       checkTable(data.checks.slice(0, LISTED_ADDRESSES))),
@@ -64,6 +66,10 @@ export function view({ status: reported, data, mayAct, width }) {
       eventList(data.events)),
   ];
 }
+
+const NODE_TONES = { self: "good", synced: "good", settling: "idle", connecting: "idle", differs: "held", silent: "bad" };
+const nodeRow = ({ name, dns, state, error, differences }) =>
+  [name, dns.join(", ") || "–", tag(NODE_TONES[state], state === "self" ? "this node" : state), error ? prose(error) : differences.map(({ text }) => text).join("; ") || "–"];
 
 function flowRate({ requests_per_s: current, stale_requests_per_s: stale }) {
   if (!stale) return current === null ? "unknown" : number(current);

@@ -7,8 +7,9 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.cli.commands.inspect.status import print_etcd_size
-from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, Row, api_command, make_grid, show
+from gtm.cli.commands.inspect.status import print_etcd_size, print_nodes
+from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
+from gtm.cli.watch import Row
 
 DOCTOR_TIMEOUT_S = 1800.0
 """Long enough to simulate the loss of each of 100 clusters with 1,000 services."""
@@ -75,6 +76,7 @@ async def doctor(
             console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
         if not diagnosis["risks"]:
             console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis['checked'])})")
+        print_nodes(diagnosis, console)
         print_etcd_size(diagnosis, console)
         _print_root_outlook(diagnosis, console)
 

@@ -68,9 +68,10 @@ async def status(access: ApiAccess, watch: WatchOption = False, output: OutputOp
 
 
 def _print_status(fleet_status: Row, console: Console) -> None:
+    name = (fleet_status.get("nodes") or [fleet_status])[0]["name"]
     console.print(
         Text.assemble(
-            f"{fleet_status['name']} {fleet_status['version']}  at {fleet_status['position']}  ",
+            f"{name} {fleet_status['version']}  at {fleet_status['position']}  ",
             "settled" if fleet_status["settled"] else "settling",
             "  ",
             _store_summary(fleet_status),
@@ -96,6 +97,7 @@ def _print_status(fleet_status: Row, console: Console) -> None:
             status_lines({**fleet_status, "clusters": [], "alarms": [], "incidents": [], "activity": []}),
         )
         return
+    print_nodes(fleet_status, console)
     if groups := fleet_status.get("single_active"):
         console.print(_single_active_table(groups))
     if fleet_status["gateways"]:
@@ -128,6 +130,15 @@ def _print_incidents(fleet_status: Row, console: Console) -> None:
         if details:
             console.print(make_grid(*details))
     console.print()
+
+
+def print_nodes(response: Row, console: Console) -> None:
+    """Print the `gtm up` nodes, if this one has peers."""
+    if len(nodes := response.get("nodes", ())) > 1:
+        table = make_table("node", "dns", "state")
+        for node in nodes:
+            table.add_row(node["name"], ", ".join(node["dns"]) or "-", cli_watch.describe_node(node))
+        console.print(table)
 
 
 def _single_active_table(rows: list[Row]) -> Table:

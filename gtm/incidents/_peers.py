@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Incidents of a `gtm up` node's peers: silence, and lasting differences."""
+
+from collections.abc import Iterator, Sequence
+
+from gtm.incidents.wording import MAX_NAMED
+from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.name_servers import NodeStatus
+
+_DEPENDS = "A client's answer depends on the name server that it asks."
+_EFFECT_AND_NEXT_STEP = {
+    "resources": (_DEPENDS, "Copy the same file to every node, and run `gtm status` there."),
+    "overrides": (_DEPENDS, "Repeat the command that set or ended the override. It reaches every peer."),
+    "keys": (
+        "Validating resolvers reject some answers.",
+        "Copy the key directory that matches the parent's DS record to every node.",
+    ),
+}
+
+
+def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
+    """Yield one incident for each silent peer, and for each kind of difference in each peer."""
+    for node in nodes:
+        if node.state == "silent":
+            yield Incident(
+                id=f"peer-silent/{node.address}",
+                kind="peer-silent",
+                severity=IncidentSeverity.WARNING,
+                summary=f"peer {node.name} is silent: it {node.error}",
+                effect="Drains and overrides do not reach it, and drills are rejected.",
+                reaction="This node keeps serving by its own health checks.",
+                next_step=f"Check `gtm up` on that node, and the path to {node.address}.",
+            )
+        for kind, (effect, next_step) in _EFFECT_AND_NEXT_STEP.items():
+            if texts := [difference.text for difference in node.differences if difference.kind == kind]:
+                more = f" (and {len(texts) - MAX_NAMED} more)" if len(texts) > MAX_NAMED else ""
+                yield Incident(
+                    id=f"peer-differs/{node.address}/{kind}",
+                    kind="peer-differs",
+                    severity=IncidentSeverity.CRITICAL if kind == "keys" else IncidentSeverity.WARNING,
+                    summary=f"peer {node.name} {'; it '.join(texts[:MAX_NAMED])}{more}",
+                    effect=effect,
+                    reaction="Each node keeps serving its own configuration.",
+                    next_step=next_step,
+                )

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a node tells its peers about its configuration, and how two such summaries differ. Pure.
+
+A summary has names and digests. It has no timestamps, because the nodes' clocks need not agree.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from gtm.dns.answer_table.table import AnswerTable
+from gtm.dns.dnssec._key_use import KeyUse, key_digest, keys_fit
+from gtm.dns.dnssec.records import DNSKEY
+from gtm.dns.protocol.name import name_to_text
+from gtm.health.overrides import is_unexpired
+from gtm.model.document import Witness
+from gtm.model.name_servers import NodeDifference
+from gtm.model.override import DRILL_PREFIX, Override
+from gtm.model.world import World
+
+
+class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
+    dns: tuple[str, ...] = ()
+    """The `host:port` of each DNS listener."""
+    addresses: frozenset[str] = frozenset()
+    """The addresses that it is known to answer on."""
+    resources: dict[str, str] = {}
+    """Digests by resource."""
+    overrides: frozenset[str] = frozenset()
+    """What each override does. Its owner, reason, pace and expiry may differ between the nodes."""
+    keys: dict[str, KeyUse] = {}
+    """By zone."""
+
+
+def resource_digests(world: World) -> dict[str, str]:
+    """Defaults are omitted, so that a release with a new field has the same digests."""
+    digests = {}
+    for key, resource in world.documents.items():
+        if not isinstance(resource, Witness):  # Each node is its own witness.
+            fields = resource.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+            text = json.dumps([fields.get("spec"), resource.metadata.labels], sort_keys=True)
+            digests[str(key)] = hashlib.sha256(text.encode()).hexdigest()[:16]
+    return digests
+
+
+def override_effects(world: World) -> frozenset[str]:
+    """A drill watches its own overrides on every node."""
+    return frozenset(
+        _effect(override)
+        for override_id, override in world.overrides.items()
+        if is_unexpired(override, world.clock) and not override_id.startswith(DRILL_PREFIX)
+    )
+
+
+def _effect(override: Override) -> str:
+    weight = "" if override.weight is None else f" {override.weight}"
+    side = f" ({override.side.value})" if override.side else ""
+    service = f" for {override.service}" if override.service else ""
+    return f"{override.action.value}{weight}{side} of {override.cluster}{service}"
+
+
+def key_uses(table: AnswerTable) -> dict[str, KeyUse]:
+    uses = {}
+    for key, zone in table.zones.items():
+        signing = zone.signing.keys if zone.signing else ()
+        published = zone.nodes[key].sets.get(DNSKEY)
+        uses[name_to_text(key).removesuffix(".")] = KeyUse(
+            published=frozenset(map(key_digest, published.rdatas if published and signing else ())),
+            signs_keys=frozenset(key_digest(each.dnskey) for each in signing if each.entry),
+            signs_data=frozenset(key_digest(each.dnskey) for each in signing if each.data),
+        )
+    return uses
+
+
+def differences(own: NodeSummary, peer: NodeSummary) -> Iterator[NodeDifference]:
+    """Each text completes the sentence "The peer ..."."""
+    for name in _differing(own.resources, peer.resources):
+        if name not in own.resources:
+            text = f"has {name}, which this node lacks"
+        else:
+            text = f"has another version of {name}" if name in peer.resources else f"lacks {name}"
+        yield NodeDifference(kind="resources", text=text)
+    for effect in sorted(own.overrides - peer.overrides):
+        yield NodeDifference(kind="overrides", text=f"lacks the {effect}")
+    for effect in sorted(peer.overrides - own.overrides):
+        yield NodeDifference(kind="overrides", text=f"has a {effect}, which this node lacks")
+    for zone in sorted(own.keys.keys() & peer.keys.keys()):
+        if not keys_fit(own.keys[zone], peer.keys[zone]):
+            which = "other" if peer.keys[zone].published else "no"
+            yield NodeDifference(kind="keys", text=f"has {which} DNSSEC keys for {zone}")
+
+
+def _differing(own: Mapping[str, str], peer: Mapping[str, str]) -> list[str]:
+    return sorted(name for name in own.keys() | peer.keys() if own.get(name) != peer.get(name))

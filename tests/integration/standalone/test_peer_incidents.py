@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Two `gtm up` peers report each other's silence and differences, and say which of them is speaking."""
+
+import json
+import shutil
+import sys
+from contextlib import AsyncExitStack
+
+import pytest
+
+from tests.support.checked_servers import OK, Site
+from tests.support.name_server_pair import EU, US, make_peers, node_pair, resources
+from tests.support.ports import free_port
+from tests.support.secondaries import NODE_A, NODE_B, ORIGIN
+from tests.support.waiting import until, until_answered
+from tests.support.webhooks import Receiver, destination
+
+pytestmark = pytest.mark.integration
+
+WITH_SHORT_WAITS = """\
+import runpy
+from gtm.standalone.peers import _monitor
+_monitor._INTERVAL_S, _monitor._SILENT_AFTER_S, _monitor._LASTING_AFTER_S = 0.3, 1.0, 1.0
+runpy.run_module("gtm.cli.app", run_name="__main__")
+"""
+
+
+async def until_incidents(up, *expected):
+    found = []
+
+    async def matches():
+        incidents = (await up.gtm("status", "-o", "json")).json()["incidents"]
+        found[:] = sorted(each["summary"] for each in incidents if each["kind"].startswith("peer-"))
+        return len(found) == len(expected) and all(map(str.startswith, found, expected))
+
+    try:
+        await until_answered(matches, pause_s=0.3)
+    except TimeoutError:
+        pytest.fail(f"expected {expected}, but found {found}")
+
+
+async def test_silence_and_differences_are_incidents_until_they_are_repaired(tmp_path):
+    first, second = nodes = node_pair(tmp_path, resources(dnssec={}))
+    make_peers(nodes)
+    for up in nodes:
+        up.program = (sys.executable, "-c", WITH_SHORT_WAITS)
+        up.words += ["--dnssec-keys", str(up.directory / "keys")]
+        assert (await up.gtm("dns", "keys", "generate", ORIGIN, "--keys", up.words[-1])).code == 0
+    second.file.write_text(resources(dnssec={}, services=["www"]))
+    peer, drain = f"peer {NODE_B}", ["drain", "eu", "--reason", "disk"]
+    async with first.running():
+        await until_incidents(first, peer)
+        await first.gtm(*drain)
+        async with second.running():
+            await until_incidents(
+                first,
+                f"{peer} has other DNSSEC keys for shop.test",
+                f"{peer} lacks GlobalService/shop/api",
+                f"{peer} lacks the drain of eu",
+            )
+            status, doctor = await first.gtm("status"), await first.gtm("doctor")
+            assert status.out.startswith(f"{NODE_A} ")
+            assert "lacks the drain of eu" in doctor.out
+            for ran in (status, doctor):
+                assert (ran.code, "differs in resources, overrides, keys" in ran.out) == (1, True), ran
+        await until_incidents(first, f"{peer} is silent: it refused the connection")
+        shutil.rmtree(second.directory / "keys")
+        shutil.copytree(first.directory / "keys", second.directory / "keys")
+        second.file.write_text(first.file.read_text())
+        async with second.running():
+            assert (await second.gtm(*drain, "--for", "2h")).code == 0
+            await until_incidents(first)
+            status = (await first.gtm("status", "-o", "json")).json()
+            assert status["name"] == "local"
+            assert [(node["name"], node["dns"], node["state"]) for node in status["nodes"]] == [
+                (NODE_A, [first.dns], "self"),
+                (NODE_B, [second.dns], "synced"),
+            ]
+
+
+async def test_each_nodes_notification_has_its_sender_and_the_checks_error(tmp_path):
+    port, sites = free_port(), {EU: Site(), US: Site()}
+    nodes = node_pair(tmp_path, resources(services=["www"], check_port=port))
+    async with AsyncExitStack() as stack:
+        receiver = await stack.enter_async_context(Receiver().running())
+        destinations = [destination(tmp_path, receiver.url)]
+        make_peers(nodes, f"notifications: {json.dumps({'destinations': destinations, 'group_wait': '1s'})}")
+        for address, site in sites.items():
+            await stack.enter_async_context(site.running(address, port))
+        for up in nodes:
+            await stack.enter_async_context(up.running())
+        sites[EU].response = OK.replace(b"200 OK", b"503 Service Unavailable")
+        await until(lambda: receiver.types().count("cluster.failover") == 2)
+    messages = [event["data"] for event in receiver.accepted if event["type"] == "cluster.failover"]
+    assert sorted(message["sender"] for message in messages) == [NODE_A, NODE_B]
+    for message in messages:
+        assert message["details"][0].startswith(f"{EU} fails its health check: ")
+        assert "503" in message["details"][0]
