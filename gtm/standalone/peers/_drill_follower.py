@@ -87,7 +87,7 @@ class DrillFollower:
                 self._events = [Event(0.0, f"{request.sender.node} runs this drill, and keeps its report")]
         return Empty()
 
-    async def _on_phase(self, request: messages.DrillPhase) -> SharesBySource:
+    async def _on_phase(self, request: messages.DrillPhase) -> messages.DrillProgress:
         """Return the shares from before the phase."""
         async with self._changing:
             if request.drill_id != self._drill_id:
@@ -97,7 +97,7 @@ class DrillFollower:
             shares = self._shares(await self._state(request.drill_id))
             enter = partial(self._repository.enter, request.drill_id, request.number, request.sender.actor())
             await Backoff(0.1, 0.5).call(enter, retry_on=StaleWrite, max_attempts=_ATTEMPTS)
-        return shares
+        return messages.DrillProgress("", shares=shares)
 
     async def _on_beat(self, request: messages.DrillBeat) -> messages.DrillProgress:
         end_reason = _RESTARTED

@@ -117,12 +117,12 @@ class DrillLeader(DrillRepository):
             drill.has_faults = True
             request = messages.DrillPhase(drill_id, messages.Sender.of(actor, self._link.name), phase_number)
             for reply in await self._link.call(
-                "drill-phase", request, SharesBySource, timeout_s=_STEP_TIMEOUT_S
+                "drill-phase", request, messages.DrillProgress, timeout_s=_STEP_TIMEOUT_S
             ):
                 if reply.value is None:
                     drill.end_reasons.setdefault(reply.address, _describe_loss(reply))
                 else:
-                    drill.shares_before.setdefault(reply.address, reply.value)
+                    drill.shares_before.setdefault(reply.address, reply.value.shares)
             if end_reason := _report_end(drill):
                 raise GuardRefused(end_reason)
             if drill.phase != "restoring":

@@ -65,7 +65,7 @@ class DrillBeat(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class DrillProgress(msgspec.Struct):
-    """The reply to a heartbeat. It has `shares` and `drains` only while the drill restores."""
+    """The reply to a phase or a heartbeat. A heartbeat gets the other fields only during the restore."""
 
     end_reason: str
     is_settled: bool = False
