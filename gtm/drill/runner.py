@@ -198,7 +198,13 @@ class Runner:
         if failures := await self._with_heartbeats(drill, self._traffic.start_clients(STEADY_WITHIN_S)):
             raise DrillEnded(Outcome.REFUSED, f"no steady state to begin with: {'; '.join(failures)}")
         self._record_event("the steady state holds")
-        await self._wait_and_monitor(drill, self._traffic.baseline_s())
+        try:
+            await self._wait_and_monitor(drill, self._traffic.baseline_s())
+        except DrillEnded:
+            if not self._traffic.rate_limit_rejection():
+                raise
+        if rejection := self._traffic.rate_limit_rejection():
+            raise DrillEnded(Outcome.REFUSED, rejection)
         shares = await self._control.targets()
         if rejections := unmeasurable_expectations(drill.spec, drill.state, self._traffic.samples(), shares):
             raise DrillEnded(Outcome.REFUSED, "; ".join(rejections))

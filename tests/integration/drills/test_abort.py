@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An abort on `gtm up`, with nginx and the default ramp: what the DNS answers say afterwards."""
+
+import asyncio
+import json
+from collections import Counter
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+
+from tests.integration.dns_guides.shell import needs
+from tests.support.drill_sites import HOST, NS1, SITES, name_server, run_drill, scenario
+from tests.support.waiting import until_answered
+
+pytestmark = needs("dig", "nginx")
+slow = pytest.mark.faults
+SCENARIO = scenario(url=f"http://{HOST}/cart", hold="5m", expect="{}")
+ZONE = {
+    "origin": "shop.test",
+    "soa": {"mname": "ns1.shop.test", "rname": "hostmaster.shop.test"},
+    "ns": ["ns1.shop.test"],
+    "records": [{"name": "ns1", "type": "A", "values": [NS1]}],
+}
+SERVICE = {
+    "hosts": [HOST],
+    "dns": {"ttl": {"min": "1s", "max": "1s"}},
+    "targets": [{"cluster": site, "address": address} for site, address in SITES.items()],
+    "healthCheck": {"protocol": "HTTP", "port": 80, "path": "/healthz", "interval": "2s", "timeout": "2s"},
+    "routing": {"strategy": "weighted", "weights": dict.fromkeys(SITES, 1)},
+}
+MANIFEST = "---\n".join(
+    f"apiVersion: gtm.internal/v1alpha1\nkind: {kind}\nmetadata: {metadata}\nspec: {json.dumps(spec)}\n"
+    for kind, metadata, spec in (
+        ("DnsZone", "{name: shop}", ZONE),
+        ("GlobalService", "{namespace: shop, name: web}", SERVICE),
+    )
+)
+
+
+@asynccontextmanager
+async def three_sites(shell):
+    """A site responds with 503 on a path while the file `down/<site>/<path>` exists."""
+    root = shell.path("nginx")
+    lines = [
+        f"daemon off; master_process off; user root; pid {root}/pid; events {{}} http {{ access_log off;"
+    ]
+    lines += [f"{kind}_temp_path {root};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
+    lines += [
+        f"server {{ listen {address}:80; if (-f {shell.root}/down/{site}$uri) {{ return 503; }} return 200; }}"
+        for site, address in SITES.items()
+    ]
+    config = shell.write("nginx/nginx.conf", "\n".join([*lines, "}"]))
+    nginx = shell.server(f"nginx -e stderr -g 'error_log stderr notice;' -c {config}", "nginx", "nginx/")
+    async with nginx, name_server(shell, MANIFEST):
+        await shell.until_output("gtm status", directory="ns1")
+        await until_share(shell, lambda share: share > 30)
+        yield
+
+
+async def call_api(shell, path, body=None):
+    (token,) = shell.root.rglob("token")
+    headers = {"Authorization": f"Bearer {token.read_text().strip()}"}
+    url = f"http://127.0.0.1:5380/api/v1/{path}"
+    async with aiohttp.request("POST" if body else "GET", url, headers=headers, json=body) as response:
+        assert response.ok, await response.text()
+        return await response.json()
+
+
+async def until_share(shell, holds):
+    """Wait for a planned share of eu, and return all the shares that were seen."""
+    seen = []
+
+    async def look():
+        rows = await call_api(shell, "services")
+        seen.append(rows[0]["targets"].get("eu", 0))
+        return holds(seen[-1])
+
+    await until_answered(look, pause_s=0.2)
+    return set(seen)
+
+
+async def answers(shell):
+    """Return each site's percentage of 500 DNS answers."""
+    shell.write("queries", f"+short @{NS1} {HOST}\n" * 500)
+    counts = Counter((await shell.output("dig -f queries")).split())
+    return {site: counts[address] / 5 for site, address in SITES.items()}
+
+
+async def assert_returns_without_a_ramp(shell):
+    """The first step of the ramp, 5 %, may apply until the manager has written the ledger."""
+    assert await until_share(shell, lambda share: share > 30) <= {0, 5, 9, 33, 34, 50}
+
+    async def is_answered():
+        return (await answers(shell))["eu"] > 25
+
+    await until_answered(is_answered)
+
+
+@asynccontextmanager
+async def drained_by_cli(shell):
+    drill = asyncio.create_task(run_drill(shell, SCENARIO))
+    try:
+        await until_share(shell, lambda share: share == 0 or drill.done())
+        assert not drill.done(), drill.result()
+        yield drill
+    finally:
+        drill.cancel()
+        await asyncio.gather(drill, return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("path", "cause"), [("cart", "HTTP 503 at us"), pytest.param("healthz", "an incident: us", marks=slow)]
+)
+async def test_when_a_survivor_fails_the_drained_site_returns_at_once(shell, path, cause):
+    async with three_sites(shell), drained_by_cli(shell) as drill:
+        shell.write(f"down/us/{path}", "")
+        await assert_returns_without_a_ramp(shell)
+        ran, report = await drill
+        assert (ran.code, cause in report["why"]) == (4, True), ran.out + ran.err
+
+
+@slow
+async def test_a_drill_that_the_manager_runs_returns_the_site_at_once_too(shell):
+    async with three_sites(shell):
+        await call_api(shell, "drills/start", {"text": SCENARIO, "reason": "test"})
+        await until_share(shell, lambda share: share == 0)
+        shell.write("down/us/cart", "")
+        await assert_returns_without_a_ramp(shell)
+
+
+@slow
+async def test_an_operators_abort_ramps(shell):
+    async with three_sites(shell), drained_by_cli(shell):
+        await shell.output("gtm drill abort --reason enough", "ns1")
+        assert max(await until_share(shell, lambda share: share > 10)) < 30
+
+
+@slow
+async def test_a_drain_that_an_operator_made_during_the_drill_stays(shell):
+    async with three_sites(shell), drained_by_cli(shell) as drill:
+        await shell.output("gtm drain eu --step 100% --reason repair", "ns1")
+        shell.write("down/us/cart", "")
+        ran, _ = await drill
+        assert ran.code == 4, ran.out + ran.err
+        assert (await answers(shell))["eu"] == 0
+        assert "repair" in await shell.output("gtm override list", "ns1")
