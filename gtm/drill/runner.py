@@ -19,7 +19,6 @@ from gtm.drill._context import DrillContext, has_overrides, plan_probes
 from gtm.drill.cancellation import clear_cancellation, run_uncancellable, run_until_cancelled
 from gtm.drill.detection_times import DetectionTimer
 from gtm.drill.evidence.measurability import unmeasurable_expectations
-from gtm.drill.evidence.restoration import unrestored_routes
 from gtm.drill.http_traffic import call_rollback_urls
 from gtm.drill.manager_api import (
     MANAGER_TIMEOUT_S,
@@ -36,6 +35,7 @@ from gtm.drill.report import measurements
 from gtm.drill.report.build import DrillRunObservations, build_drill_report
 from gtm.drill.report.real_traffic import RealTrafficSampler
 from gtm.drill.report.result import Outcome, Report, Times
+from gtm.drill.restoration import unrestored_routes
 from gtm.drill.switchover import SwitchoverInjector
 from gtm.drill.traffic import DrillTraffic
 from gtm.drill.undo import needs_immediate_return, remove_overrides

@@ -40,14 +40,14 @@ MANIFEST = "---\n".join(
 
 @asynccontextmanager
 async def three_sites(shell):
-    """A site responds with 503 on a path while the file `down/<site>/<path>` exists."""
+    """A site responds with 503 on a path while the file `nginx/<site>/<path>` exists."""
     root = shell.path("nginx")
     lines = [
         f"daemon off; master_process off; user root; pid {root}/pid; events {{}} http {{ access_log off;"
     ]
     lines += [f"{kind}_temp_path {root};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
     lines += [
-        f"server {{ listen {address}:80; if (-f {shell.root}/down/{site}$uri) {{ return 503; }} return 200; }}"
+        f"server {{ listen {address}:80; if (-f {root}/{site}$uri) {{ return 503; }} return 200; }}"
         for site, address in SITES.items()
     ]
     config = shell.write("nginx/nginx.conf", "\n".join([*lines, "}"]))
@@ -114,7 +114,7 @@ async def drained_by_cli(shell):
 )
 async def test_when_a_survivor_fails_the_drained_site_returns_at_once(shell, path, cause):
     async with three_sites(shell), drained_by_cli(shell) as drill:
-        shell.write(f"down/us/{path}", "")
+        shell.write(f"nginx/us/{path}", "")
         await assert_returns_without_a_ramp(shell)
         ran, report = await drill
         assert (ran.code, cause in report["why"]) == (4, True), ran.out + ran.err
@@ -125,7 +125,7 @@ async def test_a_drill_that_the_manager_runs_returns_the_site_at_once_too(shell)
     async with three_sites(shell):
         await call_api(shell, "drills/start", {"text": SCENARIO, "reason": "test"})
         await until_share(shell, lambda share: share == 0)
-        shell.write("down/us/cart", "")
+        shell.write("nginx/us/cart", "")
         await assert_returns_without_a_ramp(shell)
 
 
@@ -140,7 +140,7 @@ async def test_an_operators_abort_ramps(shell):
 async def test_a_drain_that_an_operator_made_during_the_drill_stays(shell):
     async with three_sites(shell), drained_by_cli(shell) as drill:
         await shell.output("gtm drain eu --step 100% --reason repair", "ns1")
-        shell.write("down/us/cart", "")
+        shell.write("nginx/us/cart", "")
         ran, _ = await drill
         assert ran.code == 4, ran.out + ran.err
         assert (await answers(shell))["eu"] == 0

@@ -4,7 +4,7 @@
 import pytest
 
 from gtm.control.drills.local_runner import InProcessDrillControl
-from gtm.drill.evidence.restoration import unrestored_routes
+from gtm.drill.restoration import unrestored_routes
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.document import Routing
 from gtm.model.override import Action, Override
