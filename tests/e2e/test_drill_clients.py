@@ -19,6 +19,7 @@ steady-state-hypothesis:
 method: [{{name: drain eu, provider: {{type: gtm, fault: drain, cluster: eu, service: shop/web}}}}]
 phases: [{{hold: 15s}}]
 expect: {{moved: 12s, failedShare: 1%}}
+requestsPerSecond: 50
 """
 
 

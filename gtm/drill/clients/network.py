@@ -87,8 +87,9 @@ class ClientNetwork:
     async def _tls_context(self, provider: HttpProvider) -> ssl.SSLContext | None:
         if not provider.url.startswith("https://"):
             return None
-        tls = provider.tls
-        ca = tls and (self._secrets.read_ca(tls.ca_file) if tls.ca_file else tls.ca)
+        ca = None
+        if tls := provider.tls:
+            ca = self._secrets.read_ca(tls.ca_file) if tls.ca_file else tls.ca
         if ca not in self._tls_contexts:
             self._tls_contexts[ca] = await asyncio.to_thread(browser_context, ca)
         return self._tls_contexts[ca]

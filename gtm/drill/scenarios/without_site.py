@@ -77,7 +77,9 @@ def drill_without(
     if is_overlooked and not options.accepts_unprobed:
         raise GuardRefused(_unprobed_rejection(site, urls, moved, unprobed, options.command))
     obstacles: dict[str, list[str]] = {}
-    for name in unprobed:
+    # An alias has only the system resolver's client, so its service also gets a probe with localities.
+    named = {service_of_host(plan, host_of(url)) for url in urls}
+    for name in (name for name in moved if name not in named):
         probe: ProbePart | str = f"a drill picks at most {MAX_PROBES} services to probe"
         if len(probes) < MAX_PROBES or services:
             probe = health_probe(
@@ -90,11 +92,11 @@ def drill_without(
                 ca=options.ca,
                 is_fleet_old=options.is_fleet_old,
             )
-        if isinstance(probe, str):
-            obstacles.setdefault(probe, []).append(name)
-        else:
+        if not isinstance(probe, str):
             probes.append(probe)
             probed.add(name)
+        elif name in unprobed:
+            obstacles.setdefault(probe, []).append(name)
     notes = tuple(f"No probe for {abbreviate_names(names)}: {reason}." for reason, names in obstacles.items())
     if services and probes and notes:
         # The expectations apply to each named service, so they could never hold.

@@ -49,7 +49,7 @@ async def test_a_healthy_cluster_can_be_drained_and_drilled_despite_a_rival_clai
 
         await rival_eu.change_ingress("web", {rival.host: "web", app.host: "web"})
         await rival_eu.until_event("web", app.host)
-        scenario = ("--without=eu", f"--url=http://{app.host}/")
+        scenario = ("--without=eu", f"--url=http://{app.host}/", "--allow-unprobed")
         await eventually(
             lambda: fleet.gtm("drill", "plan", *scenario), lambda ran: ran.code == 0, "an accepted drill plan"
         )

@@ -5,7 +5,11 @@ from itertools import cycle
 
 import pytest
 
+from gtm.drill.clients import name_servers, probe_clients
+from gtm.drill.clients.name_servers import LocalityCaches, NameServerAddress, SteeredAnswer
+from gtm.drill.clients.network import open_client_network
 from gtm.drill.clients.plan import DrillClientPlan, DrillProbePlan, DrillSite
+from gtm.drill.clients.probe_clients import ProbeClient, ProbeClients
 from gtm.drill.clients.survivors import try_survivors
 from gtm.drill.http_traffic import HttpProbeTraffic
 from tests.support.drill_servers import drain_scenario, sites_responding
@@ -56,3 +60,29 @@ async def test_a_probe_whose_only_client_fails_is_listed_in_a_whole_sentence():
             assert traffic.not_tested() == [
                 "127.0.0.11 could not be requested by the system resolver's client: HTTP 404."
             ]
+
+
+async def test_a_single_429_rejects_a_survivor_and_names_the_rate_option():
+    result = await survivor(cycle([200]), iter([200, 429, *[200] * 8]))
+    assert (result.result, "lower --rate" in result.detail) == ("failed", True)
+
+
+async def test_sampling_the_name_servers_keeps_the_caches_of_a_slow_client_filled(monkeypatch):
+    """Its next request then gets a cached answer, as it would from a busy resolver."""
+    answer = SteeredAnswer(addresses=("127.0.0.11",), ttl_s=3600)
+
+    async def ask_name_server(*_arguments):
+        return answer
+
+    for module in (name_servers, probe_clients):
+        monkeypatch.setattr(module, "ask_name_server", ask_name_server)
+    server, (probe,) = (
+        NameServerAddress("127.0.0.1", 53),
+        drain_scenario("http://a/").steady_state_hypothesis.probes,
+    )
+    client = ProbeClient("shop/web from clients:eu", "eu", LocalityCaches([server], "a", ()))
+    async with open_client_network() as network:
+        for turn in range(10):
+            await ProbeClients(probe, PLAN.probes[0], network).ask(client, server, turn)
+    answer = SteeredAnswer(addresses=("127.0.0.12",), ttl_s=3600)
+    assert (await client.caches.look_up()).addresses == ("127.0.0.11",)

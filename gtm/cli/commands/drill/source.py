@@ -168,7 +168,7 @@ async def build_scenario(
         requests_per_second=flags.rate,
         accepts_unprobed=flags.allow_unprobed,
         has_check_secrets=flags.secrets_dir is not None,
-        aliases={} if services else await _aliases(plan, urls),
+        aliases=await _aliases(plan, urls),
         command=shlex.join(["gtm", *sys.argv[1:]]) if "drill" in sys.argv else "",
     )
     build = partial(drill_without, site, plan, specs, services, urls, trusted_cas=_trusted_cas())

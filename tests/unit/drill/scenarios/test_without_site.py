@@ -164,7 +164,7 @@ def test_a_service_that_no_url_requests_is_rejected_or_counted_in_the_title():
         2,
     )
     aliased = build(world, urls=[PAGE, "https://a.test/"], aliases={"a.test": ["api.shop.test"]})
-    assert aliased.spec.title == "All services without fra"
+    assert (aliased.spec.title, len(probes(aliased))) == ("All services without fra", 3)
 
 
 def test_an_option_that_names_a_host_applies_only_there():
