@@ -294,7 +294,7 @@ def _resources_without_endpoints(
         all_listeners.append(_ingress_listener(catalog, cluster, exported, service_security))
         route_configs.append(
             virtual_hosts.build_ingress_routes(
-                ingress_hosts(catalog, cluster, memo), cluster, catalog.gateway_spiffe_ids
+                ingress_hosts(catalog, cluster, memo, subset_split_hosts), cluster, catalog.gateway_spiffe_ids
             )
         )
     secrets = catalog.trust_secrets

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Selects the virtual hosts of a cluster's ingress listener, and the callers that they forward. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
-from gtm.model.ids import ClusterName
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.resources import names
 from gtm.xds.resources.route.forwarding import Forwarding, accepts_partners, with_forwarding
@@ -12,7 +12,12 @@ from gtm.xds.translator.service_parts import ServiceParts
 from gtm.xds.translator.shared_resources import Catalog
 
 
-def ingress_hosts(catalog: Catalog, cluster: ClusterName, memo: Memo) -> Iterator[VirtualHosts]:
+def ingress_hosts(
+    catalog: Catalog,
+    cluster: ClusterName,
+    memo: Memo,
+    subset_split_hosts: Mapping[ServiceKey, VirtualHosts] | None = None,
+) -> Iterator[VirtualHosts]:
     """Yield the hosts of the cluster's exports, and of all services that partners may call."""
     for key, parts in catalog.services.items():
         is_exported, has_partners = cluster in parts.exporting_clusters, accepts_partners(parts.service)
@@ -21,7 +26,8 @@ def ingress_hosts(catalog: Catalog, cluster: ClusterName, memo: Memo) -> Iterato
         forwarders = _single_active_gateways(catalog, parts) if is_exported else ()
         if has_partners or forwarders:
             forwarding = Forwarding(is_exported, not catalog.inputs.has_old_manager, forwarders)
-            yield memo.call(key, with_forwarding, parts.service, parts.hosts, forwarding)
+            hosts = (subset_split_hosts or {}).get(key, parts.hosts)
+            yield memo.call(key, with_forwarding, parts.service, hosts, forwarding)
         else:
             yield parts.hosts
 

@@ -105,6 +105,10 @@ def _build_split_hosts(
     hosts = build_virtual_hosts(
         service.with_ports(_split_port(service, port, subset_splits) for port in service.ports)
     )
+    own_shares = _split_destination(Destination(service=service.key, weight=1), subset_splits)
+    hosts = replace(
+        hosts, rollout_percents=tuple((share.subset, share.weight) for share in own_shares if share.subset)
+    )
     if not parts.applied_patches:
         return hosts
     target = catalog.shared_patches.patches.targets_by_service[service.key]

@@ -4,6 +4,7 @@
 import pytest
 from envoy.config.route.v3 import route_pb2
 
+from gtm.model.document import Federation
 from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
 from gtm.model.report import LoadReport, ServiceLoad
@@ -161,3 +162,42 @@ def test_a_move_stops_at_the_new_clusters_limit():
     assert fleet.shares("eu") == {"eu": 90, "us": 10}
     fleet.command(commands.promote)
     assert fleet.shares("eu") == {"eu": 60, "us": 40}
+
+
+def partner_shares(fleet):
+    """Return the percentage of a partner's requests that each subset gets in eu."""
+    snapshot = build_snapshot(fleet.world, fleet.plan, "eu")
+    assert not check_snapshot(snapshot)
+    config = route_pb2.RouteConfiguration.FromString(snapshot.of(ROUTE)["ingress"].body)
+    shares = {}
+    for route in next(each for each in config.virtual_hosts if each.name == "shop/web").routes:
+        headers = {header.name for header in route.match.headers}
+        if route.name == "forward/other" and names.SUBSET_HEADER not in headers:
+            subset = names.subset_of(route.route.cluster)
+            added = {each.header.key: each.header.value for each in route.request_headers_to_add}
+            assert added.get(names.SUBSET_HEADER, "") == subset, "another cluster serves the same version"
+            percent = route.match.runtime_fraction.default_value.numerator // 10_000
+            shares[subset] = percent or 100 - sum(shares.values())
+    return shares
+
+
+@pytest.mark.parametrize("is_scoped", [False, True])
+@pytest.mark.parametrize(
+    ("command", "shares"),
+    [
+        (commands.pause, {"v1": 90, "v2": 10}),
+        (commands.abort, {"v1": 100}),
+        (commands.promote, {"v2": 100}),
+    ],
+)
+def test_partners_get_the_same_versions_as_local_callers(command, shares, is_scoped):
+    fleet = RolloutFleet()
+    inbound = [{"callers": ["spiffe://lab.example/till"], "services": ["shop/web"]}]
+    spec = {"trustDomain": "lab.example", "bundle": '{"keys": []}', "inbound": inbound}
+    federation = Federation.model_validate({"metadata": {"name": "lab"}, "spec": spec})
+    fleet.put(keys.document(federation.key), federation)
+    if is_scoped:
+        fleet.apply("Sidecar", "default", "egress: [{hosts: ['shop/*']}]")
+    fleet.command(command)
+    assert splits(fleet) == [shares]
+    assert partner_shares(fleet) == shares

@@ -39,7 +39,7 @@ from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.jwt_authn_rbac import apply_security
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.route import retry_policy
-from gtm.xds.resources.route.route_actions import header_value_option
+from gtm.xds.resources.route.route_actions import header_value_option, request_fraction
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts, build_virtual_hosts, serialise_host
 from gtm.xds.resources.telemetry._istio_labels import FORWARDING
 
@@ -53,6 +53,7 @@ _MARK = ";forwarded"
 """Ends the source header. A workload's path, which can also follow a semicolon, starts with a slash."""
 
 _PortAndSubsetByCluster = Mapping[str, tuple[ServicePortConfig, str]]
+_PercentBySubset = tuple[tuple[str, int], ...]
 
 
 class Forwarding(NamedTuple):
@@ -71,7 +72,7 @@ def accepts_partners(service: Service) -> bool:
 
 def with_forwarding(service: Service, hosts: VirtualHosts, forwarding: Forwarding) -> VirtualHosts:
     """Return `hosts` with ingress routes that forward requests, and with the host that receives them."""
-    entry = _entry_host(service, _read_ingress_host(hosts), forwarding)
+    entry = _entry_host(service, _read_ingress_host(hosts), forwarding, hosts.rollout_percents)
     receiver = _receiving_host(service, forwarding)
     if not forwarding.is_exported:
         for route in (*entry.routes, *receiver.routes):
@@ -115,15 +116,19 @@ def _reply_unserved(route: Route) -> None:
     route.response_headers_to_add.append(header_value_option(names.UNSERVED_HEADER, "1"))
 
 
-def _entry_host(service: Service, host: VirtualHost, forwarding: Forwarding) -> VirtualHost:
+def _entry_host(
+    service: Service, host: VirtualHost, forwarding: Forwarding, rollout_percents: _PercentBySubset
+) -> VirtualHost:
     """Put forwarding routes before each local route. They keep its match, policies and patches."""
     local_clusters = _local_clusters(service)
     partner_domains = sorted(set(map(spiffe_trust_domain, service.callers.partner_ids)))
     routes = []
     for local in host.routes:
         if local.route.cluster in local_clusters:
-            for route in _forwarding_routes(service, local, *local_clusters[local.route.cluster]):
-                if metric_labels := host.metadata.filter_metadata.get(local.route.cluster):
+            port, subset = local_clusters[local.route.cluster]
+            for route in _split_routes(service, local, port, subset, rollout_percents):
+                local_cluster = names.local_cluster_for(route.route.cluster)
+                if metric_labels := host.metadata.filter_metadata.get(local_cluster):
                     host.metadata.filter_metadata[FORWARDING][route.route.cluster] = metric_labels
                 if forwarding.single_active_gateways:
                     routes.append(route)
@@ -140,6 +145,19 @@ def _only_for(route: Route, trust_domain: str) -> Route:
     restricted = Route.FromString(route.SerializeToString())
     restricted.match.headers.add(name=names.CALLER_HEADER).string_match.prefix = f"spiffe://{trust_domain}/"
     return restricted
+
+
+def _split_routes(
+    service: Service, local: Route, port: ServicePortConfig, subset: str, rollout_percents: _PercentBySubset
+) -> Iterator[Route]:
+    """Yield the forwarding routes. A request that names no subset follows the rollout, like a local one."""
+    is_split = not subset and all(name in port.backend.subset_names for name, _ in rollout_percents)
+    *first, (last_subset, _) = rollout_percents if is_split and rollout_percents else ((subset, 100),)
+    for name, percent in first:
+        for route in _forwarding_routes(service, local, port, name):
+            route.match.runtime_fraction.CopyFrom(request_fraction(percent, 100))
+            yield route
+    yield from _forwarding_routes(service, local, port, last_subset)
 
 
 def _forwarding_routes(

@@ -83,6 +83,8 @@ class VirtualHosts:
     public_route_config_fragment: bytes
     ingress_route_config_fragment: bytes
     attached_route_config_fragment: bytes = b""
+    rollout_percents: tuple[tuple[str, int], ...] = ()
+    """The subsets between which a rollout splits the service's own requests, with their percentages."""
 
 
 def build_virtual_hosts(service: Service) -> VirtualHosts:
