@@ -101,7 +101,7 @@ def api_application(
         Restores(manager),
         PublicationReads(publisher),
         PublicationChanges(manager, publisher),
-        FederationReads(federator),
+        FederationReads(federator, manager),
         FederationChanges(manager, federator),
         GatewayLogLevelHandlers(manager),
         RolloutHandlers(manager),

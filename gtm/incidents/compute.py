@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from gtm.incidents._failed_calls import with_failed_calls
 from gtm.incidents._failed_links import failed_link_incidents
 from gtm.incidents._lockouts import lockout_incidents
 from gtm.incidents.activity import override_activity, rollout_activity
@@ -150,7 +151,7 @@ def _traffic_incidents(world: World, plan: RoutingPlan, process_facts: LocalProc
     errors = error_incidents(world, plan, explained, process_facts.previous_incidents)
     return [
         *merge_by_cause(incidents),
-        *errors,
+        *with_failed_calls(errors, world, plan, explained, process_facts.previous_incidents),
         *client_error_incidents(world, process_facts.previous_incidents),
     ]
 

@@ -95,6 +95,10 @@ class RequestSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Number of requests in each latency bucket of the signals. Empty if unknown."""
     client_errors: int | None = None
     """Number of 4xx responses, which are not part of `errors`. None if the signal does not count them."""
+    abandoned: int | None = None
+    """Number of requests whose caller left before the response ended. None if that is unknown."""
+    abandoned_together: bool = False
+    """Whether most of those ended in one burst."""
 
     @property
     def success_rate(self) -> float | None:

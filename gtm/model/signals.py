@@ -30,6 +30,9 @@ HANG_WINDOW_S = 14.0
 
 SHARDS = 16
 """The number of keys over which a cluster's signals are spread."""
+CALLS_SHARD = "calls"
+"""The further key that holds a cluster's `CallSample`s."""
+_MIN_FAILED_CALLS, _MILD_ERROR_RATIO = 5, 0.005
 
 CallerClassName = str
 """The value of a `CallerClass`."""
@@ -56,6 +59,30 @@ class WaitCause(StrEnum):
     """They have replaced prompt responses, or keep ending without a response."""
 
 
+class FailureCause(StrEnum):
+    """Why a caller got an error. The last two are counted only in calls to and from partners."""
+
+    WASM = "wasm"
+    NO_UPSTREAM = "no-upstream"
+    TLS = "tls"
+    CLOSED = "closed"
+    """A TLS 1.3 client has finished its handshake when its certificate is rejected, and sees only this."""
+    CONNECTION = "connection"
+    TIMEOUT = "timeout"
+    RESPONSE = "response"
+
+
+_REASON_BY_CAUSE: dict[str, str] = {
+    FailureCause.WASM: "a Wasm module has crashed",
+    FailureCause.NO_UPSTREAM: "the gateways have no healthy upstream",
+    FailureCause.TLS: "TLS handshakes fail",
+    FailureCause.CLOSED: "the remote gateway closes its connections after the TLS handshake",
+    FailureCause.CONNECTION: "upstream connections fail or close early",
+    FailureCause.TIMEOUT: "they time out",
+    FailureCause.RESPONSE: "the service responds with a server error",
+}
+
+
 class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=True):
     """The attempts at one service's or subset's endpoints in one cluster, within a window of `window_s`.
 
@@ -74,6 +101,9 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     `usual_latency_ms` is the 90th percentile that the agent has seen over a longer time, if it is known.
     `wait_cause` explains the `unanswered` attempts. Older agents omit it.
     The service's `failureStatuses` count in `callers`, but not in `errors`.
+
+    `abandoned` counts the attempts whose caller left, or whose stream went idle, before the response ended.
+    It is None if unknown. `abandoned_together` means that most of those ended within two reports.
     """
 
     attempts: int
@@ -89,6 +119,8 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     answered_late: RequestCount = 0
     usual_latency_ms: float | None = None
     wait_cause: WaitCause | None = None
+    abandoned: RequestCount | None = None
+    abandoned_together: bool = False
 
     @property
     def requests_per_second(self) -> float:
@@ -150,10 +182,49 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
         return latency_quantile_ms(self.latency, quantile)
 
 
-class SignalReport(msgspec.Struct, frozen=True, kw_only=True):
+class CallSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The results that one group of callers got from a cluster's gateways, after all retries.
+
+    The group is a service's own callers, its callers from the trust domain `from_partner`, or the callers of
+    the Federations `to_partners`. `signal` counts requests, and as errors those with a `FailureCause`.
+    `cause` is the main one. `is_recent` means that the last two reports had a failure.
+    """
+
+    service: ServiceName = ""
+    from_partner: str = ""
+    to_partners: tuple[str, ...] = ()
+    signal: Signal
+    cause: str = ""
+    is_recent: bool = False
+
+    @property
+    def reason(self) -> str:
+        """The cause as a clause. A newer agent may name a cause that is unknown here."""
+        return _REASON_BY_CAUSE.get(self.cause, f"of a failure of the kind {self.cause}")
+
+    @property
+    def has_many_failures(self) -> bool:
+        return self.signal.errors >= max(_MIN_FAILED_CALLS, _MILD_ERROR_RATIO * self.signal.attempts)
+
+    @property
+    def is_lasting(self) -> bool:
+        """Whether calls still fail after several reports, which a burst at a restart does not do."""
+        return self.is_recent and self.signal.window_s >= HANG_WINDOW_S
+
+    def fails(self, error_rate: float, *, is_ongoing: bool = False) -> bool:
+        """Return whether the failures exceed a limit. An ongoing failure ends at half of the limit."""
+        if is_ongoing:
+            ratio = self.signal.error_ratio
+            return ratio > error_rate / 2 and (self.has_many_failures or ratio > 0.5)
+        return self.has_many_failures and self.is_lasting and self.signal.error_ratio > error_rate
+
+
+class SignalReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`clusters/<c>/signals/<shard>`: the signals of the services in one shard, by `namespace/name`."""
 
     services: dict[ServiceName, Signal] = {}
+    calls: tuple[CallSample, ...] = ()
+    """Set only in `CALLS_SHARD`."""
 
 
 def signal_shard(service: ServiceKey | str) -> str:

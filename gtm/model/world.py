@@ -56,7 +56,7 @@ from gtm.model.readiness import ReadinessRecord
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import ClusterProfile, GatewayStatus, HeadlessEndpointShard, LoadReport, ServiceReport
 from gtm.model.rollout import RolloutRecord
-from gtm.model.signals import Signal, SignalReport
+from gtm.model.signals import CALLS_SHARD, CallSample, Signal, SignalReport
 from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import TargetVotes, Vantage, WitnessHeartbeat
 
@@ -200,6 +200,15 @@ class World:
         """Return a service's signals by cluster, sorted, without those of agents that have no heartbeat."""
         signals = self.signals.get(service, Map())
         return {cluster: signals[cluster] for cluster in sorted(signals) if cluster in self.heartbeats}
+
+    def current_calls(self) -> list[tuple[str, CallSample]]:
+        """Return what callers got in each cluster, sorted, without agents that have no heartbeat."""
+        return [
+            (cluster, sample)
+            for cluster, shards in sorted(self.signal_reports.items())
+            if cluster in self.heartbeats and CALLS_SHARD in shards
+            for sample in shards[CALLS_SHARD].calls
+        ]
 
     def clusters(self) -> dict[str, Cluster]:
         """Return all Clusters by name, sorted."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares the new version's success rate, 4xx responses, latency and hangs with the old version's.
+"""Compares the two versions' errors, 4xx responses, latency, hangs and abandoned responses.
 
 A check fails only if the difference exceeds its limit and is too large to be chance. Each check compares two
 proportions with a likelihood-ratio test (G-test).
@@ -44,18 +44,22 @@ def find_regression(
     """Return the check that the new version does not pass, if any. A certain failure comes first."""
     if not new_version_sample.requests or not old_version_sample.requests:
         return None
-    checks = _check_success_rate, _check_client_errors, _check_latency, _check_hung_requests
+    checks = _check_success_rate, _check_client_errors, _check_latency, _check_hung_requests, _check_abandoned
     return _most_certain(check(new_version_sample, old_version_sample, limits) for check in checks)
 
 
 def add_samples(samples: Iterable[RequestSample]) -> RequestSample:
     samples = list(samples)
     client_errors = [sample.client_errors for sample in samples if sample.client_errors is not None]
+    abandoned = [sample.abandoned for sample in samples if sample.abandoned is not None]
+    in_bursts = sum(sample.abandoned or 0 for sample in samples if sample.abandoned_together)
     return RequestSample(
         requests=sum(sample.requests for sample in samples),
         errors=sum(sample.errors for sample in samples),
         latency=merge_latency(sample.latency for sample in samples),
         client_errors=sum(client_errors) if samples and len(client_errors) == len(samples) else None,
+        abandoned=sum(abandoned) if samples and len(abandoned) == len(samples) else None,
+        abandoned_together=2 * in_bursts > sum(abandoned),
     )
 
 
@@ -74,6 +78,8 @@ def _scaled(sample: RequestSample, factor: float) -> RequestSample:
         errors=round(factor * sample.errors),
         latency=tuple(round(factor * count) for count in sample.latency),
         client_errors=None if sample.client_errors is None else round(factor * sample.client_errors),
+        abandoned=None if sample.abandoned is None else round(factor * sample.abandoned),
+        abandoned_together=sample.abandoned_together,
     )
 
 
@@ -175,6 +181,30 @@ def _check_hung_requests(
                 )
             )
     return _most_certain(regressions)
+
+
+def _check_abandoned(
+    new_version_sample: RequestSample, old_version_sample: RequestSample, limits: RolloutLimits
+) -> Regression | None:
+    """Compare the responses that callers gave up on. Callers also cancel healthy streams, such as watches.
+
+    The new version may therefore lose the old version's share twice over. A fix may turn a failure into a
+    stream that is cancelled later.
+    """
+    new, old = new_version_sample, old_version_sample
+    if new.abandoned is None or old.abandoned is None:
+        return None
+    usual_ratio = min(1.0, old.abandoned / old.requests + _error_rate_reduction(new, old))
+    new_ratio = new.abandoned / new.requests
+    if new_ratio - (1 - (1 - usual_ratio) ** 2) <= limits.max_success_rate_drop + 1e-9:
+        return None
+    message = (
+        f"{new_ratio * 100:.1f} % of {new.requests} responses abandoned before their end, "
+        f"against {old.abandoned / old.requests * 100:.1f} %"
+    )
+    regression = _regression(message, new.abandoned, new.requests, usual_ratio * old.requests, old.requests)
+    # Callers that restart cancel their streams together, and the old version's sample may not cover that.
+    return Regression(message, is_certain=False) if regression and new.abandoned_together else regression
 
 
 def _error_rate_reduction(new_version_sample: RequestSample, old_version_sample: RequestSample) -> float:

@@ -187,7 +187,9 @@ def _without_first_interval(old_sample: RequestSample, old: Signal, new: Signal)
     """
     shared_s = max(new.window_s, old.window_s - _REPORT_INTERVAL_S)
     failures = old_sample.errors + (old_sample.client_errors or 0)
-    requests = max(1, failures, round(old_sample.requests * shared_s / old.window_s))
+    requests = max(
+        1, failures, old_sample.abandoned or 0, round(old_sample.requests * shared_s / old.window_s)
+    )
     return replace(old_sample, requests=min(requests, old_sample.requests))
 
 
@@ -202,6 +204,8 @@ def _sample(signal: Signal, ignore_statuses: Collection[int]) -> RequestSample:
         errors=max(0, signal.errors - ignored_errors),
         latency=signal.without_failed_latency().latency,
         client_errors=replace(signal, statuses=statuses).client_errors if signal.by_outcome else None,
+        abandoned=signal.abandoned,
+        abandoned_together=signal.abandoned_together,
     )
 
 

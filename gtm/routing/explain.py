@@ -27,6 +27,7 @@ from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
 from gtm.policy.analysis._lockouts import served_lockouts
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
+from gtm.routing._calls import describe_calls
 from gtm.routing.eligibility import ClusterRotationPhase, RoutingCandidate, build_candidate, rotation_status
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.routing.explanation.distances import Distances
@@ -144,6 +145,7 @@ def explain_service(
         ExplanationLine(step=step, subject=subject, text=text)
         for step, subject, text in describe_traffic(inputs, world.current_signals(inputs.key))
     ]
+    lines += explain_calls(world, inputs.key)
     lines += _load_lines(inputs, plan, world) + _gateway_deviation_lines(inputs, world)
     scope_lines_by_source = _scope_lines(inputs, world)
     distances = Distances(world)
@@ -157,6 +159,14 @@ def explain_service(
     if _has_only_targets(inputs):
         lines = [replace(line, is_detail=True) if line.step in _DETAIL_STEPS else line for line in lines]
     return (*lines, *_timing_lines(service_plan, world, inputs.key, plan.plan_time, source))
+
+
+def explain_calls(world: World, service: ServiceKey) -> list[ExplanationLine]:
+    """Explain the gateways' own errors and the calls of partners, also for a partner's service."""
+    return [
+        ExplanationLine(step="traffic", subject=name, text=text)
+        for name, text in describe_calls(world, service)
+    ]
 
 
 def _has_only_targets(service: ServiceInputs) -> bool:

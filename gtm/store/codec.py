@@ -365,11 +365,23 @@ def _validate_signals(record: SignalReport, shard: str) -> str | None:
             return f"services: {service} belongs in shard {signal_shard(service)}"
         if not all(map(_is_possible, (signal, *signal.subsets.values()))):
             return f"services: {service}: a count or the window is out of range"
+    for sample in record.calls:
+        try:
+            if not sample.to_partners or sample.service:
+                ServiceKey.parse(sample.service)
+        except ValueError as error:
+            return f"calls: {error}"
+        if not (sample.signal.attempts and _is_possible(sample.signal)):
+            return "calls: a count or the window is out of range"
     return None
 
 
 def _is_possible(signal: Signal) -> bool:
-    counts = ((signal.attempts, signal.errors), *signal.callers.values())
+    counts = (
+        (signal.attempts, signal.errors),
+        (signal.attempts, signal.abandoned or 0),
+        *signal.callers.values(),
+    )
     return (
         signal.window_s >= _MIN_WINDOW_S
         and all(0 <= errors <= attempts < _MAX_COUNT for attempts, errors in counts)

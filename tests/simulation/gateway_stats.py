@@ -79,6 +79,9 @@ class GatewayStats:
         latency = defaultdict(lambda: np.zeros(UNANSWERED_BUCKET, dtype=int))
         for attempts, mean in expected.items():
             series, count = (attempts.subset, attempts.caller), int(self._rng.poisson(mean))
+            if attempts.outcome in {"stalled", "watch"}:
+                self._schedule(series, ["unfinished"], count, 0)
+                attempts = attempts._replace(outcome="ok")
             if count and attempts.outcome == "hung":
                 self._wait(series, count, self._timeout_s)
                 self._events[self._reports + round(self._timeout_s / INTERVAL_S)][series, "abandoned"] += (
@@ -109,6 +112,7 @@ class GatewayStats:
                 prompt_failed_or_4xx_count=due[series, "failed"],
                 slow_error_count=due[series, "late errors"],
                 abandoned_count=due[series, "abandoned"],
+                unfinished_count=due[series, "unfinished"],
                 slow_success_count=due[series, "late"],
                 entries_per_waiting_bucket=[due[series, wait_s] for wait_s in _WAITS_S],
                 error_counts_by_http_status={

@@ -172,7 +172,9 @@ def rollouts(run):
     if rollout is None:
         return
     is_bad = rollout.old == "ok" and rollout.new != "ok"
-    fails_everything = is_bad and rollout.new in {"fast-5xx", "fast-4xx", "hang"} and rollout.fraction == 1
+    fails_everything = (
+        is_bad and rollout.new in {"fast-5xx", "fast-4xx", "hang", "stall"} and rollout.fraction == 1
+    )
     # Other failures of requests can hide a milder fault, or look like one once v1 has no traffic.
     is_disturbed = scenario.incidents_of(GRAY_FAILURES | SHARED_FAILURES) or _has_overload_from_outage(run)
     if is_disturbed and not fails_everything:

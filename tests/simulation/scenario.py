@@ -93,7 +93,8 @@ class Scenario:
     `rate` is in requests per second, of which `public_share` comes through DNS and the rest from callers in
     the clusters. `failback` is `auto`, `manual` or a delay in seconds. `residency` pairs a caller's region
     with the regions that may serve it. `seed` selects the timers' phases and the sampled requests.
-    `gray_settings` pairs fields of `grayFailure` with values. `long_polls` is a share of the requests.
+    `gray_settings` pairs fields of `grayFailure` with values.
+    `long_polls` and `watches` are shares of the requests.
 
     Only handwritten scenarios set `change_budget`, the share that may move each minute, and `limits`, which
     pairs a cluster with the requests per second that its `Cluster` resource allows.
@@ -111,6 +112,7 @@ class Scenario:
     gray_action: str = "alert"
     gray_settings: tuple[tuple[str, object], ...] = ()
     long_polls: float = 0.0
+    watches: float = 0.0
     failback: str | int = "auto"
     ramp: tuple[float, int] = (0.1, 5)
     ttl_s: tuple[int, int] = (20, 60)

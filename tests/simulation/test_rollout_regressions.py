@@ -24,6 +24,22 @@ def test_the_result_matches_the_truth(name):
     assert violations(simulate(scenario)) == []
 
 
+@pytest.mark.parametrize(
+    ("new", "fraction", "watches", "result"),
+    [
+        ("stall", 1.0, 0.0, "rolled-back"),
+        ("stall", 0.1, 0.0, "rolled-back"),
+        ("stall", 1.0, 0.5, "rolled-back"),
+        ("ok", 1.0, 0.5, "succeeded"),
+        ("ok", 1.0, 1.0, "succeeded"),
+    ],
+)
+def test_stalled_responses_fail_a_version_and_cancelled_watches_do_not(new, fraction, watches, result):
+    rollout = Incident("rollout", 80, 1, fraction=fraction, new=new)
+    scenario = Scenario(sites=(Site("c1", "eu"),), incidents=(rollout,), watches=watches)
+    assert simulate(scenario).ticks[-1].rollout_phase == result
+
+
 @pytest.mark.parametrize("rate", [10, 200])
 @pytest.mark.parametrize(("new", "result"), [("ok", "succeeded"), ("fast-5xx", "rolled-back")])
 def test_a_shared_outage_does_not_decide_a_rollout(rate, new, result):

@@ -23,7 +23,10 @@ _SLOW_FACTOR = 2
 
 
 class Attempts(NamedTuple):
-    """A class of attempts in one cluster. `outcome` is `ok`, `poll`, `401`, `404`, `5xx` or `hung`."""
+    """A class of attempts in one cluster. `outcome` is `ok`, `poll`, `401`, `404`, `5xx` or `hung`.
+
+    It can also be `stalled` or `watch`. Callers cancel both after the headers, but a watch has succeeded.
+    """
 
     subset: str
     caller: str
@@ -143,7 +146,7 @@ class Traffic:
         for site in self._scenario.sites:
             attempts[site.name] = self._serve(site, arrivals[site.name], load[site.name], conditions)
             for attempt, rate in attempts[site.name].items():
-                if attempt.outcome in {"ok", "poll"}:
+                if attempt.outcome in {"ok", "poll", "watch"}:
                     succeeded += rate
                 if attempt.outcome == "ok" and attempt.median_ms > _SLOW_FACTOR * site.latency_ms:
                     slow += rate
@@ -201,6 +204,8 @@ class Traffic:
                 (behavior.fast_errors, "5xx", _FAST_MS),
                 (1 - (1 - behavior.errors) * (1 - bad), "5xx", usual_ms),
                 (behavior.hung, "hung", 0.0),
+                (behavior.stalled, "stalled", usual_ms),
+                (self._scenario.watches, "watch", usual_ms),
                 (self._scenario.long_polls, "poll", _LONG_POLL_MS),
                 (moved, "ok", usual_ms * behavior.cold_slowdown),
                 (1.0, "ok", usual_ms),

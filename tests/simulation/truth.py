@@ -19,6 +19,7 @@ class Behavior:
     fast_errors: float = 0.0
     errors: float = 0.0
     hung: float = 0.0
+    stalled: float = 0.0
     slowdown: float = 1.0
     cold_slowdown: float = 1.0
     rejected_status: int = 404
@@ -27,7 +28,7 @@ class Behavior:
     @property
     def failure_ratio(self):
         passing = (1 - self.rejected) * (1 - self.fast_errors) * (1 - self.errors) * (1 - self.hung)
-        return 1.0 if self.is_down else 1 - passing
+        return 1.0 if self.is_down else 1 - passing * (1 - self.stalled)
 
     def under(self, kind, incident, now_s):
         """Return the behavior with one more fault."""
@@ -55,6 +56,7 @@ _FRACTIONS = {
     "one-url": "errors",
     "dependency": "errors",
     "hang": "hung",
+    "stall": "stalled",
 }
 
 

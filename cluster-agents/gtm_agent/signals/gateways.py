@@ -11,6 +11,7 @@ from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE, GrayFailurePar
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad, LocalAttemptCounts
+from gtm_agent.signals._calls import CallWindows
 from gtm_agent.signals.hangs import HangDetector
 from gtm_agent.signals.window import AttemptSample, SignalWindow
 
@@ -27,6 +28,7 @@ class GatewaySignals:
         self._settings = {} if settings is None else settings
         self.signals: Mapping[ServiceKey, Signal] = {}
         """Replaced by a new object at the end of each interval."""
+        self.calls = CallWindows()
         self._windows: dict[tuple[ServiceKey, str], SignalWindow] = {}
         self._hang_detectors = defaultdict[ServiceKey, HangDetector](HangDetector)
         self._load_by_node: dict[str, GatewayLoad] = {}
@@ -57,6 +59,7 @@ class GatewaySignals:
     def clear(self) -> None:
         if self._load_by_node or self._expected_nodes:
             self.signals = {}
+            self.calls = CallWindows()
             self._windows = {}
             self._hang_detectors.clear()
             self._load_by_node = {}
@@ -77,6 +80,7 @@ class GatewaySignals:
                         counts, self._settings_of(counts.service, subset).failing_4xx
                     )
         interval_s = max(load.attempts_interval_s for load in self._load_by_node.values()) or INTERVAL_S
+        self.calls.add(self._load_by_node.values(), interval_s)
         self._expected_nodes = frozenset(self._load_by_node)
         self._load_by_node = {}
         self._add_to_windows(samples, interval_s)

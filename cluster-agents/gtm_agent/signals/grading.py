@@ -18,6 +18,7 @@ _FEW_ATTEMPTS, _MANY_ATTEMPTS = 20, 1000
 """Below the first, a sample supports no decision. Above the second, a healthy sample is large enough."""
 _LOW_RATE = 0.5
 _RECOVERY_GROWTH = 1.1
+_ABANDONED_STEP = 0.01
 
 
 class ChangeUrgency(IntEnum):
@@ -94,6 +95,7 @@ def _grade(stored: Signal | None, current: Signal | None, settings: GrayFailureP
         or _recovery_progressed(stored, current)
         or _hang_became_clear(stored, current, limit)
         or _wait_cause_changed(stored, current, limit)
+        or _abandonment_changed(stored, current)
         or stored.by_outcome != current.by_outcome
         # A few attempts from gateways lack a latency whenever all of them got a 4xx.
         or (bool(stored.latency) != bool(current.latency) and (_is_busy(current) or not current.by_outcome))
@@ -151,6 +153,15 @@ def _wait_cause_changed(stored: Signal, current: Signal, limit: float) -> bool:
     return stored.wait_cause != current.wait_cause and all(
         is_failing(signal.unanswered, signal.attempts, limit) for signal in (stored, current)
     )
+
+
+def _abandonment_changed(stored: Signal, current: Signal) -> bool:
+    """Only rollouts read these counts. They wait while a burst could explain them."""
+    before, after = stored.abandoned or 0, current.abandoned or 0
+    if stored.abandoned_together and not current.abandoned_together:
+        return is_failing(before, stored.attempts, _ABANDONED_STEP)
+    score = ratio_change_score(before, stored.attempts, after, current.attempts, _ABANDONED_STEP)
+    return score > _SIGNIFICANT_SCORE
 
 
 def _is_busy(signal: Signal) -> bool:

@@ -14,6 +14,7 @@ from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.probes.prometheus import AgentPrometheusClient
+from gtm_agent.signals._calls import CallWriter
 from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.prometheus import PrometheusSignals
 from gtm_agent.signals.writer import EtcdKeyPublisher, SignalWriter
@@ -57,9 +58,11 @@ class SignalTracker:
     async def run(self, cluster: str, publisher: EtcdKeyPublisher) -> None:
         """Publish until cancelled. The previous run's signals are not kept, because their age is unknown."""
         writer = SignalWriter(cluster, publisher, self.thresholds)
+        call_writer = CallWriter(cluster, publisher)
         loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
             stack.callback(lambda: writer.update({}, loop.time()))  # old signals must not look current
+            stack.callback(lambda: call_writer.update({}, loop.time()))
             stack.push_async_callback(self._prometheus_signals.aclose)
             group = await stack.enter_async_context(asyncio.TaskGroup())
             while True:
@@ -77,6 +80,7 @@ class SignalTracker:
                     key: signal for key, signal in counted if key in services and key not in queries
                 }
                 writer.update(from_gateways | self._prometheus_signals.signals, loop.time())
+                call_writer.update(self._gateway_signals.calls.samples, loop.time())
                 await wait_for_event(self._changed, INTERVAL_S)
 
     def empty_signals(self) -> dict[str, str]:

@@ -29,6 +29,7 @@ _CLIENT_ERROR_STEP = 0.1
 """Larger than the step for errors, because a single caller can cause a burst of 4xx responses."""
 _OUTAGE_4XX_RATIO = 0.75
 _FAILING_ERRORS = 5
+_BURST_SHARE = 0.75
 _RECOVERY_SPEED_UP = 4.0
 """A smaller fall of latency is no recovery, so that noisy latency causes no extra writes."""
 _RECENT_MS, _RECENT_ERRORS = 20_000, 2
@@ -36,9 +37,9 @@ _RECENT_MS, _RECENT_ERRORS = 20_000, 2
 
 # Counts are flat arrays, because an agent keeps up to 60 of them for each of thousands of windows.
 # A window appends one more column for each status that it has seen.
-_MS, _ATTEMPTS, _ERRORS, _CLIENT_ERRORS, _ANSWERED_LATE, _LATE_ERRORS = range(6)
-_CALLERS = {caller.value: 6 + 2 * number for number, caller in enumerate(CallerClass)}
-_LATENCY = 6 + 2 * len(_CALLERS)
+_MS, _ATTEMPTS, _ERRORS, _CLIENT_ERRORS, _ANSWERED_LATE, _LATE_ERRORS, _ABANDONED = range(7)
+_CALLERS = {caller.value: 7 + 2 * number for number, caller in enumerate(CallerClass)}
+_LATENCY = 7 + 2 * len(_CALLERS)
 _SIZE = _LATENCY + len(LATENCY_BOUNDS_MS) + 1
 
 
@@ -86,6 +87,7 @@ class AttemptSample:
         )
         self.counts[_ANSWERED_LATE] += report.slow_success_count
         self.counts[_LATE_ERRORS] += report.slow_error_count
+        self.counts[_ABANDONED] += report.unfinished_count
         if any(report.entries_per_waiting_bucket):
             moves = [entered - left for entered, left in pairwise((*report.entries_per_waiting_bucket, 0))]
             self.add(report.caller_class, 0, [0] * UNANSWERED_BUCKET + moves)
@@ -231,7 +233,14 @@ class SignalWindow:
             answered_late=counts[_ANSWERED_LATE],
             usual_latency_ms=self._usual_latency.latency_ms,
             statuses=statuses,
+            abandoned=min(attempts, counts[_ABANDONED]),
+            abandoned_together=bool(counts[_ABANDONED]) and self._were_abandoned_together(),
         )
+
+    def _were_abandoned_together(self) -> bool:
+        """Callers that restart cancel all their streams at once, which can span two intervals."""
+        counts = sorted(end[_ABANDONED] - start[_ABANDONED] for start, end in pairwise(self._running_totals))
+        return sum(counts[-2:]) > _BURST_SHARE * sum(counts)
 
     def _still_fails(self, whole_window_error_ratio: float) -> bool:
         """Test only the latest attempts. At a low rate, a recovery takes minutes to restart the window."""

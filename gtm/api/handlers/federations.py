@@ -38,14 +38,18 @@ class Federator(Protocol):
 class FederationReads:
     """The read-only federation handlers. `federator` is None if this process is not a manager."""
 
-    def __init__(self, federator: Federator | None) -> None:
+    def __init__(self, federator: Federator | None, manager: Manager | None = None) -> None:
         self._federator = federator
+        self._manager = manager
 
     async def federations(self, _request: web.Request) -> web.Response:
         """List the trust domains and the status of their bundles."""
-        return json_response(
-            [status.row() for status in self._federator.bundle_statuses()] if self._federator else []
-        )
+        statuses = self._federator.bundle_statuses() if self._federator else []
+        if statuses and self._manager:
+            from gtm.federation.bundles.status import with_failed_calls
+
+            statuses = with_failed_calls(statuses, self._manager.world)
+        return json_response([status.row() for status in statuses])
 
     async def bundle(self, request: web.Request) -> web.Response:
         """Show a trust domain's bundle document, as text."""

@@ -208,6 +208,8 @@ class FleetHandlers:
         world = self._manager.world
         plan = self._manager.plan
         key = _key_in_path(request)
+        if str(key) not in plan.services and (partner_lines := explain.explain_calls(world, key)):
+            return json_response(partner_lines)
         source = _source_of(request.query.get("from"), _service_plan(plan, key))
         if isinstance(self._manager, ServesAnswers):
             plan = with_served_ttl(plan, key, self._manager.answer_table())

@@ -411,7 +411,8 @@ class TrustRow(Struct):
     trust_domain: str
     """The trust domain."""
     state: str
-    """`good`, `stale` (not refreshed recently), `expiring`, `expired`, `revoked` or `missing`."""
+    """`good`, `stale` (not refreshed recently), `expiring`, `failing` (the partner's calls), `expired`,
+    `revoked` or `missing`."""
     federation: str
     """The name of the Federation resource, or empty for the local trust domain."""
     source: BundleUrlOrOrigin

@@ -4,8 +4,8 @@
 Callers pass in wall-clock time, because certificate validity does not follow plan time.
 """
 
-from collections.abc import Iterator
-from dataclasses import dataclass, fields
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
 from functools import lru_cache
@@ -15,6 +15,7 @@ from gtm.federation.bundles.published import served_bundles
 from gtm.federation.bundles.record import parse_stored_bundle
 from gtm.federation.svid import load_certificate
 from gtm.model.document import Federation
+from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.errors import WireError
 from gtm.model.ids import BundleUrlOrOrigin
 from gtm.model.world import World
@@ -29,6 +30,8 @@ class TrustBundleState(StrEnum):
     MISSING = "missing"
     REVOKED = "revoked"
     EXPIRED = "expired"
+    FAILING = "failing"
+    """The bundle is usable, but calls to or from the partner fail."""
     EXPIRING = "expiring"
     STALE = "stale"
     GOOD = "good"
@@ -73,6 +76,8 @@ class TrustBundleStatus:
                 )
             case TrustBundleState.EXPIRED:
                 return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
+            case TrustBundleState.FAILING:
+                return f"{name}: calls to or from the partner fail. `gtm status` names the cause"
             case TrustBundleState.EXPIRING:
                 return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
             case TrustBundleState.STALE:
@@ -100,6 +105,26 @@ def trust_bundle_statuses(world: World, control_trust_domain: str, now: datetime
         for domain, bundle in served_bundles(world, control_trust_domain).items()
     ]
     return [*local, *(_federated_status(federation, world, now) for federation in world.federations())]
+
+
+def with_failed_calls(statuses: Iterable[TrustBundleStatus], world: World) -> list[TrustBundleStatus]:
+    """Mark the partners whose real calls fail. A valid bundle can still lack the root that is in use."""
+    failing = [
+        sample
+        for _, sample in world.current_calls()
+        if sample.has_many_failures and sample.signal.error_ratio > DEFAULT_GRAY_FAILURE.error_rate
+    ]
+    usable = (TrustBundleState.GOOD, TrustBundleState.STALE, TrustBundleState.EXPIRING)
+    return [
+        replace(status, state=TrustBundleState.FAILING)
+        if status.state in usable
+        and any(
+            status.federation in each.to_partners or status.trust_domain == each.from_partner
+            for each in failing
+        )
+        else status
+        for status in statuses
+    ]
 
 
 def trust_bundle_alerts(statuses: list[TrustBundleStatus]) -> Iterator[str]:

@@ -6,6 +6,7 @@ per-zone statistics omit attempts that were retried. The router's upstream log s
 loggers in that log fill one latency histogram and one error counter per Envoy cluster and listener.
 Failed attempts also go into a second histogram, which the agent subtracts. A success is recorded once.
 The log also runs periodically for attempts in flight, which shows a hang before any timeout does.
+The request's own log counts unfinished responses, and what callers got (gtm.xds.gateway._call_stats).
 tests/integration/gateways/test_signals.py checks each kind of outcome with a real Envoy.
 """
 
@@ -26,7 +27,9 @@ from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
+from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import CallerClass
+from gtm.xds.gateway import _call_stats
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
@@ -47,6 +50,8 @@ _OUTSIDE_CALLERS = ("partner", "plaintext")
 """The ingress filter chains whose attempts are no part of a signal."""
 _RESET_FLAGS = ("UF", "UC", "UR", "LR", "UPE", "UO")
 """No connection, a closed connection, a reset stream, a protocol error or a full circuit breaker."""
+_UNFINISHED_FLAGS = ("DC", "DR", "SI")
+"""The caller closed its connection or reset its stream, or the stream went idle."""
 _GRPC_SERVER_CODES = "['2', '4', '12', '13', '14', '15']"
 """UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS."""
 # Envoy's own gRPC status filter derives a code from the HTTP status, which would turn a 400 into INTERNAL.
@@ -80,23 +85,64 @@ def with_attempt_stats(resource: Resource) -> Resource:
     """Add the loggers to an egress, ingress or public listener. Other listeners are returned unchanged."""
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
-    for network_filter in (
-        network_filter for chain in message.filter_chains for network_filter in chain.filters
-    ):
-        manager, router = hcm_pb2.HttpConnectionManager(), router_pb2.Router()
-        if not network_filter.typed_config.Unpack(manager) or manager.stat_prefix not in _CALLERS:
-            continue
-        if manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router):
-            caller = _CALLERS[manager.stat_prefix]
-            router.upstream_log.extend(_attempt_loggers(caller))
-            router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
-            manager.http_filters[-1].typed_config.CopyFrom(pack(router))
-            # Only the request's own log shows a route timeout. Its attempt looks cancelled.
-            timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
-            manager.access_log.append(_logger(caller, timed_out, _counter_config(caller, ERRORS_STAT)))
+    for chain in message.filter_chains:
+        for network_filter in chain.filters:
+            manager = hcm_pb2.HttpConnectionManager()
+            if not network_filter.typed_config.Unpack(manager):
+                continue
+            if manager.stat_prefix in _CALLERS:
+                _count_attempts(manager, _CALLERS[manager.stat_prefix])
+            elif manager.stat_prefix not in _OUTSIDE_CALLERS:
+                continue
+            server_name = next(iter(chain.filter_chain_match.server_names), "")
+            manager.access_log.extend(_call_loggers(manager.stat_prefix, server_name))
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
+
+
+def _count_attempts(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) -> None:
+    router = router_pb2.Router()
+    if not (manager.http_filters and manager.http_filters[-1].typed_config.Unpack(router)):
+        return
+    router.upstream_log.extend(_attempt_loggers(caller))
+    router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
+    manager.http_filters[-1].typed_config.CopyFrom(pack(router))
+    # Only the request's own log shows a route timeout. Its attempt looks cancelled.
+    timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
+    manager.access_log.append(_logger(caller, timed_out, _counter_config(caller, ERRORS_STAT)))
+    # The same holds for a caller that gives up. A timeout before the response is an error instead.
+    unfinished = [_flags(*_UNFINISHED_FLAGS), _status_filter(ComparisonFilter.LE, 399)]
+    counter = _counter_config(caller, names.UNFINISHED_STAT, {names.EVENT_TAG: names.UNFINISHED})
+    manager.access_log.append(_logger(caller, unfinished, counter))
+
+
+def _call_loggers(stat_prefix: str, server_name: str) -> list[AccessLog]:
+    """Build the loggers of what callers got. A peer gateway's requests are counted by that gateway."""
+    if stat_prefix == ListenerName.INGRESS:
+        return []
+    partner = server_name.removesuffix(f".{CALLER_SUFFIX}") if stat_prefix == "partner" else ""
+    series = {_call_stats.SERIES_TAG: f"{partner}:%UPSTREAM_CLUSTER_RAW%"}
+    cause = _call_stats.cause_format(is_local_endpoint=_IS_LOCAL, has_partner_caller=bool(partner))
+    # A gateway's own reply to a gRPC call has the status 200.
+    failed = _any(_status_filter(ComparisonFilter.GE, 500), _grpc_failure_filter(_GRPC_FAILED))
+    loggers = [_call_logger(_call_stats.FAILURES_STAT, {**series, _call_stats.CAUSE_TAG: cause}, failed)]
+    if stat_prefix in _OUTSIDE_CALLERS:
+        loggers.append(_call_logger(_call_stats.CALLS_STAT, series, None))
+    elif stat_prefix == ListenerName.EGRESS:
+        to_partner = AccessLogFilter()
+        to_partner.header_filter.header.name = names.PARTNER_CALL_HEADER
+        to_partner.header_filter.header.present_match = True
+        loggers.append(_call_logger(_call_stats.CALLS_STAT, series, to_partner))
+    return loggers
+
+
+def _call_logger(
+    stat_name: str, format_by_tag: Mapping[str, str], log_filter: AccessLogFilter | None
+) -> AccessLog:
+    config, stat = _tagged_stat(stat_name, format_by_tag)
+    config.counters.add(stat=stat).value_fixed.value = 1
+    return AccessLog(name=_LOGGER, filter=log_filter, typed_config=pack(config))
 
 
 @lru_cache(maxsize=1 << 8)
@@ -212,10 +258,16 @@ def _counter_config(
 def _stat(
     caller: CallerClass, stat_name: str, format_by_tag: Mapping[str, str]
 ) -> tuple[stats_pb2.Config, stats_pb2.Config.Stat]:
-    prefix, _, suffix = stat_name.partition(".")
     series_tag = SERIES_TAG if stat_name in {LATENCY_STAT, ERRORS_STAT} else names.DETAIL_SERIES_TAG
+    return _tagged_stat(stat_name, {series_tag: f"{caller}:%UPSTREAM_CLUSTER_RAW%", **format_by_tag})
+
+
+def _tagged_stat(
+    stat_name: str, format_by_tag: Mapping[str, str]
+) -> tuple[stats_pb2.Config, stats_pb2.Config.Stat]:
+    prefix, _, suffix = stat_name.partition(".")
     stat = stats_pb2.Config.Stat(name=suffix)
-    for tag, value in {series_tag: f"{caller}:%UPSTREAM_CLUSTER_RAW%", **format_by_tag}.items():
+    for tag, value in format_by_tag.items():
         stat.tags.add(name=tag, value_format=value)
     # Newer Envoys deprecate `stat_prefix`, but Envoy 1.37 requires it and lacks its replacement.
     return stats_pb2.Config(stat_prefix=prefix), stat

@@ -183,6 +183,7 @@ def _partner_routes(
         ),
         # gtm's internal routing headers have no meaning at a partner, so they are removed.
         request_headers_to_remove=[names.SERVICE_HEADER, names.SUBSET_HEADER, names.CLIENTS_HEADER],
+        request_headers_to_add=[route_actions.header_value_option(names.PARTNER_CALL_HEADER, "1")],
     )
     if additional_port:
         route.match.headers.append(route_actions.authority_matcher(f"[^:]+:{additional_port}"))

@@ -29,6 +29,8 @@ RESET_HEADER = "x-gtm-reset"
 """Set by a gateway on its own reply when the upstream connection ended before the response. The request may
 have reached an application, so the source retries it only if its method is safe."""
 
+PARTNER_CALL_HEADER = "x-gtm-partner-call"
+"""Marks a request to a partner, because a header is the only cheap way for an access logger to select it."""
 FAILURE_HEADER = "x-gtm-failure"
 """Response header with Envoy's flags and details when a request failed in an internal listener."""
 
@@ -110,6 +112,8 @@ STATUS_STAT, UNANSWERED_STAT = f"{ERRORS_STAT}_by_status", f"{ERRORS_STAT}_unans
 DETAIL_SERIES_TAG = "gtm_detail_series"
 """Replaces `SERIES_TAG` in these three, so that agents of 0.2.0 ignore them."""
 STATUS_TAG, GRPC_STATUS_TAG, WAITED_TAG = "gtm_status", "gtm_grpc_status", "gtm_waited_ms"
+UNFINISHED_STAT, UNFINISHED = f"{ERRORS_STAT}_unfinished", "unfinished"
+"""Counts the responses that did not reach their end, with this value of `EVENT_TAG`."""
 WAITED_MS = (4100, 8200, 16400, 32800)
 """The ages at which an unanswered attempt is counted. Each is just above the bound of a latency bucket."""
 
@@ -332,6 +336,12 @@ def partner_gateway_trust_secret(partner_name: str) -> str:
 
 def partner_cluster(partner_name: str) -> str:
     return f"{partner_name}{_PARTNER}"
+
+
+def federations_of(envoy_cluster_name: str) -> tuple[str, ...]:
+    """Return the Federations whose gateways are in an Envoy cluster, or () for any other cluster."""
+    is_partner = envoy_cluster_name.endswith(_PARTNER)
+    return tuple(envoy_cluster_name.removesuffix(_PARTNER).split("+")) if is_partner else ()
 
 
 def gateway_host(cluster: ClusterName) -> str:

@@ -35,10 +35,12 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.ids import LocalityName, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
+from gtm.xds.gateway._call_stats import CallSeries, read_calls
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
+from gtm.xds.server._statuses import failure_status
 from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts
 
 _log = structlog.get_logger()
@@ -77,19 +79,6 @@ _BOUNDS = [bound - 0.001 for bound in LATENCY_BOUNDS_MS]
 """Envoy truncates to whole milliseconds, so a recorded 4 is above the bound of 4 ms."""
 LATENCY_BUCKETS = {"match": {"prefix": LATENCY_STAT}, "buckets": _BOUNDS}
 """The bootstrap's bucket settings for the latency of attempts."""
-_GRPC_CLIENT_STATUSES = {
-    "1": 499,
-    "3": 400,
-    "5": 404,
-    "6": 409,
-    "7": 403,
-    "8": 429,
-    "9": 400,
-    "10": 409,
-    "11": 400,
-    "16": 401,
-}
-"""The HTTP mapping of google/rpc/code.proto."""
 
 # OTLP renamed this field, and xds-protos ships an older copy. The field number is stable.
 _SCOPES: str = metrics_pb2.ResourceMetrics.DESCRIPTOR.fields_by_number[2].name
@@ -127,6 +116,8 @@ class LocalAttemptCounts(NamedTuple):
     slow_success_count: int = 0
     slow_error_count: int = 0
     abandoned_count: int = 0
+    unfinished_count: int = 0
+    """The attempts that their caller left or that went idle, at any age, with or without response headers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,6 +141,7 @@ class GatewayLoad:
     """The traffic at the cluster's own endpoints, for each service that has any."""
     failing_tcp_clusters: frozenset[str] = frozenset()
     """The Envoy clusters in which a connection reached no endpoint after its TLS handshake."""
+    calls: Mapping[CallSeries, Mapping[str, int]] = field(default_factory=dict)
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -221,7 +213,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
     public_rps: dict[tuple[ServiceKey, str], float] = {}
     longest_s = 0.0
     for metric, point in _data_points(export_request, (_OFFERED, _CLIENTS)):
-        tags = {tag.key: tag.value.string_value for tag in point.attributes}
+        tags = _tags(point)
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         if interval_s < _MIN_INTERVAL_S:
             continue
@@ -247,6 +239,9 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         attempts_interval_s=attempts_s,
         backend_traffic=_read_backend_traffic(export_request),
         failing_tcp_clusters=_read_failing_tcp_clusters(export_request),
+        calls=read_calls(
+            (_tags(point), point.as_int) for _, point in _data_points(export_request, [_ERRORS])
+        ),
     )
 
 
@@ -255,6 +250,7 @@ class _AttemptStats:
     """The statistics of one series in a report."""
 
     error_count: int = 0
+    unfinished_count: int = 0
     ended_latency_buckets: Sequence[int] = ()
     failed_latency_buckets: Sequence[int] = ()
     count_by_waited_ms_tag: dict[str, int] = field(default_factory=dict)
@@ -269,9 +265,11 @@ class _AttemptStats:
     def add_counter(self, stat_tags: Mapping[str, str], counter_delta: int) -> None:
         if SERIES_TAG in stat_tags:
             self.error_count += counter_delta
+        elif stat_tags.get(names.EVENT_TAG) == names.UNFINISHED:
+            self.unfinished_count += counter_delta
         elif names.WAITED_TAG in stat_tags:
             self.count_by_waited_ms_tag[stat_tags[names.WAITED_TAG]] = counter_delta
-        elif status := _failure_status(stat_tags):
+        elif status := failure_status(stat_tags):
             self.error_counts_by_http_status[status] = (
                 self.error_counts_by_http_status.get(status, 0) + counter_delta
             )
@@ -300,15 +298,8 @@ class _AttemptStats:
             slow_success_count=sum(succeeded[UNANSWERED_BUCKET:]),
             slow_error_count=min(self.error_count, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:-1])),
             abandoned_count=max(0, sum(self.failed_latency_buckets[UNANSWERED_BUCKET:]) - slow_rejections),
+            unfinished_count=self.unfinished_count,
         )
-
-
-def _failure_status(stat_tags: Mapping[str, str]) -> int | None:
-    """Return the HTTP status from 400 to 599, or the equivalent of a gRPC code that blames the caller."""
-    status = stat_tags.get(names.STATUS_TAG, "")
-    if status.isdecimal() and 400 <= int(status) < 600:
-        return int(status)
-    return _GRPC_CLIENT_STATUSES.get(stat_tags.get(names.GRPC_STATUS_TAG, ""))
 
 
 def _read_attempts(
@@ -321,7 +312,7 @@ def _read_attempts(
         if metric == _LATENCY and not (point.count and list(point.explicit_bounds) == _BOUNDS):
             continue
         interval_s = max(interval_s, (point.time_unix_nano - point.start_time_unix_nano) / 1e9)
-        tags = {tag.key: tag.value.string_value for tag in point.attributes}
+        tags = _tags(point)
         series = tags.get(SERIES_TAG) or tags.get(names.DETAIL_SERIES_TAG, "")
         if metric == _LATENCY:
             by_series[series].add_histogram(tags, point.bucket_counts)
@@ -348,7 +339,7 @@ def _read_backend_traffic(export_request: _Export) -> dict[str, SideTraffic]:
         count = point.count if metric == _LATENCY else point.as_int
         if count <= 0:
             continue
-        tags = {tag.key: tag.value.string_value for tag in point.attributes}
+        tags = _tags(point)
         series = tags.get(SERIES_TAG if metric == _LATENCY else names.DETAIL_SERIES_TAG, "")
         try:
             service = names.service_of(series.partition(":")[2])
@@ -370,7 +361,7 @@ def _read_backend_traffic(export_request: _Export) -> dict[str, SideTraffic]:
 def _read_failing_tcp_clusters(export_request: _Export) -> frozenset[str]:
     clusters = set()
     for _, point in _data_points(export_request, (_BACKEND_EVENTS,)):
-        tags = {tag.key: tag.value.string_value for tag in point.attributes} if point.as_int > 0 else {}
+        tags = _tags(point) if point.as_int > 0 else {}
         if tags.get(names.EVENT_TAG) == CONNECT_FAILED:
             clusters.add(tags.get(names.DETAIL_SERIES_TAG, "").partition(":")[2])
     return frozenset(clusters)
@@ -384,7 +375,7 @@ def _read_ejected(export_request: _Export) -> dict[str, int]:
     """Count ejected hosts by service. Its Envoy clusters share endpoints, so the highest count is used."""
     ejected: dict[str, int] = {}
     for metric, point in _data_points(export_request, _OUTLIERS):
-        cluster = next((tag.value.string_value for tag in point.attributes if tag.key == _CLUSTER_TAG), "")
+        cluster = _tags(point).get(_CLUSTER_TAG, "")
         if point.as_int > 0 and names.is_service_virtual_host(cluster):
             service = cluster.partition("|")[0].partition("@")[0]
             ejected[service] = max(ejected.get(service, 0), point.as_int if metric == _EJECTED else 1)
@@ -398,7 +389,7 @@ def _read_listener_traffic(export_request: _Export) -> dict[str, SideTraffic]:
     """
     values_by_listener: dict[str, dict[str, float]] = {}
     for metric, point in _data_points(export_request, _LISTENER_STATS):
-        listener = next((tag.value.string_value for tag in point.attributes if tag.key == _LISTENER_TAG), "")
+        listener = _tags(point).get(_LISTENER_TAG, "")
         interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
         scale = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _MIN_INTERVAL_S)
         values_by_listener.setdefault(listener, {})[metric] = max(0, point.as_int) * scale
@@ -419,6 +410,10 @@ def _service_and_locality(stat_tags: Mapping[str, str]) -> tuple[ServiceKey, str
         return (names.service_of(stat_tags.get(_VIRTUAL_HOST_TAG, "")), locality) if locality else None
     except ValueError:
         return None
+
+
+def _tags(point: _Untyped) -> dict[str, str]:
+    return {tag.key: tag.value.string_value for tag in point.attributes}
 
 
 def _data_points(export_request: _Export, metric_names: Collection[str]) -> list[tuple[str, _Untyped]]:

@@ -184,3 +184,28 @@ def test_endpoints_may_fail_in_a_drained_cluster():
     drain = Override(cluster="eu", action=Action.DRAIN, owner="ann", reason="", created_at=0)
     fleet.put(keys.override("eu"), drain)
     assert crash(fleet, 5).active
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "phase"),
+    [
+        (0, 1000, "rolled-back"),
+        (2, 50, "rolled-back"),
+        (500, 1000, "rolled-back"),
+        (100, 170, "succeeded"),
+        (950, 1000, "succeeded"),
+        (None, 1000, "succeeded"),
+    ],
+)
+def test_a_version_fails_if_callers_abandon_far_more_of_its_responses(old, new, phase):
+    assert result(replace(traffic(), abandoned=old), replace(traffic(), abandoned=new)) == phase
+
+
+def test_streams_that_were_cancelled_together_only_pause_a_rollout():
+    burst = replace(traffic(), abandoned=300, abandoned_together=True)
+    assert result(replace(traffic(), abandoned=0), burst) == "paused"
+
+
+def test_a_fix_may_turn_errors_into_streams_that_callers_cancel():
+    old = replace(traffic(statuses={500: 300}), abandoned=0)
+    assert result(old, replace(traffic(), abandoned=300)) == "succeeded"

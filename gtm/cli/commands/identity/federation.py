@@ -45,7 +45,7 @@ async def show_all(
     identity: IdentityOption = None,
     token_file: TokenFileOption = None,
 ) -> None:
-    """Show each trust bundle's age, CA count and expiry. Exits with 1 if a bundle has an alert.
+    """Show each trust bundle's age, CA count and expiry. Exits with 1 after an alert or failing calls.
 
     Example: gtm federation show
     """

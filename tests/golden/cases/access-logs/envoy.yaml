@@ -6,11 +6,9 @@ Listener:
           envoy.filters.network.http_connection_manager:
             typed_config:
               access_log:
-                (order):
-                - envoy.access_loggers.stdout
-                - envoy.access_loggers.stats
-                envoy.access_loggers.stdout:
+                '[0]':
                   filter:
+                    and_filter: (removed)
                     or_filter:
                       filters:
                       - extension_filter:
@@ -32,6 +30,7 @@ Listener:
                   name: envoy.access_loggers.stdout
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
+                    counters: (removed)
                     log_format:
                       json_format:
                         attempts: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
@@ -66,6 +65,161 @@ Listener:
                           ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                           : upstream.address)%'
                         zone: '%CEL(upstream.locality.zone)%'
+                    stat_prefix: (removed)
+                '[1]':
+                  filter:
+                    and_filter:
+                      filters:
+                        '[0]':
+                          response_flag_filter:
+                            flags:
+                            - UT
+                            - SI
+                        '[1]':
+                          duration_filter:
+                            comparison:
+                              op: LE
+                              value:
+                                default_value: 32800
+                          status_code_filter: (removed)
+                        '[2]':
+                          extension_filter:
+                            typed_config:
+                              expression: response.code_details == 'response_timeout' || (response.code_details
+                                == 'stream_idle_timeout' && response.code == 504)
+                        '[3]':
+                          extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: local:%UPSTREAM_CLUSTER_RAW%
+                '[2]':
+                  filter:
+                    and_filter:
+                      filters:
+                      - response_flag_filter:
+                          flags:
+                          - DC
+                          - DR
+                          - SI
+                      - status_code_filter:
+                          comparison:
+                            op: LE
+                            value:
+                              default_value: 399
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
+                    or_filter: (removed)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors_unfinished
+                          tags:
+                            (order):
+                            - gtm_detail_series
+                            - gtm_event
+                            gtm_calls: (removed)
+                            gtm_cause: (removed)
+                            gtm_detail_series:
+                              name: gtm_detail_series
+                              value_format: local:%UPSTREAM_CLUSTER_RAW%
+                            gtm_event:
+                              name: gtm_event
+                              value_format: unfinished
+                '[3]':
+                  filter:
+                    header_filter: (removed)
+                    or_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            op: GE
+                            value:
+                              default_value: 500
+                      - and_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                name: content-type
+                                string_match:
+                                  prefix: application/grpc
+                          - grpc_status_filter:
+                              exclude: true
+                              statuses:
+                              - OK
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: ('grpc-status' in response.headers && response.headers['grpc-status']
+                                  in ['2', '4', '12', '13', '14', '15']) || ('grpc-status' in response.trailers
+                                  && response.trailers['grpc-status'] in ['2', '4', '12', '13', '14', '15'])
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors_by_cause
+                          tags:
+                            (order):
+                            - gtm_calls
+                            - gtm_cause
+                            gtm_cause:
+                              name: gtm_cause
+                              value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                                in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                                || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                                || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                                ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                                in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                                && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                                || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                                && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                                && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                                && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                                in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                                || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers &&
+                                has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                                ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                                && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
+                                && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
+                '[4]':
+                  filter:
+                    header_filter:
+                      header:
+                        name: x-gtm-partner-call
+                        present_match: true
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: errors_of_calls
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                      value_fixed: '1'
+                    stat_prefix: gtm_attempts
   ingress:
     filter_chains:
       '[0]':
@@ -73,11 +227,9 @@ Listener:
           envoy.filters.network.http_connection_manager:
             typed_config:
               access_log:
-                (order):
-                - envoy.access_loggers.stdout
-                - envoy.access_loggers.stats
-                envoy.access_loggers.stdout:
+                '[0]':
                   filter:
+                    and_filter: (removed)
                     or_filter:
                       filters:
                       - extension_filter:
@@ -99,6 +251,7 @@ Listener:
                   name: envoy.access_loggers.stdout
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
+                    counters: (removed)
                     log_format:
                       json_format:
                         attempts: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
@@ -133,6 +286,70 @@ Listener:
                           ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                           : upstream.address)%'
                         zone: '%CEL(upstream.locality.zone)%'
+                    stat_prefix: (removed)
+                '[1]':
+                  filter:
+                    and_filter:
+                      filters:
+                        '[0]':
+                          response_flag_filter:
+                            flags:
+                            - UT
+                            - SI
+                        '[1]':
+                          duration_filter:
+                            comparison:
+                              op: LE
+                              value:
+                                default_value: 32800
+                          status_code_filter: (removed)
+                        '[2]':
+                          extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: response.code_details == 'response_timeout' || (response.code_details
+                                == 'stream_idle_timeout' && response.code == 504)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                '[2]':
+                  filter:
+                    and_filter:
+                      filters:
+                      - response_flag_filter:
+                          flags:
+                          - DC
+                          - DR
+                          - SI
+                      - status_code_filter:
+                          comparison:
+                            op: LE
+                            value:
+                              default_value: 399
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: errors_unfinished
+                        tags:
+                        - name: gtm_detail_series
+                          value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_event
+                          value_format: unfinished
+                      value_fixed: '1'
+                    stat_prefix: gtm_attempts
   public:
     filter_chains:
       '[0]':
@@ -140,11 +357,9 @@ Listener:
           envoy.filters.network.http_connection_manager:
             typed_config:
               access_log:
-                (order):
-                - envoy.access_loggers.stdout
-                - envoy.access_loggers.stats
-                envoy.access_loggers.stdout:
+                '[0]':
                   filter:
+                    and_filter: (removed)
                     or_filter:
                       filters:
                       - extension_filter:
@@ -166,6 +381,7 @@ Listener:
                   name: envoy.access_loggers.stdout
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog
+                    counters: (removed)
                     log_format:
                       json_format:
                         attempts: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
@@ -201,6 +417,144 @@ Listener:
                           ? xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''address'']
                           : upstream.address)%'
                         zone: '%CEL(upstream.locality.zone)%'
+                    stat_prefix: (removed)
+                '[1]':
+                  filter:
+                    and_filter:
+                      filters:
+                        '[0]':
+                          response_flag_filter:
+                            flags:
+                            - UT
+                            - SI
+                        '[1]':
+                          duration_filter:
+                            comparison:
+                              op: LE
+                              value:
+                                default_value: 32800
+                          status_code_filter: (removed)
+                        '[2]':
+                          extension_filter:
+                            typed_config:
+                              expression: response.code_details == 'response_timeout' || (response.code_details
+                                == 'stream_idle_timeout' && response.code == 504)
+                        '[3]':
+                          extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: public:%UPSTREAM_CLUSTER_RAW%
+                '[2]':
+                  filter:
+                    and_filter:
+                      filters:
+                      - response_flag_filter:
+                          flags:
+                          - DC
+                          - DR
+                          - SI
+                      - status_code_filter:
+                          comparison:
+                            op: LE
+                            value:
+                              default_value: 399
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
+                    or_filter: (removed)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors_unfinished
+                          tags:
+                            (order):
+                            - gtm_detail_series
+                            - gtm_event
+                            gtm_calls: (removed)
+                            gtm_cause: (removed)
+                            gtm_detail_series:
+                              name: gtm_detail_series
+                              value_format: public:%UPSTREAM_CLUSTER_RAW%
+                            gtm_event:
+                              name: gtm_event
+                              value_format: unfinished
+                '[3]':
+                  filter:
+                    or_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            op: GE
+                            value:
+                              default_value: 500
+                      - and_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                name: content-type
+                                string_match:
+                                  prefix: application/grpc
+                          - grpc_status_filter:
+                              exclude: true
+                              statuses:
+                              - OK
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: ('grpc-status' in response.headers && response.headers['grpc-status']
+                                  in ['2', '4', '12', '13', '14', '15']) || ('grpc-status' in response.trailers
+                                  && response.trailers['grpc-status'] in ['2', '4', '12', '13', '14', '15'])
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: errors_by_cause
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_cause
+                          value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                            in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                            || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                            || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                            ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                            in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                            && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                            && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                            && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                            && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                            in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                            ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
+                            && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
+                      value_fixed: '1'
+                    stat_prefix: gtm_attempts
               http_filters:
                 (order):
                 - envoy.filters.http.health_check

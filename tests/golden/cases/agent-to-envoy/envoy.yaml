@@ -128,7 +128,10 @@ Listener:
               access_log:
                 (order):
                 - envoy.access_loggers.stdout
-                envoy.access_loggers.stats: (removed)
+                '[0]': (removed)
+                '[1]': (removed)
+                '[2]': (removed)
+                '[3]': (removed)
                 envoy.access_loggers.stdout:
                   filter:
                     or_filter:
@@ -192,7 +195,8 @@ Listener:
               access_log:
                 (order):
                 - envoy.access_loggers.stdout
-                envoy.access_loggers.stats: (removed)
+                '[0]': (removed)
+                '[1]': (removed)
                 envoy.access_loggers.stdout:
                   filter:
                     or_filter:
@@ -262,7 +266,9 @@ Listener:
               access_log:
                 (order):
                 - envoy.access_loggers.stdout
-                envoy.access_loggers.stats: (removed)
+                '[0]': (removed)
+                '[1]': (removed)
+                '[2]': (removed)
                 envoy.access_loggers.stdout:
                   filter:
                     or_filter:

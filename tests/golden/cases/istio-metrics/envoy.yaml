@@ -8,87 +8,130 @@ Listener:
               access_log:
                 '[0]':
                   filter:
+                    and_filter: (removed)
                     extension_filter:
                       name: envoy.access_loggers.extension_filters.cel
                       typed_config:
                         '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                         expression: '''metrics-66d7fba0'' in xds.virtual_host_metadata.filter_metadata[''gtm.telemetry'']'
-                  name: envoy.access_loggers.stats
                   typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
-                    - stat:
-                        name: istio_requests_total
-                        tags:
-                        - name: reporter
-                          value_format: source
-                        - name: source_workload
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_workload_namespace
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
-                            : ''unknown'')%'
-                        - name: source_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: destination_workload
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_workload_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
-                        - name: destination_service_name
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
-                        - name: destination_service_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_version
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
-                        - name: destination_cluster
-                          value_format: '%CEL(!has(xds.upstream_host_metadata) ? ''unknown'' : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'' ? xds.node.cluster : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw''])%'
-                        - name: request_protocol
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            ? ''grpc'' : ''http'')%'
-                        - name: response_code
-                          value_format: '%RESPONSE_CODE%'
-                        - name: grpc_response_status
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
-                            ? response.grpc_status : '''')%'
-                        - name: connection_security_policy
-                          value_format: unknown
-                        - name: source_principal
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
-                        - name: source_canonical_service
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_canonical_revision
-                          value_format: latest
-                        - name: destination_canonical_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_canonical_revision
-                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            : ''latest'')%'
-                      value_fixed: '1'
+                      '[0]':
+                        stat:
+                          name: istio_requests_total
+                          tags:
+                            (order):
+                            - reporter
+                            - source_workload
+                            - source_workload_namespace
+                            - source_cluster
+                            - destination_workload
+                            - destination_workload_namespace
+                            - destination_service
+                            - destination_service_name
+                            - destination_service_namespace
+                            - destination_version
+                            - destination_cluster
+                            - request_protocol
+                            - response_code
+                            - grpc_response_status
+                            - connection_security_policy
+                            - source_principal
+                            - source_canonical_service
+                            - source_canonical_revision
+                            - destination_canonical_service
+                            - destination_canonical_revision
+                            connection_security_policy:
+                              name: connection_security_policy
+                              value_format: unknown
+                            destination_canonical_revision:
+                              name: destination_canonical_revision
+                              value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                : ''latest'')%'
+                            destination_canonical_service:
+                              name: destination_canonical_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_cluster:
+                              name: destination_cluster
+                              value_format: '%CEL(!has(xds.upstream_host_metadata) ? ''unknown'' : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'' ? xds.node.cluster : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw''])%'
+                            destination_service:
+                              name: destination_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
+                            destination_service_name:
+                              name: destination_service_name
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
+                            destination_service_namespace:
+                              name: destination_service_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            destination_version:
+                              name: destination_version
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
+                            destination_workload:
+                              name: destination_workload
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_workload_namespace:
+                              name: destination_workload_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            grpc_response_status:
+                              name: grpc_response_status
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                                16] ? response.grpc_status : '''')%'
+                            gtm_series: (removed)
+                            reporter:
+                              name: reporter
+                              value_format: source
+                            request_protocol:
+                              name: request_protocol
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                ? ''grpc'' : ''http'')%'
+                            response_code:
+                              name: response_code
+                              value_format: '%RESPONSE_CODE%'
+                            source_canonical_revision:
+                              name: source_canonical_revision
+                              value_format: latest
+                            source_canonical_service:
+                              name: source_canonical_service
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_cluster:
+                              name: source_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            source_principal:
+                              name: source_principal
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] ? metadata.filter_metadata[''gtm.caller''][''workload'']
+                                : ''unknown'')%'
+                            source_workload:
+                              name: source_workload
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_workload_namespace:
+                              name: source_workload_namespace
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                                : ''unknown'')%'
                     stat_prefix: wasmcustom
                 '[1]':
                   filter:
+                    and_filter: (removed)
                     extension_filter:
                       name: envoy.access_loggers.extension_filters.cel
                       typed_config:
@@ -96,78 +139,120 @@ Listener:
                         expression: '''metrics-73be5cec'' in xds.virtual_host_metadata.filter_metadata[''gtm.telemetry'']
                           && (xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
                           == ''@local'')'
-                  name: envoy.access_loggers.stats
                   typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
-                    - stat:
-                        name: istio_requests_total
-                        tags:
-                        - name: reporter
-                          value_format: destination
-                        - name: source_workload
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_workload_namespace
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
-                            : ''unknown'')%'
-                        - name: source_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: destination_workload
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_workload_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
-                        - name: destination_service_name
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
-                        - name: destination_service_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_version
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
-                        - name: destination_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: request_protocol
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            ? ''grpc'' : ''http'')%'
-                        - name: response_code
-                          value_format: '%RESPONSE_CODE%'
-                        - name: grpc_response_status
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
-                            ? response.grpc_status : '''')%'
-                        - name: connection_security_policy
-                          value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
-                        - name: source_principal
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
-                        - name: source_canonical_service
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_canonical_revision
-                          value_format: latest
-                        - name: destination_canonical_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_canonical_revision
-                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            : ''latest'')%'
-                      value_fixed: '1'
+                      '[0]':
+                        stat:
+                          name: istio_requests_total
+                          tags:
+                            (order):
+                            - reporter
+                            - source_workload
+                            - source_workload_namespace
+                            - source_cluster
+                            - destination_workload
+                            - destination_workload_namespace
+                            - destination_service
+                            - destination_service_name
+                            - destination_service_namespace
+                            - destination_version
+                            - destination_cluster
+                            - request_protocol
+                            - response_code
+                            - grpc_response_status
+                            - connection_security_policy
+                            - source_principal
+                            - source_canonical_service
+                            - source_canonical_revision
+                            - destination_canonical_service
+                            - destination_canonical_revision
+                            connection_security_policy:
+                              name: connection_security_policy
+                              value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                            destination_canonical_revision:
+                              name: destination_canonical_revision
+                              value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                : ''latest'')%'
+                            destination_canonical_service:
+                              name: destination_canonical_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_cluster:
+                              name: destination_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            destination_service:
+                              name: destination_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
+                            destination_service_name:
+                              name: destination_service_name
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
+                            destination_service_namespace:
+                              name: destination_service_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            destination_version:
+                              name: destination_version
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
+                            destination_workload:
+                              name: destination_workload
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_workload_namespace:
+                              name: destination_workload_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            grpc_response_status:
+                              name: grpc_response_status
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                                16] ? response.grpc_status : '''')%'
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            reporter:
+                              name: reporter
+                              value_format: destination
+                            request_protocol:
+                              name: request_protocol
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                ? ''grpc'' : ''http'')%'
+                            response_code:
+                              name: response_code
+                              value_format: '%RESPONSE_CODE%'
+                            source_canonical_revision:
+                              name: source_canonical_revision
+                              value_format: latest
+                            source_canonical_service:
+                              name: source_canonical_service
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_cluster:
+                              name: source_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            source_principal:
+                              name: source_principal
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] ? metadata.filter_metadata[''gtm.caller''][''workload'']
+                                : ''unknown'')%'
+                            source_workload:
+                              name: source_workload
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_workload_namespace:
+                              name: source_workload_namespace
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                                : ''unknown'')%'
                     stat_prefix: wasmcustom
                 '[2]':
                   filter:
@@ -194,18 +279,132 @@ Listener:
                             '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                             expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
                               == '@local'
+                    or_filter: (removed)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_calls: (removed)
+                            gtm_cause: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: local:%UPSTREAM_CLUSTER_RAW%
+                '[3]':
+                  filter:
+                    and_filter:
+                      filters:
+                      - response_flag_filter:
+                          flags:
+                          - DC
+                          - DR
+                          - SI
+                      - status_code_filter:
+                          comparison:
+                            op: LE
+                            value:
+                              default_value: 399
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
+                    header_filter: (removed)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors_unfinished
+                          tags:
+                            (order):
+                            - gtm_detail_series
+                            - gtm_event
+                            gtm_calls: (removed)
+                            gtm_detail_series:
+                              name: gtm_detail_series
+                              value_format: local:%UPSTREAM_CLUSTER_RAW%
+                            gtm_event:
+                              name: gtm_event
+                              value_format: unfinished
+                '[4]':
+                  filter:
+                    or_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            op: GE
+                            value:
+                              default_value: 500
+                      - and_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                name: content-type
+                                string_match:
+                                  prefix: application/grpc
+                          - grpc_status_filter:
+                              exclude: true
+                              statuses:
+                              - OK
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: ('grpc-status' in response.headers && response.headers['grpc-status']
+                                  in ['2', '4', '12', '13', '14', '15']) || ('grpc-status' in response.trailers
+                                  && response.trailers['grpc-status'] in ['2', '4', '12', '13', '14', '15'])
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
                     - stat:
-                        name: errors
+                        name: errors_by_cause
                         tags:
-                        - name: gtm_series
-                          value_format: local:%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_cause
+                          value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                            in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                            || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                            || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                            ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                            in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                            && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                            && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                            && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                            && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                            in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                            ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
+                            && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
-                envoy.access_loggers.stats: (removed)
+                '[5]':
+                  filter:
+                    header_filter:
+                      header:
+                        name: x-gtm-partner-call
+                        present_match: true
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: errors_of_calls
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                      value_fixed: '1'
+                    stat_prefix: gtm_attempts
   ingress:
     filter_chains:
       '[0]':
@@ -215,159 +414,234 @@ Listener:
               access_log:
                 '[0]':
                   filter:
+                    and_filter: (removed)
                     extension_filter:
                       name: envoy.access_loggers.extension_filters.cel
                       typed_config:
                         '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                         expression: '''metrics-73be5cec'' in xds.virtual_host_metadata.filter_metadata[''gtm.telemetry'']'
-                  name: envoy.access_loggers.stats
                   typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
-                    - stat:
-                        name: istio_requests_total
-                        tags:
-                        - name: reporter
-                          value_format: destination
-                        - name: source_workload
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_workload_namespace
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
-                            : ''unknown'')%'
-                        - name: source_cluster
-                          value_format: '%CEL(connection.mtls && ''x-gtm-source'' in request.headers && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'')
-                            && connection.uri_san_peer_certificate.endsWith(request.headers[''x-gtm-source'']) ?
-                            request.headers[''x-gtm-source''] : connection.mtls && ''x-gtm-source'' in request.headers
-                            && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'') && has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? re.capture(connection.uri_san_peer_certificate, ''.*/(.*)'') : ''unknown'')%'
-                        - name: destination_workload
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
-                            : ''unknown'')%'
-                        - name: destination_workload_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
-                            : ''unknown'')%'
-                        - name: destination_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''host'']
-                            : ''unknown'')%'
-                        - name: destination_service_name
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''name'']
-                            : ''unknown'')%'
-                        - name: destination_service_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
-                            : ''unknown'')%'
-                        - name: destination_version
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
-                            : ''unknown'')%'
-                        - name: destination_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: request_protocol
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            ? ''grpc'' : ''http'')%'
-                        - name: response_code
-                          value_format: '%RESPONSE_CODE%'
-                        - name: grpc_response_status
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
-                            ? response.grpc_status : '''')%'
-                        - name: connection_security_policy
-                          value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
-                        - name: source_principal
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
-                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
-                        - name: source_canonical_service
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && connection.requested_server_name.endsWith(''.gateway.gtm.internal'') && xds.virtual_host_name.contains(''/'')
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_canonical_revision
-                          value_format: latest
-                        - name: destination_canonical_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
-                            : ''unknown'')%'
-                        - name: destination_canonical_revision
-                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
-                            : ''unknown'') != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
-                            && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
-                            || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
-                            : ''unknown'') : ''latest'')%'
-                      value_fixed: '1'
+                      '[0]':
+                        stat:
+                          name: istio_requests_total
+                          tags:
+                            (order):
+                            - reporter
+                            - source_workload
+                            - source_workload_namespace
+                            - source_cluster
+                            - destination_workload
+                            - destination_workload_namespace
+                            - destination_service
+                            - destination_service_name
+                            - destination_service_namespace
+                            - destination_version
+                            - destination_cluster
+                            - request_protocol
+                            - response_code
+                            - grpc_response_status
+                            - connection_security_policy
+                            - source_principal
+                            - source_canonical_service
+                            - source_canonical_revision
+                            - destination_canonical_service
+                            - destination_canonical_revision
+                            connection_security_policy:
+                              name: connection_security_policy
+                              value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                            destination_canonical_revision:
+                              name: destination_canonical_revision
+                              value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                                : ''unknown'') != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                                : ''unknown'') : ''latest'')%'
+                            destination_canonical_service:
+                              name: destination_canonical_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
+                                : ''unknown'')%'
+                            destination_cluster:
+                              name: destination_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            destination_service:
+                              name: destination_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''host'']
+                                : ''unknown'')%'
+                            destination_service_name:
+                              name: destination_service_name
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''name'']
+                                : ''unknown'')%'
+                            destination_service_namespace:
+                              name: destination_service_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
+                                : ''unknown'')%'
+                            destination_version:
+                              name: destination_version
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''version'']
+                                : ''unknown'')%'
+                            destination_workload:
+                              name: destination_workload
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''workload'']
+                                : ''unknown'')%'
+                            destination_workload_namespace:
+                              name: destination_workload_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? xds.virtual_host_metadata.filter_metadata[''gtm.forwarding''][xds.cluster_name][''namespace'']
+                                : ''unknown'')%'
+                            grpc_response_status:
+                              name: grpc_response_status
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                                16] ? response.grpc_status : '''')%'
+                            gtm_series: (removed)
+                            reporter:
+                              name: reporter
+                              value_format: destination
+                            request_protocol:
+                              name: request_protocol
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                ? ''grpc'' : ''http'')%'
+                            response_code:
+                              name: response_code
+                              value_format: '%RESPONSE_CODE%'
+                            source_canonical_revision:
+                              name: source_canonical_revision
+                              value_format: latest
+                            source_canonical_service:
+                              name: source_canonical_service
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && connection.requested_server_name.endsWith(''.gateway.gtm.internal'')
+                                && xds.virtual_host_name.contains(''/'') && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_cluster:
+                              name: source_cluster
+                              value_format: '%CEL(connection.mtls && ''x-gtm-source'' in request.headers && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'')
+                                && connection.uri_san_peer_certificate.endsWith(request.headers[''x-gtm-source''])
+                                ? request.headers[''x-gtm-source''] : connection.mtls && ''x-gtm-source'' in request.headers
+                                && connection.uri_san_peer_certificate.contains(''/gtm/gateway/'') && has(xds.cluster_name)
+                                && ''gtm.forwarding'' in xds.virtual_host_metadata.filter_metadata && (!has(xds.upstream_host_metadata)
+                                || xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'') ? re.capture(connection.uri_san_peer_certificate, ''.*/(.*)'') :
+                                ''unknown'')%'
+                            source_principal:
+                              name: source_principal
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && connection.requested_server_name.endsWith(''.gateway.gtm.internal'')
+                                && xds.virtual_host_name.contains(''/'') ? metadata.filter_metadata[''gtm.caller''][''workload'']
+                                : ''unknown'')%'
+                            source_workload:
+                              name: source_workload
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && connection.requested_server_name.endsWith(''.gateway.gtm.internal'')
+                                && xds.virtual_host_name.contains(''/'') && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_workload_namespace:
+                              name: source_workload_namespace
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && connection.requested_server_name.endsWith(''.gateway.gtm.internal'')
+                                && xds.virtual_host_name.contains(''/'') && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                                : ''unknown'')%'
                     stat_prefix: wasmcustom
                 '[1]':
                   filter:
                     and_filter:
                       filters:
+                        '[0]':
+                          response_flag_filter:
+                            flags:
+                            - UT
+                            - SI
+                        '[1]':
+                          duration_filter:
+                            comparison:
+                              op: LE
+                              value:
+                                default_value: 32800
+                          status_code_filter: (removed)
+                        '[2]':
+                          extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: response.code_details == 'response_timeout' || (response.code_details
+                                == 'stream_idle_timeout' && response.code == 504)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                '[2]':
+                  filter:
+                    and_filter:
+                      filters:
                       - response_flag_filter:
                           flags:
-                          - UT
+                          - DC
+                          - DR
                           - SI
-                      - duration_filter:
+                      - status_code_filter:
                           comparison:
                             op: LE
                             value:
-                              default_value: 32800
-                      - extension_filter:
-                          name: envoy.access_loggers.extension_filters.cel
-                          typed_config:
-                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
-                            expression: response.code_details == 'response_timeout' || (response.code_details ==
-                              'stream_idle_timeout' && response.code == 504)
+                              default_value: 399
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
                     - stat:
-                        name: errors
+                        name: errors_unfinished
                         tags:
-                        - name: gtm_series
+                        - name: gtm_detail_series
                           value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_event
+                          value_format: unfinished
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
-                envoy.access_loggers.stats: (removed)
   public:
     filter_chains:
       '[0]':
@@ -377,87 +651,130 @@ Listener:
               access_log:
                 '[0]':
                   filter:
+                    and_filter: (removed)
                     extension_filter:
                       name: envoy.access_loggers.extension_filters.cel
                       typed_config:
                         '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                         expression: '''metrics-66d7fba0'' in xds.virtual_host_metadata.filter_metadata[''gtm.telemetry'']'
-                  name: envoy.access_loggers.stats
                   typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
-                    - stat:
-                        name: istio_requests_total
-                        tags:
-                        - name: reporter
-                          value_format: source
-                        - name: source_workload
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_workload_namespace
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
-                            : ''unknown'')%'
-                        - name: source_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: destination_workload
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_workload_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
-                        - name: destination_service_name
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
-                        - name: destination_service_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_version
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
-                        - name: destination_cluster
-                          value_format: '%CEL(!has(xds.upstream_host_metadata) ? ''unknown'' : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                            == ''@local'' ? xds.node.cluster : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw''])%'
-                        - name: request_protocol
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            ? ''grpc'' : ''http'')%'
-                        - name: response_code
-                          value_format: '%RESPONSE_CODE%'
-                        - name: grpc_response_status
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
-                            ? response.grpc_status : '''')%'
-                        - name: connection_security_policy
-                          value_format: unknown
-                        - name: source_principal
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
-                        - name: source_canonical_service
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_canonical_revision
-                          value_format: latest
-                        - name: destination_canonical_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_canonical_revision
-                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            : ''latest'')%'
-                      value_fixed: '1'
+                      '[0]':
+                        stat:
+                          name: istio_requests_total
+                          tags:
+                            (order):
+                            - reporter
+                            - source_workload
+                            - source_workload_namespace
+                            - source_cluster
+                            - destination_workload
+                            - destination_workload_namespace
+                            - destination_service
+                            - destination_service_name
+                            - destination_service_namespace
+                            - destination_version
+                            - destination_cluster
+                            - request_protocol
+                            - response_code
+                            - grpc_response_status
+                            - connection_security_policy
+                            - source_principal
+                            - source_canonical_service
+                            - source_canonical_revision
+                            - destination_canonical_service
+                            - destination_canonical_revision
+                            connection_security_policy:
+                              name: connection_security_policy
+                              value_format: unknown
+                            destination_canonical_revision:
+                              name: destination_canonical_revision
+                              value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                : ''latest'')%'
+                            destination_canonical_service:
+                              name: destination_canonical_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_cluster:
+                              name: destination_cluster
+                              value_format: '%CEL(!has(xds.upstream_host_metadata) ? ''unknown'' : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                                == ''@local'' ? xds.node.cluster : xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw''])%'
+                            destination_service:
+                              name: destination_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
+                            destination_service_name:
+                              name: destination_service_name
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
+                            destination_service_namespace:
+                              name: destination_service_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            destination_version:
+                              name: destination_version
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
+                            destination_workload:
+                              name: destination_workload
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_workload_namespace:
+                              name: destination_workload_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            grpc_response_status:
+                              name: grpc_response_status
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                                16] ? response.grpc_status : '''')%'
+                            gtm_series: (removed)
+                            reporter:
+                              name: reporter
+                              value_format: source
+                            request_protocol:
+                              name: request_protocol
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                ? ''grpc'' : ''http'')%'
+                            response_code:
+                              name: response_code
+                              value_format: '%RESPONSE_CODE%'
+                            source_canonical_revision:
+                              name: source_canonical_revision
+                              value_format: latest
+                            source_canonical_service:
+                              name: source_canonical_service
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_cluster:
+                              name: source_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            source_principal:
+                              name: source_principal
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] ? metadata.filter_metadata[''gtm.caller''][''workload'']
+                                : ''unknown'')%'
+                            source_workload:
+                              name: source_workload
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_workload_namespace:
+                              name: source_workload_namespace
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                                : ''unknown'')%'
                     stat_prefix: wasmcustom
                 '[1]':
                   filter:
+                    and_filter: (removed)
                     extension_filter:
                       name: envoy.access_loggers.extension_filters.cel
                       typed_config:
@@ -465,78 +782,120 @@ Listener:
                         expression: '''metrics-73be5cec'' in xds.virtual_host_metadata.filter_metadata[''gtm.telemetry'']
                           && (xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
                           == ''@local'')'
-                  name: envoy.access_loggers.stats
                   typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
-                    - stat:
-                        name: istio_requests_total
-                        tags:
-                        - name: reporter
-                          value_format: destination
-                        - name: source_workload
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_workload_namespace
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
-                            : ''unknown'')%'
-                        - name: source_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: destination_workload
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_workload_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
-                        - name: destination_service_name
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
-                        - name: destination_service_namespace
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
-                        - name: destination_version
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
-                        - name: destination_cluster
-                          value_format: '%CEL(xds.node.cluster)%'
-                        - name: request_protocol
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            ? ''grpc'' : ''http'')%'
-                        - name: response_code
-                          value_format: '%RESPONSE_CODE%'
-                        - name: grpc_response_status
-                          value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
-                            && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]
-                            ? response.grpc_status : '''')%'
-                        - name: connection_security_policy
-                          value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
-                        - name: source_principal
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            ? metadata.filter_metadata[''gtm.caller''][''workload''] : ''unknown'')%'
-                        - name: source_canonical_service
-                          value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in metadata.filter_metadata[''gtm.caller'']
-                            && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
-                            ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
-                            : ''unknown'')%'
-                        - name: source_canonical_revision
-                          value_format: latest
-                        - name: destination_canonical_service
-                          value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
-                        - name: destination_canonical_revision
-                          value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
-                            ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
-                            : ''latest'')%'
-                      value_fixed: '1'
+                      '[0]':
+                        stat:
+                          name: istio_requests_total
+                          tags:
+                            (order):
+                            - reporter
+                            - source_workload
+                            - source_workload_namespace
+                            - source_cluster
+                            - destination_workload
+                            - destination_workload_namespace
+                            - destination_service
+                            - destination_service_name
+                            - destination_service_namespace
+                            - destination_version
+                            - destination_cluster
+                            - request_protocol
+                            - response_code
+                            - grpc_response_status
+                            - connection_security_policy
+                            - source_principal
+                            - source_canonical_service
+                            - source_canonical_revision
+                            - destination_canonical_service
+                            - destination_canonical_revision
+                            connection_security_policy:
+                              name: connection_security_policy
+                              value_format: '%CEL(connection.mtls ? ''mutual_tls'' : ''none'')%'
+                            destination_canonical_revision:
+                              name: destination_canonical_revision
+                              value_format: '%CEL((has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                != ''unknown'' ? (has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')
+                                : ''latest'')%'
+                            destination_canonical_service:
+                              name: destination_canonical_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_cluster:
+                              name: destination_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            destination_service:
+                              name: destination_service
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''host''] : ''unknown'')%'
+                            destination_service_name:
+                              name: destination_service_name
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''name''] : ''unknown'')%'
+                            destination_service_namespace:
+                              name: destination_service_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            destination_version:
+                              name: destination_version
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''version''] : ''unknown'')%'
+                            destination_workload:
+                              name: destination_workload
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''workload''] : ''unknown'')%'
+                            destination_workload_namespace:
+                              name: destination_workload_namespace
+                              value_format: '%CEL(has(xds.cluster_name) && xds.cluster_name in xds.virtual_host_metadata.filter_metadata
+                                ? xds.virtual_host_metadata.filter_metadata[xds.cluster_name][''namespace''] : ''unknown'')%'
+                            grpc_response_status:
+                              name: grpc_response_status
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                && response.grpc_status in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15,
+                                16] ? response.grpc_status : '''')%'
+                            gtm_detail_series: (removed)
+                            gtm_event: (removed)
+                            reporter:
+                              name: reporter
+                              value_format: destination
+                            request_protocol:
+                              name: request_protocol
+                              value_format: '%CEL(''content-type'' in request.headers && request.headers[''content-type''].startsWith(''application/grpc'')
+                                ? ''grpc'' : ''http'')%'
+                            response_code:
+                              name: response_code
+                              value_format: '%RESPONSE_CODE%'
+                            source_canonical_revision:
+                              name: source_canonical_revision
+                              value_format: latest
+                            source_canonical_service:
+                              name: source_canonical_service
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_cluster:
+                              name: source_cluster
+                              value_format: '%CEL(xds.node.cluster)%'
+                            source_principal:
+                              name: source_principal
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] ? metadata.filter_metadata[''gtm.caller''][''workload'']
+                                : ''unknown'')%'
+                            source_workload:
+                              name: source_workload
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/[^/]+/sa/([^/]+)$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/[^/]+/sa/([^/]+)'')
+                                : ''unknown'')%'
+                            source_workload_namespace:
+                              name: source_workload_namespace
+                              value_format: '%CEL(''gtm.caller'' in metadata.filter_metadata && ''workload'' in
+                                metadata.filter_metadata[''gtm.caller''] && metadata.filter_metadata[''gtm.caller''][''workload''].matches(''^spiffe://[^/]+/ns/([^/]+)/sa/[^/]+$'')
+                                ? re.capture(metadata.filter_metadata[''gtm.caller''][''workload''], ''spiffe://[^/]+/ns/([^/]+)/sa/[^/]+'')
+                                : ''unknown'')%'
                     stat_prefix: wasmcustom
                 '[2]':
                   filter:
@@ -563,18 +922,111 @@ Listener:
                             '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                             expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
                               == '@local'
+                    or_filter: (removed)
+                  typed_config:
+                    counters:
+                      '[0]':
+                        stat:
+                          name: errors
+                          tags:
+                            (order):
+                            - gtm_series
+                            gtm_calls: (removed)
+                            gtm_cause: (removed)
+                            gtm_series:
+                              name: gtm_series
+                              value_format: public:%UPSTREAM_CLUSTER_RAW%
+                '[3]':
+                  filter:
+                    and_filter:
+                      filters:
+                      - response_flag_filter:
+                          flags:
+                          - DC
+                          - DR
+                          - SI
+                      - status_code_filter:
+                          comparison:
+                            op: LE
+                            value:
+                              default_value: 399
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
                     counters:
                     - stat:
-                        name: errors
+                        name: errors_unfinished
                         tags:
-                        - name: gtm_series
+                        - name: gtm_detail_series
                           value_format: public:%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_event
+                          value_format: unfinished
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
-                envoy.access_loggers.stats: (removed)
+                '[4]':
+                  filter:
+                    or_filter:
+                      filters:
+                      - status_code_filter:
+                          comparison:
+                            op: GE
+                            value:
+                              default_value: 500
+                      - and_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                name: content-type
+                                string_match:
+                                  prefix: application/grpc
+                          - grpc_status_filter:
+                              exclude: true
+                              statuses:
+                              - OK
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: ('grpc-status' in response.headers && response.headers['grpc-status']
+                                  in ['2', '4', '12', '13', '14', '15']) || ('grpc-status' in response.trailers
+                                  && response.trailers['grpc-status'] in ['2', '4', '12', '13', '14', '15'])
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: errors_by_cause
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_cause
+                          value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                            in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                            || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                            || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                            ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                            in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                            && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                            && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                            && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                            && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                            in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                            ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
+                            && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
+                      value_fixed: '1'
+                    stat_prefix: gtm_attempts
               http_filters:
                 (order):
                 - envoy.filters.http.health_check

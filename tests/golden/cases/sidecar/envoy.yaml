@@ -234,6 +234,111 @@ Listener:
                       value_format: local:%UPSTREAM_CLUSTER_RAW%
                   value_fixed: '1'
                 stat_prefix: gtm_attempts
+            - filter:
+                and_filter:
+                  filters:
+                  - response_flag_filter:
+                      flags:
+                      - DC
+                      - DR
+                      - SI
+                  - status_code_filter:
+                      comparison:
+                        op: LE
+                        value:
+                          default_value: 399
+                  - extension_filter:
+                      name: envoy.access_loggers.extension_filters.cel
+                      typed_config:
+                        '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                        expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                          == '@local'
+              name: envoy.access_loggers.stats
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                counters:
+                - stat:
+                    name: errors_unfinished
+                    tags:
+                    - name: gtm_detail_series
+                      value_format: local:%UPSTREAM_CLUSTER_RAW%
+                    - name: gtm_event
+                      value_format: unfinished
+                  value_fixed: '1'
+                stat_prefix: gtm_attempts
+            - filter:
+                or_filter:
+                  filters:
+                  - status_code_filter:
+                      comparison:
+                        op: GE
+                        value:
+                          default_value: 500
+                  - and_filter:
+                      filters:
+                      - header_filter:
+                          header:
+                            name: content-type
+                            string_match:
+                              prefix: application/grpc
+                      - grpc_status_filter:
+                          exclude: true
+                          statuses:
+                          - OK
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: ('grpc-status' in response.headers && response.headers['grpc-status'] in
+                              ['2', '4', '12', '13', '14', '15']) || ('grpc-status' in response.trailers && response.trailers['grpc-status']
+                              in ['2', '4', '12', '13', '14', '15'])
+              name: envoy.access_loggers.stats
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                counters:
+                - stat:
+                    name: errors_by_cause
+                    tags:
+                    - name: gtm_calls
+                      value_format: :%UPSTREAM_CLUSTER_RAW%
+                    - name: gtm_cause
+                      value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                        in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                        || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                        || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                        ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                        in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                        && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                        || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                        == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                        && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                        && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                        && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                        in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'') ||
+                        !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw''] ==
+                        ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                        && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                        ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                        && response.code_details == ''via_upstream'' && !(''x-gtm-failure'' in response.headers))
+                        ? ''response'' : ''other'')%'
+                  value_fixed: '1'
+                stat_prefix: gtm_attempts
+            - filter:
+                header_filter:
+                  header:
+                    name: x-gtm-partner-call
+                    present_match: true
+              name: envoy.access_loggers.stats
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                counters:
+                - stat:
+                    name: errors_of_calls
+                    tags:
+                    - name: gtm_calls
+                      value_format: :%UPSTREAM_CLUSTER_RAW%
+                  value_fixed: '1'
+                stat_prefix: gtm_attempts
             common_http_protocol_options:
               max_connection_duration: 3600s
               max_headers_count: 500

@@ -411,6 +411,32 @@ Listener:
                       value_format: east-west:%UPSTREAM_CLUSTER_RAW%
                   value_fixed: '1'
                 stat_prefix: gtm_attempts
+            - filter:
+                and_filter:
+                  filters:
+                  - response_flag_filter:
+                      flags:
+                      - DC
+                      - DR
+                      - SI
+                  - status_code_filter:
+                      comparison:
+                        op: LE
+                        value:
+                          default_value: 399
+              name: envoy.access_loggers.stats
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                counters:
+                - stat:
+                    name: errors_unfinished
+                    tags:
+                    - name: gtm_detail_series
+                      value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                    - name: gtm_event
+                      value_format: unfinished
+                  value_fixed: '1'
+                stat_prefix: gtm_attempts
             common_http_protocol_options:
               max_connection_duration: 3600s
               max_headers_count: 1000

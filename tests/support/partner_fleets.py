@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Two fleets with one real gateway each, of which one calls the other as a partner."""
+
+from contextlib import asynccontextmanager
+
+from tests.integration.gateways.mesh import running_mesh
+from tests.support.gateway_world import policy_document, route, service_document
+from tests.support.pki import cluster_trust_domain, make_pki
+
+EU, LAB = cluster_trust_domain("eu"), cluster_trust_domain("lab")
+
+
+def _federation(name, domain, spec):
+    return policy_document(
+        f"apiVersion: gtm.internal/v1alpha1\nkind: Federation\nmetadata: {{name: {name}}}\n"
+        f"spec: {{trustDomain: {domain}, bundle: '{{\"keys\": []}}', {spec}}}"
+    )
+
+
+@asynccontextmanager
+async def partner_fleets(root):
+    """Yield two fleets. lab calls shop/web at its partner acme, whose cluster is eu."""
+    pki = make_pki(root / "pki", ["eu", "lab"])
+    routes = {"shop/web": (route("eu", {"eu": 100}),)}
+    async with (
+        running_mesh(root, pki, ["eu"], (service_document("shop/web"),), routes, 2) as acme,
+        running_mesh(root, pki, ["lab"], (service_document("desk/tickets"),), {}, 1) as lab,
+    ):
+        eu, bundles = acme.sites["eu"], pki.bundles()
+        inbound = f"inbound: [{{callers: ['spiffe://{LAB}/gtm/gateway/lab'], services: [shop/web]}}]"
+        outbound = (
+            f"outbound: {{gateways: ['{eu.address}:{eu.ports['ingress']}'], "
+            f"spiffeId: 'spiffe://{EU}/gtm/gateway/eu', services: [{{namespace: shop, name: web}}]}}"
+        )
+        for mesh, own, other, document in (
+            (acme, EU, LAB, _federation("lab", LAB, inbound)),
+            (lab, LAB, EU, _federation("acme", EU, outbound)),
+        ):
+            mesh.publish(bundles={own: bundles[own]}, partners={other: bundles[other]}, policies=(document,))
+        yield acme, lab
+        assert acme.refusals + lab.refusals == []

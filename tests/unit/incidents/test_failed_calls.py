@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""When the gateways' own errors are an incident, from the gateways' reports to the manager's list."""
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from gtm.incidents.compute import compute_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.model.ids import ServiceKey
+from gtm.model.reason import Because, Reason
+from gtm.model.signals import CallerClass
+from gtm.routing.explain import explain_calls
+from gtm.xds.gateway._call_stats import CallSeries
+from gtm.xds.server.load_reports import GatewayLoad, LocalAttemptCounts
+from tests.support.failed_calls import SignalFeed
+from tests.support.gateway_world import Fleet, route, service_document
+
+WEB = ServiceKey("shop", "web")
+
+
+class Cluster:
+    def __init__(self, local_route=None):
+        self.loads, self.incidents = [], []
+        self.feed = SignalFeed({"eu": SimpleNamespace(loads=self.loads)})
+        self.fleet = Fleet(
+            domains={"eu": "eu.example"},
+            services=(service_document(str(WEB)),),
+            exports={str(WEB): ("eu",)},
+            routes={str(WEB): (local_route or route("eu", {"eu": 100}),)},
+        )
+
+    def report(self, count, requests, attempts=(), partner="", **failures):
+        """Send equal reports, and return the number of error incidents after each."""
+        counts = []
+        for _ in range(count):
+            calls = {CallSeries(str(WEB), partner): {**failures, "": requests if partner else 0}}
+            self.loads.append(
+                GatewayLoad(
+                    interval_s=5.0,
+                    total_rps_by_service={WEB: requests / 5},
+                    calls=calls if failures or partner else {},
+                    attempts=attempts,
+                )
+            )
+            self.world = self.feed.add_to(self.fleet.world())
+            facts = LocalProcessHealth(previous_incidents=tuple(self.incidents))
+            found = compute_incidents(self.world, self.fleet.plan(), facts)
+            self.incidents = [each for each in found if each.kind == "service-errors"]
+            counts.append(len(self.incidents))
+        return counts
+
+
+def test_a_total_outage_opens_within_three_reports_and_closes_within_two():
+    eu = Cluster()
+    eu.report(12, 100)
+    assert eu.report(4, 0, wasm=100) == [0, 0, 1, 1]
+    assert eu.incidents[0].summary == (
+        "shop/web fails 100 % of its requests at the gateways in eu, because a Wasm module has crashed"
+    )
+    assert eu.report(2, 100)[-1] == 0
+    eu.report(20, 100)
+    assert not eu.world.signal_reports
+
+
+def test_a_burst_and_a_low_share_are_explained_but_open_no_incident():
+    eu = Cluster()
+    assert eu.report(1, 100, connection=60) + eu.report(15, 100) == [0] * 16
+    assert eu.report(30, 100, connection=2) == [0] * 30
+    assert "2.0 % of" in explain_calls(eu.world, WEB)[0].text
+
+
+def test_a_partner_that_calls_twice_a_minute_keeps_its_incident_between_calls():
+    eu, counts = Cluster(), []
+    for _ in range(10):
+        counts += eu.report(1, 1, partner="lab.example", response=1) + eu.report(5, 0, partner="lab.example")
+    assert counts == [0] * 24 + [1] * 36
+
+
+def test_a_failure_that_a_signal_also_has_is_one_incident_with_its_cause():
+    eu = Cluster()
+    attempts = [LocalAttemptCounts(WEB, "", CallerClass.LOCAL, 50, [50], 50)]
+    assert eu.report(6, 100, attempts, tls=50)[-1] == 1
+    assert "fails 50 % of its requests" in eu.incidents[0].summary
+    assert "TLS handshakes fail" in eu.incidents[0].effect
+
+
+@pytest.mark.parametrize(("cause", "incidents"), [("no-upstream", 0), ("wasm", 1)])
+def test_a_service_that_the_plan_knows_to_be_down_gets_no_second_incident_for_that(cause, incidents):
+    eu = Cluster(msgspec.structs.replace(route("eu", {}), outcome=Because(Reason.NO_HEALTHY)))
+    assert eu.report(6, 100, **{cause: 100})[-1] == incidents
+
+
+def test_steady_calls_of_a_partner_are_not_written_again():
+    eu = Cluster()
+    eu.report(60, 100, partner="lab.example")
+    stored = eu.world.current_calls()
+    for requests in (90, 110) * 30:
+        eu.report(1, requests, partner="lab.example")
+        assert eu.world.current_calls() == stored != []
