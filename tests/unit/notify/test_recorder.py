@@ -84,7 +84,11 @@ async def test_a_failover_says_why_and_where_and_is_followed_by_its_recovery(man
     await managers.see(FAILED)
     (message,) = await managers.flush()
     assert message.summary == "Failover: fra is out of rotation for shop/web"
-    assert message.details == ("fra reports 0 of 2 endpoints healthy", "shop/web is served by nyc")
+    assert message.details == (
+        f"{FRA1} fails its health check: status 503",
+        "fra reports 0 of 2 endpoints healthy",
+        "shop/web is served by nyc",
+    )
     await managers.see(RECOVERED)
     assert await managers.types() == ["cluster.failover", "cluster.recovered"]
 
@@ -105,7 +109,7 @@ async def test_the_loss_of_every_cluster_is_said(managers):
 
 async def test_one_failing_address_is_reported(managers):
     await managers.see(voted(HEALTHY, results(FRA1)))
-    assert (await managers.flush())[0].details == (f"{FRA1} fails its health check",)
+    assert (await managers.flush())[0].details == (f"{FRA1} fails its health check: status 503",)
     await managers.see(HEALTHY)
     assert await managers.types() == ["address.failed", "address.recovered"]
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from gtm.cli.commands.dns.fetch import FleetDns, fetch_fleet
 from gtm.cli.commands.dns.keys import parse_origin
 from gtm.cli.output import ApiAccess, api_client, print_stderr
+from gtm.dns.dnssec.records import CDNSKEY, CDS, DNSKEY, NSEC, RRSIG
 from gtm.dns.geo.client_map import compile_client_map, places_of
 from gtm.dns.geo.maxmind import read_geography
 from gtm.dns.protocol.message import RRType
@@ -26,7 +27,7 @@ from gtm.standalone.discovery import running_instances
 
 _CLIENTS_PER_LOCALITY = 20
 _OWN_QUERIES = 100
-_NOT_COMPARED = (RRType.SOA, RRType.NS, RRType.ALIAS)
+_NOT_COMPARED = (RRType.SOA, RRType.NS, RRType.ALIAS, DNSKEY, CDS, CDNSKEY, RRSIG, NSEC)
 
 
 async def expected_answers(access: ApiAccess, origin: str) -> list[ExpectedName]:
@@ -73,7 +74,7 @@ def _names(
         if steered := next(filter(None, (fleet.table.steered(node, rtype) for rtype in node.steered)), None):
             spec = specs.get(steered.service)
             static_types = tuple(sorted(types.difference(ADDRESS_TYPES, ["CNAME"])))
-            targets = spec and _targets(spec, can_be_cname=not records)
+            targets = _targets(spec, can_be_cname=not records) if spec else None
             yield ExpectedName(name=name, static_types=static_types, targets=targets, clients=clients)
         else:  # Each node resolves an ALIAS itself.
             types.update(() if RRType.ALIAS in records else ADDRESS_TYPES)
