@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from immutables import Map
 
 from gtm.health.fleet import view_fleet
-from gtm.model.document import GlobalService
+from gtm.model.document import Document, GlobalService
 from gtm.model.geography.residency import allowed_regions_by_locality
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -20,8 +20,9 @@ def sites_without_clients(resources: DocumentSet) -> Iterator[Finding]:
     services = [service for service in resources.services if _uses_only_the_nearest(service)]
     if not services or resources.client_map is None:
         return
-    documents = (*resources.clusters.values(), *resources.services, *resources.region_tables)
-    world = World(documents=Map({document.key: document for document in (*documents, resources.client_map)}))
+    documents: list[Document] = [resources.client_map, *resources.clusters.values()]
+    documents += [*resources.services, *resources.region_tables]
+    world = World(documents=Map({document.key: document for document in documents}))
     client_map = (world.client_map() or resources.client_map).spec
     if client_map.has_areas and not client_map.maxmind:
         return  # All public clients are unlocated, and spread over the sites.
