@@ -36,7 +36,7 @@ class PeerNode:
         await self._stack.aclose()
 
     async def gtm(self, line):
-        return await self._shell.run(f"COLUMNS=500 gtm {line}", self.name)
+        return await self._shell.run(f"COLUMNS=500 GTM_STATE_DIR=gtm-state gtm {line}", self.name)
 
     async def json(self, line):
         return json.loads(await self._shell.output(f"gtm {line} -o json", self.name))
