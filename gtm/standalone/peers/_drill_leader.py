@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
 
 from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.drills.repository import DrillRepository
@@ -85,10 +85,27 @@ class DrillLeader(DrillRepository):
                 ]
         return failed_checks, unforceable
 
-    async def begin(self, spec: DrillPlanSpec, actor: Actor, **options: Any) -> State:
+    async def begin(
+        self,
+        spec: DrillPlanSpec,
+        actor: Actor,
+        *,
+        needs_approval: bool = False,
+        plan_name: str = "",
+        is_lab: bool = False,
+        is_scheduled: bool = False,
+        drill_id: str = "",
+    ) -> State:
+        begin_here = partial(
+            super().begin,
+            needs_approval=needs_approval,
+            plan_name=plan_name,
+            is_lab=is_lab,
+            is_scheduled=is_scheduled,
+            drill_id=drill_id,
+        )
         if not messages.traffic_faults(spec):
-            return await super().begin(spec, actor, **options)
-        is_lab = options.get("is_lab", False)
+            return await begin_here(spec, actor)
         # Checking first leaves no record of a drill that a peer rejects. It also picks a `random` cluster.
         assessment = await self.assess(spec, is_lab=is_lab)
         spec = DrillPlanSpec.model_validate(assessment.scenario)
@@ -97,7 +114,7 @@ class DrillLeader(DrillRepository):
         if unforceable:
             raise GuardRefused("\n".join(unforceable))
         raise_unless_forced(failed_checks, actor)
-        state = await super().begin(spec, actor, **options)
+        state = await begin_here(spec, actor)
         sender = messages.Sender.of(actor, self._link.name)
         request = messages.DrillBegin(state.id, sender, state.scenario, state.plan, is_lab)
         if errors := _errors(await self._link.call("drill-begin", request, Empty, timeout_s=_STEP_TIMEOUT_S)):
@@ -236,10 +253,10 @@ def _report_end(drill: _Drill) -> str:
     return "; ".join(drill.end_reasons.values())
 
 
-def _errors(replies: Sequence[PeerReply[Any]]) -> list[str]:
+def _errors(replies: Sequence[PeerReply[object]]) -> list[str]:
     return [f"peer {reply.address} {reply.error}" for reply in replies if reply.error]
 
 
-def _describe_loss(reply: PeerReply[Any]) -> str:
+def _describe_loss(reply: PeerReply[object]) -> str:
     text = f"peer {reply.address} {reply.error}"
     return text if reply.is_rejection else f"{text}. The drill's faults expire there by themselves"

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 import aiohttp
 import msgspec
@@ -27,6 +27,7 @@ from gtm.standalone.peers._tls import read_secret, tls_contexts
 from gtm.supervision import log_and_suppress
 
 T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 _MAX_REQUEST_BYTES = 4 << 20
 _UPGRADE = "runs a release of gtm that does not understand this request; upgrade both nodes"
 
@@ -36,13 +37,13 @@ class Empty(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class PeerReply(Generic[T]):
+class PeerReply(Generic[T_co]):
     """One peer's reply to a call, or the reason why there is none."""
 
     address: str
     name: str = ""
     """The name that the peer gave in its latest reply."""
-    value: T | None = None
+    value: T_co | None = None
     error: str = ""
     """Completes the sentence "The peer ...". Empty if there is a value."""
     is_rejection: bool = False
@@ -74,7 +75,7 @@ class PeerLink:
         self._instances: dict[str, str] = {}
         self._names: dict[str, str] = {}
         self._own = {address for address in self._listed if _reaches(address, self._listen)}
-        self._handlers: dict[str, tuple[type[Any], Callable[[Any], Awaitable[object]]]] = {}
+        self._handlers: dict[str, Callable[[bytes], Awaitable[object]]] = {}
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -83,7 +84,7 @@ class PeerLink:
 
     def offer(self, call: str, request_type: type[T], handler: Callable[[T], Awaitable[object]]) -> None:
         """Serve `call`. If `handler` raises GtmError, the caller gets its message as a rejection."""
-        self._handlers[call] = (request_type, handler)
+        self._handlers[call] = lambda body: handler(msgspec.json.decode(body, type=request_type))
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
@@ -154,12 +155,10 @@ class PeerLink:
         return web.Response(body=msgspec.json.encode(envelope), content_type="application/json")
 
     async def _handle(self, request: web.BaseRequest) -> object:
-        offer = self._handlers.get(request.path.removeprefix("/v1/"))
-        if offer is None or request.method != "POST":
+        handler = self._handlers.get(request.path.removeprefix("/v1/"))
+        if handler is None or request.method != "POST":
             raise _UnknownCall
-        request_type, handler = offer
-        body = await request.clone(client_max_size=_MAX_REQUEST_BYTES).read()
-        return await handler(msgspec.json.decode(body, type=request_type))
+        return await handler(await request.clone(client_max_size=_MAX_REQUEST_BYTES).read())
 
 
 class _UnknownCall(Exception):

@@ -2,7 +2,6 @@
 """Reports what the peers of a `gtm up` node did with a change."""
 
 from collections.abc import Mapping
-from typing import Any
 
 import msgspec
 
@@ -10,11 +9,11 @@ from gtm.model._peers import PeerOutcome
 from gtm.model.errors import GtmError
 
 
-def _outcomes(response: Mapping[str, Any]) -> list[PeerOutcome]:
+def _outcomes(response: Mapping[str, object]) -> list[PeerOutcome]:
     return msgspec.convert(response.get("peers", []), list[PeerOutcome])
 
 
-def describe_peers(response: Mapping[str, Any]) -> list[str]:
+def describe_peers(response: Mapping[str, object]) -> list[str]:
     """Return the lines for the peers that made the change."""
     return [
         f"peer {outcome.peer}: {text}"
@@ -27,11 +26,11 @@ def describe_peers(response: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def missed_peers(response: Mapping[str, Any]) -> list[str]:
+def missed_peers(response: Mapping[str, object]) -> list[str]:
     return [f"peer {outcome.peer} {outcome.error}" for outcome in _outcomes(response) if outcome.error]
 
 
-def require_every_peer(response: Mapping[str, Any]) -> None:
+def require_every_peer(response: Mapping[str, object]) -> None:
     """Raise GtmError if a peer may not have made the change."""
     if missed := missed_peers(response):
         advice = (

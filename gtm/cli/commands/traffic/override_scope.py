@@ -5,7 +5,6 @@ import sys
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 
@@ -82,7 +81,7 @@ def ids_in_scopes(cluster: str, overrides: Sequence[ListedOverride], scopes: Col
 
 async def _request_removal(
     client: ApiClient, request: dict[str, object], overrides: Sequence[ListedOverride], scopes: Sequence[str]
-) -> Any:
+) -> dict[str, object]:
     """Remove those of `overrides` that have these scopes, or all of them. Return the response."""
     # With IDs, the request cannot end an override that was set while the operator read the question.
     ids = [override.id for override in overrides]
@@ -91,9 +90,9 @@ async def _request_removal(
     except ConfigError:
         if client.scheme == "http" and not request["dry_run"]:  # A peer of `gtm up` may still have one.
             with suppress(ConfigError):
-                return await client.delete("overrides", {**request, "scopes": scopes})
+                return dict(await client.delete("overrides", {**request, "scopes": scopes}))
         raise
-    return await client.delete("overrides", {"ids": ids, **request})
+    return dict(await client.delete("overrides", {"ids": ids, **request}))
 
 
 def confirm_several_scopes(overrides: Sequence[ListedOverride]) -> None:

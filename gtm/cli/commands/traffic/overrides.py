@@ -5,6 +5,7 @@ import asyncio
 from functools import partial
 from typing import Annotated, Any
 
+import msgspec
 import typer
 from rich.console import Console
 from rich.text import Text
@@ -148,8 +149,7 @@ async def drain(
     While it waits, the command shows the remaining traffic. Clients that ignore the TTL are forwarded to
     other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
     closes no connections. Ctrl-C stops the wait but not the drain. With `gtm up`, --wait also waits for the
-    zone's other name servers, and fails if one is down. The node's peers get the drain too. If one does not,
-    the drain stays in effect here and the exit code is 1.
+    zone's other name servers, and fails if one is down. The command exits with 1 if it misses a peer.
 
     An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
     a service's last healthy IPv4 or IPv6 address is rejected.
@@ -189,7 +189,7 @@ async def drain(
     _show_change(response, output, f"{response['id']} is set; end it with: {undrain_command}")
 
 
-def _show_change(response: dict[str, Any], output: Output, *lines: str) -> None:
+def _show_change(response: dict[str, object], output: Output, *lines: str) -> None:
     show_line(response, output, "\n".join([*lines, *describe_peers(response)]))
     require_every_peer(response)
 
@@ -273,8 +273,9 @@ async def _remove_overrides(
     if options["dry_run"]:
         show_dry_run(response, output)
         return
-    summary = f"removed: {', '.join(response['removed']) or 'nothing on this node'}"
-    _show_change(response, output, summary, *describe_removal(overrides, response["removed"]))
+    removed = msgspec.convert(response["removed"], list[str])
+    summary = f"removed: {', '.join(removed) or 'nothing on this node'}"
+    _show_change(response, output, summary, *describe_removal(overrides, removed))
 
 
 @app.command("set")
