@@ -114,7 +114,7 @@ class CallWriter:
 
 def _wait_s(stored: CallSample | None, current: CallSample | None) -> float:
     """Return how long after the last write this change is due."""
-    grade = grade_change(stored and stored.signal, current and current.signal)
+    grade = grade_change(stored.signal if stored else None, current.signal if current else None)
     before, after = (
         (sample.cause, sample.is_lasting) if sample and sample.has_many_failures else None
         for sample in (stored, current)

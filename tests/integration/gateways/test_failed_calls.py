@@ -22,6 +22,7 @@ from gtm.rollout.observation import _sample
 from gtm.routing._calls import describe_calls
 from gtm.xds.gateway import bootstrap
 from gtm.xds.gateway.attempt_stats import can_count_attempts
+from gtm.xds.resources.names import WASM_CAN_CRASH
 from gtm_agent.wasm.modules import WasmModuleProvider
 from gtm_agent.wasm_settings import WasmSettings
 from tests.integration.gateways.mesh import apply, ask, running_mesh
@@ -169,6 +170,8 @@ async def test_a_crashed_wasm_module_opens_an_incident_that_names_fail_reload(tm
     async with running_mesh(tmp_path, pki, ["eu"], (service_document("shop/web"),), routes, 1) as mesh:
         eu, module = mesh.sites["eu"], tmp_path / "module.wasm"
         skip_without_signals(eu)
+        if WASM_CAN_CRASH in eu.extensions:
+            pytest.skip(not_applicable("this Envoy can crash when it gets its first Wasm module"))
         module.write_bytes(marker_module("m"))
         eu.modules = WasmModuleProvider(WasmSettings(modules_dir=tmp_path), [], eu.folder)
         fetching = asyncio.create_task(eu.modules.run(eu.refresh))

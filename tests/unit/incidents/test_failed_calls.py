@@ -1,21 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
 """When the gateways' own errors are an incident, from the gateways' reports to the manager's list."""
 
+import json
+from dataclasses import replace
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import msgspec
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
+from gtm.api.handlers.federations import FederationReads
+from gtm.api.handlers.fleet import FleetHandlers
+from gtm.federation.bundles.status import trust_bundle_statuses
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.model.document import Federation
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
 from gtm.model.signals import CallerClass
-from gtm.routing.explain import explain_calls
+from gtm.routing.explain import explain_service
 from gtm.xds.gateway._call_stats import CallSeries
 from gtm.xds.server.load_reports import GatewayLoad, LocalAttemptCounts
 from tests.support.failed_calls import SignalFeed
 from tests.support.gateway_world import Fleet, route, service_document
+from tests.support.pki import cluster_trust_domain, make_pki
 
 WEB = ServiceKey("shop", "web")
 
@@ -68,7 +77,8 @@ def test_a_burst_and_a_low_share_are_explained_but_open_no_incident():
     eu = Cluster()
     assert eu.report(1, 100, connection=60) + eu.report(15, 100) == [0] * 16
     assert eu.report(30, 100, connection=2) == [0] * 30
-    assert "2.0 % of" in explain_calls(eu.world, WEB)[0].text
+    lines = explain_service(eu.world, eu.fleet.plan(), WEB)
+    assert any(line.text.startswith("requests at the gateways: 2.0 % of") for line in lines)
 
 
 def test_a_partner_that_calls_twice_a_minute_keeps_its_incident_between_calls():
@@ -99,3 +109,30 @@ def test_steady_calls_of_a_partner_are_not_written_again():
     for requests in (90, 110) * 30:
         eu.report(1, requests, partner="lab.example")
         assert eu.world.current_calls() == stored != []
+
+
+async def test_the_api_shows_a_failing_partner_and_explains_its_service(tmp_path):
+    domain, eu = cluster_trust_domain("lab"), Cluster()
+    services = [{"namespace": "pay", "name": "till"}]
+    outbound = {"gateways": ["127.0.0.1:1"], "spiffeId": f"spiffe://{domain}/gateway", "services": services}
+    spec = {"trustDomain": domain, "bundle": '{"keys": []}', "outbound": outbound}
+    eu.fleet = replace(
+        eu.fleet,
+        policies=(Federation.model_validate({"metadata": {"name": "lab"}, "spec": spec}),),
+        partners={domain: make_pki(tmp_path, ["lab"]).bundles()[domain]},
+    )
+    calls = {CallSeries(to_partners=("lab",)): {"": 10, "tls": 10}}
+    eu.loads += [GatewayLoad(interval_s=0, total_rps_by_service={}, calls=calls)] * 3
+    manager = SimpleNamespace(world=eu.feed.add_to(eu.fleet.world()), plan=eu.fleet.plan())
+    statuses = trust_bundle_statuses(manager.world, "control.example", datetime.now(UTC))
+    request = make_mocked_request("GET", "/", match_info={"namespace": "pay", "name": "till"})
+
+    rows = await FederationReads(SimpleNamespace(bundle_statuses=lambda: statuses), manager).federations(
+        request
+    )
+    lines = await FleetHandlers(manager, None).explain(request)
+
+    assert [(row["state"], bool(row["alarm"])) for row in json.loads(rows.body)] == [("failing", True)]
+    assert [line["text"] for line in json.loads(lines.body)] == [
+        "calls to partner lab: 100.0 % of 30 failed in 15 s, because TLS handshakes fail"
+    ]
