@@ -145,6 +145,8 @@ async def end_without_report(manager: Manager, drill_id: str, outcome: str, acto
             return
         # A schedule repeats a drill that has no phase.
         state = replace(state, phase="over" if outcome else "", outcome=outcome or "refused")
+        if not outcome:
+            state = replace(state, events=(Event(0.0, "a peer rejected it, or could not be reached"),))
         operations: list[Put | Delete] = [Put(entry.key, msgspec.json.encode(state))]
         compares = [Compare(entry.key, entry.mod_revision)]
         if lock is not None and holder is not None and holder.drill == drill_id:

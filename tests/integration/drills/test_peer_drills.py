@@ -167,6 +167,9 @@ async def test_two_drills_that_start_at_once_do_not_both_run(shell):
         assert sorted(statuses.split()) in (["200", "409"], ["409", "409"])
         running = {(await node.json("drill history"))["running"] for node in nodes}
         assert (len(running), bool(running.pop())) == (1, "200" in statuses)
+        for node in nodes:
+            for row in (await node.json("drill history"))["drills"]:
+                assert (await node.gtm(f"drill report {row['id']}")).code == 2
 
 
 @slow

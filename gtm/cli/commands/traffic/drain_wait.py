@@ -36,6 +36,8 @@ _FIRST_SAMPLE_S = 12.0
 """A new stream is first sampled after 4.1 s. Its report takes up to 6 s more to reach etcd."""
 _NAME_SERVER_POLL_S = 2.0
 _NAME_SERVER_TIMEOUT_S = 600.0
+_PEER_LAG_S = 10.0
+"""A peer starts its drain a moment later, so its answers need no advice for this long."""
 _UNKNOWN_ROUNDS = 3
 """How often to ask a name server whose answers stay unknown."""
 _UNREPORTED_CAUSES = {"DISCONNECTED": "it is not connected to its agent", "UNKNOWN": "its last report is old"}
@@ -116,6 +118,8 @@ class ClusterDrainTracker:
     ) -> None:
         self.override_id = ""
         """The drain. If it is set, the wait includes the other name servers of `gtm up`."""
+        self.is_on_peers = False
+        """Whether the peers of `gtm up` have confirmed the drain."""
         self._client = client
         self._cluster = cluster_or_address
         self._service = service_filter
@@ -207,7 +211,8 @@ class ClusterDrainTracker:
 
     async def _wait_for_name_servers(self) -> list[str]:
         """Wait until no other server answers with the drained site. Describe those that stay unknown."""
-        reported, unknown_rounds = set[tuple[str, str]](), 0
+        reported, unknown_rounds, is_lagging = set[tuple[str, str]](), 0, False
+        advise_from = self._clock() + _PEER_LAG_S * self.is_on_peers
         while checks := await self._ask_name_servers():
             self._note_answers(self._clock(), max(self._longest_ttl_s, *(check.ttl_s for check in checks)))
             self._unverifiable = {
@@ -218,14 +223,17 @@ class ClusterDrainTracker:
             problems = {check.problem: check for check in checks if check.state in ("answers", "unknown")}
             messages = [f"{problem}. {check.next_step}" for problem, check in problems.items()]
             for check, message in zip(problems.values(), messages, strict=True):
-                if (check.server, check.state) not in reported:
+                if check.state == "answers" and self._clock() < advise_from:
+                    is_lagging = True
+                    self._print_progress(check.problem)
+                elif (check.server, check.state) not in reported:
                     reported.add((check.server, check.state))
                     (print_stderr if self._quiet else self._print_progress)(message)
             unknown_rounds = 0 if any(check.state == "answers" for check in checks) else unknown_rounds + 1
             if not problems or unknown_rounds == _UNKNOWN_ROUNDS:
                 return messages
             await asyncio.sleep(_NAME_SERVER_POLL_S)
-        if reported:
+        if reported or is_lagging:
             raise GtmError(
                 f"the drain of {self._cluster} or its zone changed during the wait; see `gtm status`"
             )

@@ -183,7 +183,7 @@ async def drain(
         if output is Output.TABLE:
             show(response, output, partial(show_drain_advice, response))
         if wait and not missed_peers(response):
-            progress.override_id = response["id"]
+            progress.override_id, progress.is_on_peers = response["id"], bool(response.get("peers"))
             await _wait_until_drained(progress, timeout_s)
     undrain_command = f"gtm undrain {cluster} {scope_flag(service)}"
     _show_change(response, output, f"{response['id']} is set; end it with: {undrain_command}")
