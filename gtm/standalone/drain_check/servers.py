@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds a zone's other name servers."""
+"""Finds the name servers of a zone from its NS records, and tells this node from the others."""
 
 import asyncio
 import socket

@@ -41,7 +41,8 @@ async def test_the_printed_drills_move_requests_to_the_standby(tmp_path, page, d
             read_with_port("gtm/standalone/starter.yaml", port).replace(", check: false}", "}")
         )
         files["drain.yaml"].write_text(first_yaml(text))
-    commands = re.findall(r"^gtm (drill .*)", text, re.MULTILINE)
+    printed = re.findall(r"^gtm (drill .*)", text, re.MULTILINE)
+    commands = [command for command in printed if "shop.apps.example.com" not in command]  # needs Kubernetes
     assert sum(command.startswith("drill run") for command in commands) == drill_count
 
     async def respond(_request) -> web.Response:
