@@ -17,7 +17,7 @@ from gtm.api.handlers.client_map import ClientLocation, ClientMapReads
 from gtm.api.handlers.doctor import Doctor, RiskSelection
 from gtm.api.handlers.drills import DrillChanges, DrillReads
 from gtm.api.handlers.events import Events
-from gtm.api.handlers.federations import FederationChanges, FederationReads
+from gtm.api.handlers.federations import FederationChanges, FederationReads, _RevocationRequest
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
 from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
@@ -44,6 +44,7 @@ from gtm.control.views.flows import Flow
 from gtm.control.views.rollouts import RolloutRow
 from gtm.control.views.service_map import ServiceMap
 from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
+from gtm.control.writes._revocations import RevocationPlan
 from gtm.control.writes.failback import FailbackResult
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import DrillRecoveryProgress, State
@@ -187,6 +188,7 @@ ROUTES: tuple[ApiRoute, ...] = (
              publications.PublishOnce),
     ApiRoute("GET", "federations", FederationReads.federations, VIEWER, list[rows.TrustRow]),
     ApiRoute("POST", "federations/{name}/refresh", FederationChanges.refresh, OPERATOR, rows.TrustRow),
+    ApiRoute("POST", "revocations", FederationChanges.revoke, OPERATOR, RevocationPlan, _RevocationRequest),
     ApiRoute("GET", "bundles/{trust_domain}", FederationReads.bundle, VIEWER, out.TrustBundle),
 
     ApiRoute("GET", _LOG, GatewayLogLevelHandlers.show, VIEWER, GatewayLogLevels),

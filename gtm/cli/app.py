@@ -172,6 +172,11 @@ _SECTIONS: dict[str, CommandTable] = {
             "app",
             "Inspect and refresh the trust bundles of federated trust domains.",
         ),
+        "revoke": (
+            "commands.identity._revoke",
+            "revoke",
+            "Close the open connections of a cluster or partner.",
+        ),
         "token": ("commands.identity.auth", "app", "Create bearer tokens for the API."),
         "whoami": ("commands.identity.auth", "whoami", "Show your name and role as the managers see them."),
     },

@@ -39,6 +39,7 @@ from gtm.manager.outputs.xds_handover import disconnect_agents_while_offline
 from gtm.manager.outputs.xds_placement import PlacementService
 from gtm.manager.planning.world_cache import WorldFile, WorldSaver
 from gtm.manager.settings import BundleEndpointSettings, ManagerSettings, XdsSettings
+from gtm.manager.tasks._partner_grants import record_partner_grants
 from gtm.manager.tasks.bundle_publish import publish_own_bundle
 from gtm.manager.tasks.bundle_refresh import ROLE as REFRESH_ROLE
 from gtm.manager.tasks.bundle_refresh import BundleRefresh
@@ -243,6 +244,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
         if self._federation:
             yield Task("own bundle", partial(publish_own_bundle, self._identity, self.store, self._follower))
             yield Task("federation", self._federation.run)
+            yield Task("partner grants", partial(record_partner_grants, self.store, self._follower))
 
     async def _serve_saved(self) -> None:
         """Serve the saved state until etcd responds, unless it is older than `max_state_age`.

@@ -11,6 +11,7 @@ from typing import Any, TypeVar, cast
 
 from immutables import Map
 
+from gtm.model._revocations import Revocations
 from gtm.model.calendar import Calendar
 from gtm.model.document import (
     ClientMap,
@@ -155,6 +156,8 @@ class World:
     hook_inventories: Map[ClusterName, HookInventory] = field(default_factory=Map)
     trust: Map[TrustDomainName, StoredBundleJson] = field(default_factory=Map)
     """Trust bundles by trust domain."""
+    revocations: Map[str, Revocations] = field(default_factory=Map)
+    """How often access was withdrawn, by Federation name or `_fleet`."""
     revisions: Map[StoreKey, StoreRevision] = field(default_factory=Map)
     """The mod revision of every live key (relative to the prefix), for compare-and-swap."""
     rejected: Map[StoreKey, ErrorText] = field(default_factory=Map)

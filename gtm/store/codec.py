@@ -16,6 +16,7 @@ from typing import TypeVar
 import msgspec
 import pydantic
 
+from gtm.model._revocations import Revocations
 from gtm.model.calendar import Calendar
 from gtm.model.document import KINDS, Document
 from gtm.model.document_base import HOST, DocumentBase
@@ -83,6 +84,7 @@ StoreRecord = (
     | ClusterLedger
     | ServiceLedger
     | HostOwner
+    | Revocations
     | RolloutRecord
     | ActiveRecord
     | RecoveryRun
@@ -121,6 +123,7 @@ class StoreKeyKind(StrEnum):
     READINESS = "readiness"
     HOOKS = "hooks"
     TRUST = "trust"
+    REVOCATIONS = "revocations"
     CLOCK = "clock"
     CALENDAR = "calendar"
     EPOCH = "epoch"
@@ -161,6 +164,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("readiness/*/*", StoreKeyKind.READINESS, ReadinessRecord),
     ("clusters/*/hooks", StoreKeyKind.HOOKS, HookInventory),
     ("trust/*", StoreKeyKind.TRUST, None),
+    ("revocations/*", StoreKeyKind.REVOCATIONS, Revocations),
     ("clock", StoreKeyKind.CLOCK, float),
     ("ledger/_/clock/calendar", StoreKeyKind.CALENDAR, Calendar),
     ("epoch", StoreKeyKind.EPOCH, Epoch),

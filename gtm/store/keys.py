@@ -136,6 +136,10 @@ def trust(trust_domain: str) -> str:
     return f"trust/{trust_domain}"
 
 
+def revocations(name: str) -> str:
+    return f"revocations/{name}"
+
+
 def audit(record_id: str) -> str:
     return f"audit/{record_id}"
 

@@ -28,7 +28,7 @@ _ENTRIES_PER_PART = 500
 """One call of the JSON encoder holds the GIL throughout, so large objects are encoded in parts."""
 _FIELDS_BY_SECTION = {
     "optional": ("recovery_runs", "readiness", "hook_inventories"),
-    "host_owner": ("host_owners",),
+    "host_owner": ("host_owners", "revocations"),
 }
 """The kinds of record that an earlier release would report as unreadable after a rollback. Each release that
 adds a kind needs a new section of the file, because earlier releases ignore only unknown sections."""
@@ -60,6 +60,7 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     """The records of recovery plans."""
     optional_revisions: dict[StoreKey, StoreRevision] = {}
     host_owner_records: dict[StoreKey, EncodedRecordText] = {}
+    """The host owners, and the revocations, which the same release added."""
     host_owner_revisions: dict[StoreKey, StoreRevision] = {}
 
 
@@ -226,6 +227,7 @@ def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     yield from ((keys.readiness(key), record) for key, record in world.readiness.items())
     yield from ((hook_keys.inventory(name), record) for name, record in world.hook_inventories.items())
     yield from ((keys.trust(domain), text) for domain, text in world.trust.items())
+    yield from ((keys.revocations(name), record) for name, record in world.revocations.items())
     for service, reports in world.services.items():
         yield from ((keys.service_report(cluster, service), report) for cluster, report in reports.items())
     for service, shards in world.endpoints.items():

@@ -37,6 +37,7 @@ _FIELDS: dict[StoreKeyKind, str] = {
     StoreKeyKind.READINESS: "readiness",
     StoreKeyKind.HOOKS: "hook_inventories",
     StoreKeyKind.TRUST: "trust",
+    StoreKeyKind.REVOCATIONS: "revocations",
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
 

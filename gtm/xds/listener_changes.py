@@ -16,6 +16,7 @@ from gtm.xds.patches.wasm_placeholders import with_extension_configs
 from gtm.xds.resource import LISTENER, ROUTE, Resource, XdsSnapshot, resource_from_bytes
 from gtm.xds.resources.http_filters.jwt_discovery import move_providers_to_ecds
 from gtm.xds.resources.http_filters.wasm import build_fallback_config
+from gtm.xds.resources.listener._revoked_chains import partner_of
 from gtm.xds.resources.listener.client_tag_discovery import move_client_tags_to_ecds
 from gtm.xds.resources.listener.peer_discovery import move_peer_lists_to_ecds
 from gtm.xds.resources.names import ListenerName
@@ -88,6 +89,9 @@ def _is_drained(old_listener: Resource | None, new_listener: Resource | None) ->
 
 
 def _http_chains(listener: Listener) -> Iterator[tuple[bytes, FilterChain]]:
+    """Yield the HTTP filter chains that all callers share."""
     for chain in listener.filter_chains:
+        if partner_of(chain):
+            continue
         if chain.filters and chain.filters[-1].typed_config.Is(HttpConnectionManager.DESCRIPTOR):
             yield chain.filter_chain_match.SerializeToString(deterministic=True), chain

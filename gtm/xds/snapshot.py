@@ -33,6 +33,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources import federation, names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.listener import listeners, tcp_proxy, upgrades, workload_identity
+from gtm.xds.resources.listener._revoked_chains import with_revocations
 from gtm.xds.resources.listener.drain import drained_listener
 from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
@@ -320,6 +321,8 @@ def _resources_without_endpoints(
         )
         for listener in all_listeners
     ]
+    counts = catalog.inputs.revocation_counts
+    patched_listeners = [with_revocations(listener, counts) for listener in patched_listeners]
     return {
         **sidecar_resources,
         SECRET: secrets,

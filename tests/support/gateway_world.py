@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
+from gtm.model._revocations import Revocations
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.locality import Locality
@@ -151,6 +152,7 @@ class Fleet:
     reports: Mapping[tuple[str, str], ServiceReport] = field(default_factory=dict)
     partners: Mapping[str, Bundle] = field(default_factory=dict)
     drained: tuple[str, ...] = ()
+    revocations: Mapping[str, Revocations] = field(default_factory=dict)
     active: Mapping[str, ActiveCluster] = field(default_factory=dict)
 
     def world(self) -> World:
@@ -184,6 +186,7 @@ class Fleet:
             ),
             bundles=Map({name: render_bundle(bundle) for name, bundle in published.items()}),
             trust=Map(trust),
+            revocations=Map(self.revocations),
             overrides=Map({f"drain-{name}": drain(name, step=1.0) for name in self.drained}),
         )
 

@@ -3,6 +3,7 @@
 
 from msgspec.structs import replace
 
+from gtm.model._revocations import Grant, Revocations
 from gtm.model.calendar import Calendar
 from gtm.model.document import (
     ClientLocalityPart,
@@ -357,6 +358,9 @@ def decision_records() -> dict[str, StoreRecord]:
         "ledger/shop/web": service_ledger,
         "ledger/shop/cart": stepping,
         "trust/eu-1.example.internal": "any text at all",
+        "revocations/partner": Revocations(
+            count=2, grants=(Grant(callers=("spiffe://a/b",), namespaces=("shop",)),)
+        ),
         "clock": 12.5,
         "ledger/_/hosts/shop.example.com": HostOwner(namespace="shop", clusters=("eu-1",), released_at=2.0),
         "ledger/_/clock/calendar": Calendar(((10.0, 3600.0),)),

@@ -25,6 +25,7 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
 from gtm.health.overrides import is_unexpired
 from gtm.incidents.etcd_auth import AUTH_DISABLED
+from gtm.model._revocations import Revocations
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, PlanTime, PositionText, StoreKey, UnixTime
@@ -58,7 +59,7 @@ class Backup(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     plan_time: PlanTime
     """The plan time of the backup, in seconds."""
     records: dict[StoreKey, msgspec.Raw]
-    """The resources, overrides, trust bundles and host owners, by etcd key."""
+    """The resources, overrides, trust bundles, host owners and revocations, by etcd key."""
 
 
 class Restore(DryRunRequest):
@@ -87,6 +88,12 @@ def take_backup(world: World, now_s: float) -> Backup:
         keys.host_owner(host): msgspec.Raw(codec.encode(msgspec.structs.replace(owner, released_at=None)))
         for host, owner in sorted(world.host_owners.items())
     }
+    # A restored count of zero would rename the filter chains, and so close their connections.
+    records |= {
+        keys.revocations(name): msgspec.Raw(codec.encode(record))
+        for name, record in sorted(world.revocations.items())
+        if record.count
+    }
     return Backup(
         format=FORMAT,
         position=str(world.position),
@@ -109,7 +116,7 @@ class RestorePlan:
     failed_checks: Sequence[str]
     warnings: Sequence[str] = ()
     missing_host_owners: Sequence[Put] = ()
-    """These are not listed as changes, because hosts come and go without an operator."""
+    """The host owners and revocations. They are not listed as changes, because no operator edits them."""
 
     def to_response(self) -> dict[str, object]:
         """Return the API response body."""
@@ -177,22 +184,23 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         failed_checks=failed_checks,
         warnings=[describe_restored(override, world.clock) for override in missing_overrides],
         missing_host_owners=[
-            Put(keys.host_owner(host), codec.encode(owner))
-            for host, owner in owners.items()
-            if host not in world.host_owners
+            Put(key, codec.encode(record))
+            for key, record in owners.items()
+            if key.rpartition("/")[2]
+            not in (world.host_owners if isinstance(record, HostOwner) else world.revocations)
         ],
     )
 
 
 def _decode_backup(
     backup: Backup,
-) -> tuple[list[Document], dict[str, Override], dict[str, str], dict[str, HostOwner]]:
+) -> tuple[list[Document], dict[str, Override], dict[str, str], dict[str, HostOwner | Revocations]]:
     if backup.format != FORMAT:
         raise ConfigError([f"format: {backup.format} is not supported; this release reads format {FORMAT}"])
     documents: list[Document] = []
     overrides: dict[str, Override] = {}
     bundle_by_domain: dict[str, str] = {}
-    owners: dict[str, HostOwner] = {}
+    owners: dict[str, HostOwner | Revocations] = {}
     errors = []
     for key, value in backup.records.items():
         parsed_key = codec.parse_store_key(key)
@@ -202,6 +210,7 @@ def _decode_backup(
                 codec.StoreKeyKind.OVERRIDE,
                 codec.StoreKeyKind.TRUST,
                 codec.StoreKeyKind.HOST_OWNER,
+                codec.StoreKeyKind.REVOCATIONS,
             ):
                 raise RecordError(f"{key}: isn't part of a backup")
             if parsed_key.kind is codec.StoreKeyKind.TRUST:
@@ -213,8 +222,8 @@ def _decode_backup(
             continue
         if isinstance(record, Override):
             overrides[parsed_key.variable_segments[0]] = record
-        elif isinstance(record, HostOwner):
-            owners[parsed_key.variable_segments[0]] = record
+        elif isinstance(record, HostOwner | Revocations):
+            owners[key] = record
         elif isinstance(record, Document):
             documents.append(record)
     if errors:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP handlers for trust bundles: their status, their contents, and an on-demand refresh.
+"""The HTTP handlers for trust bundles: their status, their contents, an on-demand refresh, and revocation.
 
 The manager's `Federator` fetches and stores the bundles. An on-demand refresh is audited.
 """
@@ -7,13 +7,16 @@ The manager's `Federator` fetches and stores the bundles. An on-demand refresh i
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
+import msgspec
 from aiohttp import web
 
-from gtm.api.handlers.changes import actor_of
-from gtm.api.http.responses import UpstreamError, json_response
+from gtm.api.handlers.changes import actor_of, require_reason
+from gtm.api.http.responses import UpstreamError, json_response, read_body
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
-from gtm.control.writes import transactions
+from gtm.control.writes import _revocations, transactions
+from gtm.model.errors import ConfigError
+from gtm.model.ids import DocumentKey
 
 if TYPE_CHECKING:
     from gtm.federation.bundles.status import TrustBundleStatus
@@ -62,12 +65,38 @@ class FederationReads:
         return json_response({"trust_domain": domain, "bundle": bundle})
 
 
+class _RevocationRequest(msgspec.Struct, forbid_unknown_fields=True):
+    """Body of `POST revocations`."""
+
+    subject: str
+    """`Cluster/NAME` or `Federation/NAME`."""
+    reason: str = ""
+    """The reason, for the audit log. It is required unless this is a dry run."""
+    dry_run: bool = False
+    """Only report what would close."""
+
+
 class FederationChanges:
-    """The handler that refreshes a bundle. It needs the operator role."""
+    """The handlers that refresh a bundle and revoke access. They need the operator role."""
 
     def __init__(self, manager: Manager, federator: Federator | None) -> None:
         self._manager = manager
         self._federator = federator
+
+    async def revoke(self, request: web.Request) -> web.Response:
+        """Close the connections that a cluster or partner has open."""
+        body, world = await read_body(request, _RevocationRequest), self._manager.world
+        kind, _, name = body.subject.partition("/")
+        if kind.title() not in {"Cluster", "Federation"} or not name:
+            raise ConfigError([f"{body.subject[:100]}: expected Cluster/NAME or Federation/NAME"])
+        if not world.gateways:
+            raise ConfigError(["there are no gateways, so there are no connections to close"])
+        subject = DocumentKey(kind.title(), "", name[:100])
+        plan = _revocations.plan_revocation(world, subject)
+        if not body.dry_run:
+            require_reason(body.reason, "revoking access")
+            await _revocations.revoke(self._manager, world, subject, actor_of(request, body.reason))
+        return json_response(plan)
 
     async def refresh(self, request: web.Request) -> web.Response:
         """Fetch a trust bundle now."""

@@ -128,10 +128,12 @@ def _listener_drain_warnings(stored_world: World, new_world: World) -> list[Find
     """Only a fleet with gateways loads Envoy's API."""
     if not stored_world.gateways:
         return []
+    from gtm.control.writes._revocations import access_warnings
     from gtm.xds.listener_changes import listener_replacement_warnings
     from gtm.xds.session_changes import closed_session_warnings
 
     return [
+        *access_warnings(stored_world, new_world),
         *closed_session_warnings(stored_world, new_world),
         *listener_replacement_warnings(stored_world, new_world),
     ]

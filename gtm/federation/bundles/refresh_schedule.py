@@ -9,9 +9,17 @@ import hashlib
 from dataclasses import dataclass
 from datetime import datetime
 
-from gtm.federation.bundle import MIN_REFRESH_S, Bundle, BundleUpdate, classify_bundle_update
+from gtm.federation.bundle import (
+    MIN_REFRESH_S,
+    Bundle,
+    BundleUpdate,
+    bundle_from_pem,
+    classify_bundle_update,
+    parse_bundle,
+)
 from gtm.federation.bundles.record import SOURCE_MANUAL, StoredBundle
 from gtm.federation.svid import certificate_trust_domains, load_certificate
+from gtm.model.document.federation import _is_pem
 from gtm.model.errors import WireError
 from gtm.retry import Backoff
 
@@ -70,6 +78,13 @@ def must_seed(stored: StoredBundle | None, spec_bundle: str | None) -> bool:
     return spec_bundle is not None and (
         stored is None or stored.spec_bundle_digest != seed_digest(spec_bundle)
     )
+
+
+def _parse_spec_bundle(spec_bundle: str, trust_domain: str) -> Bundle:
+    """Parse `spec.bundle`, which is a SPIFFE bundle or PEM. Raises WireError."""
+    if _is_pem(spec_bundle):
+        return bundle_from_pem(spec_bundle.encode(), trust_domain)
+    return parse_bundle(spec_bundle, trust_domain)
 
 
 def manual_bundle_record(bundle: Bundle, spec_bundle: str, plan_time: float) -> StoredBundle:

@@ -65,6 +65,9 @@ class TrustBundleStatus:
         """The alert text, or an empty string if the bundle is healthy."""
         name = f"Federation {self.federation}" if self.federation else f"trust domain {self.trust_domain}"
         owner = "their" if self.federation else "our"
+        fix = (
+            "Get the partner's current bundle, and put it in `spec.bundle`" if self.federation else "Renew it"
+        )
         match self.state:
             case TrustBundleState.MISSING:
                 return (
@@ -75,11 +78,11 @@ class TrustBundleStatus:
                     f"{name}: the bundle has no CA certificate, so its SVIDs are not trusted. Ask its owner"
                 )
             case TrustBundleState.EXPIRED:
-                return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
+                return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
             case TrustBundleState.FAILING:
                 return f"{name}: calls to or from the partner fail. `gtm status` names the cause"
             case TrustBundleState.EXPIRING:
-                return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. Renew it"
+                return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
             case TrustBundleState.STALE:
                 return (
                     f"{name}: the bundle was last confirmed {self.age_s or 0:.0f} s ago and is kept. "

@@ -231,6 +231,7 @@ _CONTENT_FIELDS = (
     "readiness",
     "hook_inventories",
     "trust",
+    "revocations",
     "rejected",
     "held",
 )

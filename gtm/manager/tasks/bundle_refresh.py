@@ -16,13 +16,14 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.federation.bundle import Bundle, parse_bundle, render_bundle
+from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.bundles import status
 from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
 from gtm.federation.bundles.published import served_bundles
 from gtm.federation.bundles.record import StoredBundle, parse_stored_bundle, render_stored_bundle
 from gtm.federation.bundles.refresh_schedule import (
     FIRST_RETRY_S,
+    _parse_spec_bundle,
     apply_fetched_bundle,
     interval_s,
     manual_bundle_record,
@@ -221,7 +222,7 @@ class BundleRefresh:
         previous = stored = self._stored_bundle(domain)
         if spec.bundle is not None and must_seed(previous, spec.bundle):
             try:
-                stored = manual_bundle_record(parse_bundle(spec.bundle, domain), spec.bundle, now)
+                stored = manual_bundle_record(_parse_spec_bundle(spec.bundle, domain), spec.bundle, now)
             except WireError as error:
                 raise FetchFailed(f"spec.bundle: {error}") from error
         alert = ""

@@ -36,6 +36,10 @@ PartnerGatewayAddress = Annotated[str, StringConstraints(pattern=PARTNER_GATEWAY
 """`host:port`."""
 
 
+def _is_pem(bundle: str) -> bool:
+    return "-----BEGIN CERTIFICATE-----" in bundle and not bundle.lstrip().startswith("{")
+
+
 def federated_server_name(trust_domain: str) -> str:
     """Return the server name (SNI) that callers from a trust domain send to a partner's ingress."""
     return f"{trust_domain}.{CALLER_SUFFIX}"
@@ -170,8 +174,8 @@ class FederationSpec(Part):
     bundle_endpoint: BundleEndpointPart | None = None
     """Endpoint from which the trust bundle is fetched. Without it, `bundle` is used until you change it."""
     bundle: SpiffeBundleJson | None = Field(default=None, max_length=1 << 20)
-    """The partner's SPIFFE bundle, exchanged out of band. With `https_spiffe`, it authenticates the first
-    fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored bundle."""
+    """The partner's SPIFFE bundle, or its CA certificates as PEM. With `https_spiffe`, it authenticates the
+    first fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored one."""
     inbound: tuple[InboundPart, ...] = ()
     """Partner callers and the local services that they may call."""
     outbound: OutboundPart | None = None
@@ -201,10 +205,14 @@ class FederationSpec(Part):
             ):
                 return ["bundle: is missing; https_spiffe needs it to authenticate the first fetch"]
             return []
+        if "PRIVATE KEY-----" in self.bundle:
+            return ["bundle: contains a private key; give only the partner's CA certificates"]
+        if _is_pem(self.bundle):
+            return []
         try:
             document = json.loads(self.bundle)
         except (ValueError, RecursionError) as error:
-            return [f"bundle: is not valid JSON: {error}"]
+            return [f"bundle: is not valid JSON: {error}; give a SPIFFE bundle or PEM certificates"]
         if not isinstance(document, dict) or not isinstance(document.get("keys"), list):
             return ["bundle: is not a SPIFFE bundle: it has no `keys` list"]
         return []

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from immutables import Map
 
 from gtm.federation.bundles.record import strip_fetch_metadata
+from gtm.model._revocations import revocation_counts
 from gtm.model.changes import changed_keys
 from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
@@ -108,6 +109,7 @@ class CatalogConfigInputs:
     dns_only_clusters: frozenset[ClusterName] = frozenset()
     has_old_manager: bool = False
     foreign_hosts: Mapping[str, Mapping[str, str]] | None = None
+    revocation_counts: Mapping[str, int] = field(default_factory=dict)
 
 
 def read_catalog(
@@ -134,6 +136,7 @@ def read_catalog(
         dns_only_clusters=gateways.dns_only_clusters,
         has_old_manager=has_old_manager(world),
         foreign_hosts=foreign_hosts,
+        revocation_counts=revocation_counts(world.federations(), world.revocations),
     )
     if previous_catalog is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
@@ -289,6 +292,7 @@ def _same_inputs(
         and old.dns_only_clusters == current_inputs.dns_only_clusters
         and old.has_old_manager == current_inputs.has_old_manager
         and old.foreign_hosts == current_inputs.foreign_hosts
+        and old.revocation_counts == current_inputs.revocation_counts
         and old.documents is current_inputs.documents
         and old.creation_revisions is current_inputs.creation_revisions
         and old.bundle_json_by_cluster is current_inputs.bundle_json_by_cluster

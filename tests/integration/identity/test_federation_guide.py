@@ -106,6 +106,29 @@ async def test_calls_go_both_ways_as_far_as_namespaces_are_open(owners: tuple[Ow
     assert (await partner.call("secret.shop.acme.global"))[0] == 404
 
 
+async def test_a_pem_bundle_works_and_revoke_asks_before_it_closes_connections(
+    owners: tuple[Owner, Owner],
+) -> None:
+    acme, partner = owners
+    pem = (await partner.gtm("federation", "bundle", partner.trust_domain, "--pem")).out
+    await agree(
+        owners, partner={"bundle": f"subject=Partner\n{pem}".replace("\n", "\r\n"), "bundleEndpoint": None}
+    )
+    assert (await acme.gtm("federation", "refresh", "partner")).code == 0
+    command = ("revoke", "Federation/partner", "--reason", "leaked root")
+    unconfirmed = await acme.gtm(*command)
+    assert unconfirmed.code != 0
+    assert "pass --yes" in unconfirmed.err
+    assert "can connect again" in " ".join(unconfirmed.out.split())
+    assert "revoke-access" not in (await acme.gtm("audit")).out
+    confirmed = await acme.gtm(*command, "--yes")
+    assert confirmed.code == 0, confirmed
+    assert "revoke-access" in (await acme.gtm("audit")).out
+    await partner.until_called(ORDERS, 200)
+    deletion = await acme.gtm("delete", "Cluster/eu", "--dry-run")
+    assert "`gtm revoke Cluster/eu`" in " ".join(deletion.out.split())
+
+
 async def test_a_root_is_replaced_by_one_command_and_no_call_fails(owners: tuple[Owner, Owner]) -> None:
     """Connections live for a second, so that handshakes go on all the while."""
     acme, partner = owners

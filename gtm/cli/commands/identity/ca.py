@@ -206,5 +206,6 @@ def rotate(
     emit(f"{directory}: a new root is published; it signs from {signs_at:%Y-%m-%d %H:%M} UTC\n")
     print_stderr(
         "Before then, copy this directory over every other copy of the CA. If etcd trusts this CA, restart "
-        "its members one at a time once their bundle.pem has both roots."
+        "its members one at a time once their bundle.pem has both roots. If a cluster's old root has leaked, "
+        "`gtm revoke` closes its open connections once that root is gone (docs/operations/security.md)."
     )

@@ -27,6 +27,7 @@ from gtm.cli.output import (
 )
 from gtm.federation.bundle import Bundle, parse_bundle
 from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
+from gtm.federation.bundles.refresh_schedule import _parse_spec_bundle
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
 
@@ -165,7 +166,7 @@ async def _check_federation(document: "Federation", endpoint_auth_bundle_json: s
         "source": endpoint_spec.url if endpoint_spec else "document",
     }
     try:
-        inline_bundle = parse_bundle(spec.bundle, domain) if spec.bundle is not None else None
+        inline_bundle = _parse_spec_bundle(spec.bundle, domain) if spec.bundle is not None else None
         if endpoint_spec is None:
             fetched = inline_bundle
         else:
