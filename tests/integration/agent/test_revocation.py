@@ -16,6 +16,7 @@ from gtm.model.document.federation import federated_server_name
 from gtm.model.ids import DocumentKey
 from gtm.store import keys
 from gtm.store.protocol import Put
+from gtm.xds.resources.names import SUBSET_HEADER, subset_header_value
 from tests.integration.agent.two_clusters import two_clusters
 from tests.integration.gateways.test_identity import client_context
 from tests.support.envoy import eventually
@@ -58,7 +59,7 @@ class Callers:
             elif name in PARTNERS:
                 self.streams[name] = await self.session.ws_connect(
                     f"https://{fleet.eu.address}:{fleet.eu.ingress}/socket",
-                    headers=HOST,
+                    headers=HOST | {SUBSET_HEADER: subset_header_value("", 80)},
                     ssl=client_context(fleet.pki.gateway(name)),
                     server_hostname=federated_server_name(cluster_trust_domain(name)),
                 )
