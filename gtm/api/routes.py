@@ -44,7 +44,7 @@ from gtm.control.views.flows import Flow
 from gtm.control.views.rollouts import RolloutRow
 from gtm.control.views.service_map import ServiceMap
 from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
-from gtm.control.writes._revocations import RevocationPlan
+from gtm.model._revocations import RevocationPlan
 from gtm.control.writes.failback import FailbackResult
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import DrillRecoveryProgress, State

@@ -7,7 +7,7 @@ from typing import Self
 
 import msgspec
 
-from gtm.model.ids import UnixTime
+from gtm.model.ids import ClusterName, UnixTime
 
 RENEW_ADVICE = (
     "renew it with `sudo gtm ca renew` on its machine, or `gtm fleet apply` for a Kubernetes fleet and its "
@@ -103,3 +103,12 @@ def _date(unix_s: float) -> str:
         return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M} UTC"
     except (OverflowError, OSError, ValueError):
         return "an invalid date"
+
+
+class RootOutlook(msgspec.Struct, frozen=True, kw_only=True):
+    """How long the clusters trust each other without etcd, through which new roots travel."""
+
+    cluster: ClusterName
+    """The cluster that needs a new root first."""
+    survives_s: float
+    """The seconds until it may sign with a root that its peers do not have."""

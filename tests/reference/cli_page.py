@@ -35,7 +35,7 @@ _GROUPS = {
     ),
     "dns": ("DNS commands", ("dns",)),
     "xds": ("Gateway commands", ("xds",)),
-    "identity": ("Identity and access commands", ("ca", "federation", "token", "whoami")),
+    "identity": ("Identity and access commands", ("ca", "federation", "revoke", "token", "whoami")),
     "fleet": ("Commands that install gtm on Kubernetes", ("fleet", "inject")),
     "lab": ("Lab commands", ("lab",)),
     "run": (

@@ -12,7 +12,7 @@ from aiohttp import web
 from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response, read_body
-from gtm.control.diagnostics._trust_roots import root_outlook
+from gtm.model.expiry import RootOutlook
 from gtm.control.diagnostics.accepted_risks import (
     AcceptedRisk,
     accept_risks,
@@ -85,7 +85,7 @@ class Doctor:
                 ],
                 "accepted": [accepted[name] for name in risks if name in accepted],
                 "bound_services": bound_services(fleet.world, self._manager.plan),
-                "root_outlook": root_outlook(fleet.world, fleet.now_s),
+                "root_outlook": _root_outlook(fleet),
                 **({"nodes": nodes} if nodes else {}),
             }
         )
@@ -160,3 +160,11 @@ class Doctor:
             await members_with_open_peer_port(store.pool),
             os.environ.get("ETCD_PEER_CERT_ALLOWED_HOSTNAME", ""),
         )
+
+
+def _root_outlook(fleet: DoctorInput) -> RootOutlook | None:
+    if not fleet.world.bundles:
+        return None
+    from gtm.control.diagnostics._trust_roots import root_outlook  # `gtm up` loads no cryptography.
+
+    return root_outlook(fleet.world, fleet.now_s)

@@ -14,7 +14,7 @@ from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.http.responses import UpstreamError, json_response, read_body
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
-from gtm.control.writes import _revocations, transactions
+from gtm.control.writes import transactions
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
 
@@ -85,6 +85,8 @@ class FederationChanges:
 
     async def revoke(self, request: web.Request) -> web.Response:
         """Close the connections that a cluster or partner has open."""
+        from gtm.control.writes import _revocations
+
         body, world = await read_body(request, _RevocationRequest), self._manager.world
         kind, _, name = body.subject.partition("/")
         if kind.title() not in {"Cluster", "Federation"} or not name:

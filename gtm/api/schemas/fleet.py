@@ -3,7 +3,7 @@
 
 from msgspec import Struct
 
-from gtm.control.diagnostics._trust_roots import RootOutlook
+from gtm.model.expiry import RootOutlook
 from gtm.control.diagnostics.accepted_risks import AcceptedRisk
 from gtm.model.ids import (
     BundleUrlOrOrigin,

@@ -14,6 +14,7 @@ from gtm.federation._envoy_support import is_root, missing_root
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.svid import load_certificate
 from gtm.model.errors import WireError
+from gtm.model.expiry import RootOutlook
 from gtm.model.ids import ClusterName
 from gtm.model.syntax._humanize import join_names
 from gtm.model.world import World
@@ -22,15 +23,6 @@ _SHORT_LIFETIME = timedelta(days=30)
 """Roots with a shorter lifetime are replaced automatically, as by SPIRE."""
 _MAX_UNUSED_TIME = timedelta(days=7)
 """SPIRE stops signing with a root for the last sixth of its lifetime, but for at most this long."""
-
-
-class RootOutlook(msgspec.Struct, frozen=True, kw_only=True):
-    """How long the clusters trust each other without etcd, through which new roots travel."""
-
-    cluster: ClusterName
-    """The cluster that needs a new root first."""
-    survives_s: float
-    """The seconds until it may sign with a root that its peers do not have."""
 
 
 def root_outlook(world: World, now_s: float) -> RootOutlook | None:

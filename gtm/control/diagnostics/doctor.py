@@ -13,7 +13,6 @@ from math import ceil
 
 import msgspec
 
-from gtm.control.diagnostics._trust_roots import root_problems
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import database_risks
 from gtm.control.diagnostics.service_health import (
@@ -389,7 +388,10 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every trust bundle is present, and its CAs are separate, long-lived and not about to expire."""
-    yield from root_problems(fleet.world)
+    if fleet.world.bundles:  # `gtm up` loads no cryptography.
+        from gtm.control.diagnostics._trust_roots import root_problems
+
+        yield from root_problems(fleet.world)
     for alert in fleet.trust_bundle_alerts:
         problem, _, fix = alert.rpartition(". ")
         yield problem, fix

@@ -15,7 +15,7 @@ from gtm.federation.bundle import parse_bundle
 from gtm.federation.bundles.record import parse_stored_bundle
 from gtm.federation.bundles.refresh_schedule import must_seed
 from gtm.federation.svid import load_certificate
-from gtm.model._revocations import FEATURE, FLEET, Revocations, current_record, is_withdrawn
+from gtm.model._revocations import FEATURE, FLEET, RevocationPlan, Revocations, current_record, is_withdrawn
 from gtm.model.document import Cluster, Federation
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import DocumentKey, Sentence, ServiceName
@@ -24,19 +24,6 @@ from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
-
-
-class RevocationPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """What a revocation closes."""
-
-    closes: Sentence
-    """The connections that close."""
-    http_services: list[ServiceName] = []
-    """The services whose HTTP and gRPC streams between any two clusters close."""
-    tcp_services: list[ServiceName] = []
-    """The services whose TCP sessions between any two clusters close."""
-    warnings: list[Sentence] = []
-    """Who can still connect."""
 
 
 def plan_revocation(world: World, subject: DocumentKey) -> RevocationPlan:
@@ -109,7 +96,8 @@ async def revoke(manager: Manager, world: World, subject: DocumentKey, actor: Ac
 
 def access_warnings(stored_world: World, new_world: World) -> Iterator[Finding]:
     """Say which open connections a change to trust closes, and how to close those that it leaves."""
-    for old in (*stored_world.clusters().values(), *stored_world.federations()):
+    subjects: list[Cluster | Federation] = [*stored_world.clusters().values(), *stored_world.federations()]
+    for old in subjects:
         new = new_world.documents.get(old.key)
         if isinstance(old, Federation) and isinstance(new, Federation):
             if is_withdrawn(current_record(old, None).grants, current_record(new, None).grants):
