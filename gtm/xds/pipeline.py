@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from gtm.model.ids import ServiceKey
+from gtm.xds._link_checks import LinkCheckInserter
 from gtm.xds.gates.envoy_gates import EnvoyGates
 from gtm.xds.gates.idle_checks import with_min_check_interval
 from gtm.xds.gateway import capabilities
-from gtm.xds.gateway._link_checks import LinkCheckInserter
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.gateway.localize import (
     EndpointsByService,

@@ -19,7 +19,7 @@ from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
-from gtm.xds.gateway._link_checks import METHOD, SERVICE, CheckResult, parse_poll, poll_reply
+from gtm.xds._link_checks import METHOD, SERVICE, CheckResult, parse_poll, poll_reply
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 
 _log = structlog.get_logger()

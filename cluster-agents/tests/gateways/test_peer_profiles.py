@@ -9,7 +9,7 @@ from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.waiting import cancel_and_wait
-from gtm.xds.gateway._link_checks import parse_poll
+from gtm.xds._link_checks import parse_poll
 from gtm_agent.gateways import _link_checks
 from tests.support.gateway_world import Fleet, gateway
 

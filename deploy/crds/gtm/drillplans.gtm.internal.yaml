@@ -187,6 +187,48 @@ spec:
                           description: 'Response timeout. Default: 3s.'
                           type: string
                           pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                        secretHeaders:
+                          description: A probe's headers from files. A manager reads only the files of the probed service's
+                            health check.
+                          type: array
+                          maxItems: 32
+                          items:
+                            description: A request header whose value is in a file, so that no scenario or report holds it.
+                            type: object
+                            required:
+                            - name
+                            - valueFile
+                            properties:
+                              name:
+                                description: Header name.
+                                type: string
+                                maxLength: 256
+                              valueFile:
+                                description: File that holds the value, relative to `--secrets-dir`, or to a manager's `checks.secrets_dir`.
+                                type: string
+                                maxLength: 255
+                              prefix:
+                                description: Text to put before the file's content, such as `"Bearer "`.
+                                type: string
+                                maxLength: 8192
+                        tls:
+                          description: A probe's private CA.
+                          type: object
+                          properties:
+                            ca:
+                              description: CA certificates (PEM).
+                              type: string
+                              maxLength: 65536
+                            caFile:
+                              description: File with those certificates, relative to `--secrets-dir`, or to a manager's `checks.secrets_dir`.
+                              type: string
+                              maxLength: 255
+                        expectBody:
+                          description: Text that the first 64 KiB of a probe's response must contain, after decompressing
+                            gzip or deflate.
+                          type: string
+                          maxLength: 1024
+                          minLength: 1
               guards:
                 description: Safety checks, evaluated against the forecast before the drill and before each phase.
                 type: object
@@ -300,6 +342,11 @@ spec:
                     type: array
                     items:
                       type: string
+              requestsPerSecond:
+                description: Highest request rate of all `http` probes together. The default is 8.
+                type: number
+                minimum: 0.5
+                maximum: 50
           status:
             description: Observed state of the resource.
             type: object

@@ -91,8 +91,8 @@ spec:
                       true.'
                     type: boolean
               bundle:
-                description: The partner's SPIFFE bundle, exchanged out of band. With `https_spiffe`, it authenticates the
-                  first fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored bundle.
+                description: The partner's SPIFFE bundle, or its CA certificates as PEM. With `https_spiffe`, it authenticates
+                  the first fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored one.
                 type: string
                 maxLength: 1048576
               inbound:

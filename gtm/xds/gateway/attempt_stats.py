@@ -6,7 +6,7 @@ per-zone statistics omit attempts that were retried. The router's upstream log s
 loggers in that log fill one latency histogram and one error counter per Envoy cluster and listener.
 Failed attempts also go into a second histogram, which the agent subtracts. A success is recorded once.
 The log also runs periodically for attempts in flight, which shows a hang before any timeout does.
-The request's own log counts unfinished responses, and what callers got (gtm.xds.gateway._call_stats).
+The request's own log counts unfinished responses, and what callers got (gtm.xds.resources.telemetry._call_stats).
 tests/integration/gateways/test_signals.py checks each kind of outcome with a real Envoy.
 """
 

@@ -20,7 +20,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
 from gtm.model.signals import CallerClass
 from gtm.routing.explain import explain_service
-from gtm.xds.gateway._call_stats import CallSeries
+from gtm.xds.resources.telemetry._call_stats import CallSeries
 from gtm.xds.server.load_reports import GatewayLoad, LocalAttemptCounts
 from tests.support.failed_calls import SignalFeed
 from tests.support.gateway_world import Fleet, route, service_document
