@@ -6,7 +6,7 @@ per-zone statistics omit attempts that were retried. The router's upstream log s
 loggers in that log fill one latency histogram and one error counter per Envoy cluster and listener.
 Failed attempts also go into a second histogram, which the agent subtracts. A success is recorded once.
 The log also runs periodically for attempts in flight, which shows a hang before any timeout does.
-The request's own log counts unfinished responses, and what callers got (gtm.xds.resources.telemetry._call_stats).
+The request's own log counts unfinished responses, and what callers got (resources.telemetry._call_stats).
 tests/integration/gateways/test_signals.py checks each kind of outcome with a real Envoy.
 """
 
@@ -29,7 +29,6 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import CallerClass
-from gtm.xds.gateway import _call_stats
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
@@ -37,6 +36,7 @@ from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, WAITED_MS, ListenerName
 from gtm.xds.resources.proto import pack
+from gtm.xds.resources.telemetry import _call_stats
 from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
 from gtm.xds.server.waiting_attempts import BUCKET_STARTS_MS, SAMPLE_MS
 

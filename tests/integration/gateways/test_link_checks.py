@@ -11,7 +11,7 @@ from immutables import Map
 from gtm.incidents.compute import compute_incidents
 from gtm.model.report import ClusterProfile
 from gtm.model.vote import WitnessHeartbeat
-from gtm.xds.gateway import _link_checks
+from gtm.xds import _link_checks
 from gtm_agent.gateways._link_checks import LinkCheckService
 from tests.integration.gateways.mesh import running_mesh
 from tests.support.envoy import eventually
