@@ -88,6 +88,7 @@ class FederationChanges:
         from gtm.control.writes import _revocations
 
         body, world = await read_body(request, _RevocationRequest), self._manager.world
+        actor = actor_of(request, body.reason)
         kind, _, name = body.subject.partition("/")
         if kind.title() not in {"Cluster", "Federation"} or not name:
             raise ConfigError([f"{body.subject[:100]}: expected Cluster/NAME or Federation/NAME"])
@@ -97,7 +98,7 @@ class FederationChanges:
         plan = _revocations.plan_revocation(world, subject)
         if not body.dry_run:
             require_reason(body.reason, "revoking access")
-            await _revocations.revoke(self._manager, world, subject, actor_of(request, body.reason))
+            await _revocations.revoke(self._manager, world, subject, actor)
         return json_response(plan)
 
     async def refresh(self, request: web.Request) -> web.Response:

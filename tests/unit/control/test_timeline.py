@@ -93,8 +93,9 @@ async def test_a_failover_and_its_whole_ramp_are_two_events(managers):
         await managers.see(world := later(world, 15))
     failover, back = await managers.events()
     assert (failover.kind, failover.started_s, back.kind) == ("failover", FAILED.clock, "return")
-    assert texts(failover)[:3] == [
+    assert texts(failover)[:4] == [
         FAILOVER,
+        "192.0.2.1 fails its health check: status 503",
         "fra reports 0 of 2 endpoints healthy",
         "shop/web is served by nyc",
     ]

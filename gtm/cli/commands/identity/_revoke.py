@@ -26,7 +26,9 @@ async def revoke(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
-    """Close the connections that a cluster or partner has open, after you deleted it or replaced its root.
+    """Close the open connections of a cluster or partner.
+
+    Run it after you have deleted the cluster, or replaced a leaked root.
 
     Revoking a cluster also closes the streams and TCP sessions between all other clusters, so the command
     first names them. Connections take no new request after a few seconds, and close within the drain time.

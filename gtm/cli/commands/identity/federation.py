@@ -27,7 +27,6 @@ from gtm.cli.output import (
 )
 from gtm.federation.bundle import Bundle, parse_bundle
 from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
-from gtm.federation.bundles.refresh_schedule import _parse_spec_bundle
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
 
@@ -154,6 +153,7 @@ async def check(
 
 
 async def _check_federation(document: "Federation", endpoint_auth_bundle_json: str | None) -> Row:
+    from gtm.federation.bundles.refresh_schedule import _parse_spec_bundle  # It loads the resource models.
     from gtm.federation.bundles.status import trust_bundle_status
 
     spec = document.spec
