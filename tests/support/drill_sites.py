@@ -17,6 +17,13 @@ HOST, OTHER_HOST = "www.shop.test", "blog.shop.test"
 URL = f"https://{HOST}/cart"
 SITES = {"eu": "192.0.2.11", "us": "192.0.2.12", "ap": "192.0.2.13"}
 NS1, NS2 = "198.51.100.53", "192.0.2.7"
+NAME_SERVERS = {"ns1": NS1, "ns2": NS2}
+ZONE = {
+    "origin": "shop.test",
+    "soa": {"mname": "ns1.shop.test", "rname": "hostmaster.shop.test", "minimum": "1s"},
+    "ns": [f"{name}.shop.test" for name in NAME_SERVERS],
+    "records": [{"name": name, "type": "A", "values": [address]} for name, address in NAME_SERVERS.items()],
+}
 CHECK_PORT = 8080
 _UNBOUND = f"""\
 server:
@@ -33,8 +40,7 @@ server:
   cache-min-ttl: %d
 stub-zone:
   name: shop.test
-  stub-addr: {NS1}
-"""
+%s"""
 REGIONS = """\
 kind: ClientMap
 metadata: {name: default}
@@ -57,17 +63,10 @@ spec:
 """Both localities use eu. Without eu, west uses us and east uses ap. The system resolver is in west."""
 
 
-def manifest(*, ttl_s=2, has_regions=False, second_server=False, more=()):
+def manifest(*, ttl_s=2, has_regions=False, has_secondary=False, more=()):
     """The service `shop/web` prefers eu, then us. `shop/blog` runs only in us."""
-    servers = {"ns1": NS1} | ({"ns2": NS2} if second_server else {})
-    zone = {
-        "origin": "shop.test",
-        "soa": {"mname": "ns1.shop.test", "rname": "hostmaster.shop.test", "minimum": "1s"},
-        "ns": [f"{name}.shop.test" for name in servers],
-        "records": [{"name": name, "type": "A", "values": [address]} for name, address in servers.items()],
-    }
-    if second_server == "secondary":
-        zone["transfer"] = {"allow": [{"address": NS2}], "notify": [{"server": NS2}]}
+    transfer = {"allow": [{"address": NS2}], "notify": [{"server": NS2}]}
+    zone = ZONE | ({"transfer": transfer} if has_secondary else {})
     resources = [
         f"kind: DnsZone\nmetadata: {{name: shop}}\nspec: {json.dumps(zone)}\n",
         _service("web", HOST, SITES, ttl_s, None if has_regions else ["eu", "us", "ap"]),
@@ -189,20 +188,16 @@ def name_server(shell, text, address=NS1, directory="ns1", flags=""):
 
 
 @asynccontextmanager
-async def resolver(shell, min_ttl_s=0):
-    """Run the system's resolver, and wait until it returns eu."""
-    shell.write("resolver/unbound.conf", _UNBOUND % min_ttl_s)
-    await shell.until_output("gtm status", directory="ns1")
-    await shell.until_output(f"dig +short @{NS1} {HOST}", rf"\A{SITES['eu']}\n\Z")
+async def resolver(shell, min_ttl_s=0, nodes=tuple(NAME_SERVERS)):
+    """Run the system's resolver, which asks `nodes`, and wait until it returns eu."""
+    stubs = "".join(f"  stub-addr: {NAME_SERVERS[node]}\n" for node in nodes)
+    shell.write("resolver/unbound.conf", _UNBOUND % (min_ttl_s, stubs))
+    for node in nodes:
+        await shell.until_output("gtm status", directory=node)
+        await shell.until_output(f"dig +short @{NAME_SERVERS[node]} {HOST}", rf"\A{SITES['eu']}\n\Z")
     async with shell.server("unbound -d -c unbound.conf", "resolver", "start of service"):
         await shell.until_output(f"dig +short {HOST}", SITES["eu"])
         yield
-
-
-@asynccontextmanager
-async def own_service(shell, text=None):
-    async with Sites(shell).running() as sites, name_server(shell, text or manifest()), resolver(shell):
-        yield sites
 
 
 async def run_drill(shell, text, flags=""):

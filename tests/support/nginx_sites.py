@@ -5,7 +5,8 @@ import json
 from contextlib import asynccontextmanager
 
 from tests.support.checked_servers import Ca
-from tests.support.drill_sites import HOST, NS1, SITES, name_server, resolver
+from tests.support.drill_sites import HOST, SITES, ZONE, resolver
+from tests.support.peer_nodes import peer_nodes, write_on_both
 
 APEX, API = "shop.test", "api.shop.test"
 TOKEN = "hunter2"
@@ -42,9 +43,9 @@ class NginxSites:
         self.shell, self.ca = shell, Ca(shell.root)
         self.certificates = {(site, host): self.ca.issue(host) for site in IPV6 for host in (HOST, APEX, API)}
         shell.write("ns1/ca.pem", self.ca.pem)
-        shell.write("ns1/secrets/ca.pem", self.ca.pem)
-        shell.write("ns1/secrets/token", TOKEN)
-        shell.write("ns1/secrets/other", "another team's secret")
+        write_on_both(shell, "secrets/ca.pem", self.ca.pem)
+        write_on_both(shell, "secrets/token", TOKEN)
+        write_on_both(shell, "secrets/other", "another team's secret")
         for site in IPV6:
             shell.write(f"{site}/cart", "Your cart")
             shell.write(f"{site}/orders", "[]")
@@ -71,22 +72,16 @@ class NginxSites:
     @asynccontextmanager
     async def gtm(self, more_targets=()):
         """Serve shop/web and shop/api. Their health checks are too rare to notice a restart of nginx."""
-        zone = {
-            "origin": APEX,
-            "soa": {"mname": "ns1.shop.test", "rname": "hostmaster.shop.test", "minimum": "1s"},
-            "ns": ["ns1.shop.test"],
-            "records": [{"name": "ns1", "type": "A", "values": [NS1]}],
-        }
         token = {"name": "Authorization", "prefix": "Bearer ", "valueFile": "token"}
         resources = [
-            {"kind": "DnsZone", "metadata": {"name": "shop"}, "spec": zone},
+            {"kind": "DnsZone", "metadata": {"name": "shop"}, "spec": ZONE},
             _service("web", [HOST, APEX, "*.img.shop.test"], [], more_targets),
             _service("api", [API], [token], ()),
         ]
         text = "\n---\n".join(
             json.dumps({"apiVersion": "gtm.internal/v1alpha1"} | each) for each in resources
         )
-        async with name_server(self.shell, text, flags="--secrets-dir secrets"), resolver(self.shell):
+        async with peer_nodes(self.shell, text, flags="--secrets-dir secrets"), resolver(self.shell):
             yield
 
 

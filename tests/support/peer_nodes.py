@@ -10,18 +10,21 @@ import signal
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 from tests.integration.dns_guides.shell import Guide
-from tests.support.drill_sites import HOST, NS1, NS2, SITES, Sites, manifest, resolver
+from tests.support.drill_sites import HOST, NAME_SERVERS, SITES, Sites, manifest, resolver
 
 GUIDE = Guide("../operations/drain")
+API_PORTS = {"ns1": 8480, "ns2": 8481}
 _CUT = "pref 10 ipproto tcp dport 5379 blackhole"
 
 
 class PeerNode:
-    def __init__(self, shell, name, address, api_port):
+    def __init__(self, shell, name, address, more_flags):
         self.name, self.address = name, address
         self._shell, self._stack = shell, AsyncExitStack()
-        flags = f"--listen {address}:53 --api-listen 127.0.0.1:{api_port} {GUIDE.inline('-c /etc/gtm/')}"
-        self._command = f"sh -c 'echo $$ > pid && exec gtm up {flags}'"
+        flags = (
+            f"--listen {address}:53 --api-listen 127.0.0.1:{API_PORTS[name]} {GUIDE.inline('-c /etc/gtm/')}"
+        )
+        self._command = f"sh -c 'echo $$ > pid && exec gtm up {flags} {more_flags}'"
 
     async def start(self):
         await self._stack.enter_async_context(self._shell.server(self._command, self.name, "gtm is serving"))
@@ -48,15 +51,20 @@ class PeerNode:
         await self._shell.until_output(f"dig +short @{self.address} {HOST}", rf"\A{SITES[site]}\n\Z")
 
 
+def write_on_both(shell, name, text):
+    for node in NAME_SERVERS:
+        shell.write(f"{node}/{name}", text)
+
+
 @asynccontextmanager
-async def peer_nodes(shell, text=None):
+async def peer_nodes(shell, text=None, flags=""):
     """Run ns1 and ns2 on copies of one file."""
     await shell.output(GUIDE.block("openssl rand"))
     shell.write("/etc/gtm/up.yaml", GUIDE.block("secret_file:"))
-    nodes = PeerNode(shell, "ns1", NS1, 8480), PeerNode(shell, "ns2", NS2, 8481)
+    nodes = [PeerNode(shell, name, address, flags) for name, address in NAME_SERVERS.items()]
+    write_on_both(shell, "gtm.yaml", text or manifest())
     async with AsyncExitStack() as stack:
         for node in nodes:
-            shell.write(f"{node.name}/gtm.yaml", text or manifest(second_server="independent"))
             stack.push_async_callback(node.stop)
             await node.start()
         yield nodes
@@ -64,11 +72,26 @@ async def peer_nodes(shell, text=None):
 
 @asynccontextmanager
 async def own_service_on_two_nodes(shell, text=None):
-    """Like `own_service`. Yields the sites and both nodes."""
+    """Run the sites, both nodes and the system's resolver. Yields the sites and the nodes."""
     async with Sites(shell).running() as sites, peer_nodes(shell, text) as (ns1, ns2), resolver(shell):
-        await shell.until_output("gtm status", directory="ns2")
-        await ns2.until_answer("eu")
         yield sites, ns1, ns2
+
+
+@asynccontextmanager
+async def own_service(shell, text=None):
+    async with own_service_on_two_nodes(shell, text) as (sites, *_):
+        yield sites
+
+
+async def reports_of(shell, plan):
+    """Return the reports of a scheduled DrillPlan. Either node may have run it."""
+    reports = []
+    for node in NAME_SERVERS:
+        for row in json.loads(await shell.output("gtm drill history -o json", node))["drills"]:
+            if row["plan"] == plan and row["phase"] == "over":
+                ran = await shell.run(f"gtm drill report {row['id']} -o json", node)
+                reports += [json.loads(ran.out)] if ran.out else []
+    return reports
 
 
 @asynccontextmanager

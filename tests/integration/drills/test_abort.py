@@ -1,27 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An abort on `gtm up`, with nginx and the default ramp: what the DNS answers say afterwards."""
+"""An abort on two `gtm up` peers, with nginx and the default ramp: what the DNS answers say afterwards."""
 
 import asyncio
 import json
-from collections import Counter
 from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
 
 from tests.integration.dns_guides.shell import needs
-from tests.support.drill_sites import HOST, NS1, SITES, name_server, run_drill, scenario
+from tests.support.drill_sites import HOST, NAME_SERVERS, SITES, ZONE, run_drill, scenario
+from tests.support.peer_nodes import API_PORTS, peer_nodes
 from tests.support.waiting import until_answered
 
-pytestmark = needs("dig", "nginx")
+pytestmark = needs("dig", "nginx", "openssl")
 slow = pytest.mark.faults
 SCENARIO = scenario(url=f"http://{HOST}/cart", hold="5m", expect="{}")
-ZONE = {
-    "origin": "shop.test",
-    "soa": {"mname": "ns1.shop.test", "rname": "hostmaster.shop.test"},
-    "ns": ["ns1.shop.test"],
-    "records": [{"name": "ns1", "type": "A", "values": [NS1]}],
-}
 SERVICE = {
     "hosts": [HOST],
     "dns": {"ttl": {"min": "1s", "max": "1s"}},
@@ -52,39 +46,44 @@ async def three_sites(shell):
     ]
     config = shell.write("nginx/nginx.conf", "\n".join([*lines, "}"]))
     nginx = shell.server(f"nginx -e stderr -g 'error_log stderr notice;' -c {config}", "nginx", "nginx/")
-    async with nginx, name_server(shell, MANIFEST):
-        await shell.until_output("gtm status", directory="ns1")
+    async with nginx, peer_nodes(shell, MANIFEST):
+        for node in NAME_SERVERS:
+            await shell.until_output("gtm status", directory=node)
         await until_share(shell, lambda share: share > 30)
         yield
 
 
-async def call_api(shell, path, body=None):
-    (token,) = shell.root.rglob("token")
+async def call_api(shell, node, path, body=None):
+    token = shell.path(f"{node}/gtm-state/token")
     headers = {"Authorization": f"Bearer {token.read_text().strip()}"}
-    url = f"http://127.0.0.1:5380/api/v1/{path}"
+    url = f"http://127.0.0.1:{API_PORTS[node]}/api/v1/{path}"
     async with aiohttp.request("POST" if body else "GET", url, headers=headers, json=body) as response:
         assert response.ok, await response.text()
         return await response.json()
 
 
 async def until_share(shell, holds):
-    """Wait for a planned share of eu, and return all the shares that were seen."""
+    """Wait for a planned share of eu on both nodes, and return all the shares that were seen."""
     seen = []
 
     async def look():
-        rows = await call_api(shell, "services")
-        seen.append(rows[0]["targets"].get("eu", 0))
-        return holds(seen[-1])
+        shares = [
+            (await call_api(shell, node, "services"))[0]["targets"].get("eu", 0) for node in NAME_SERVERS
+        ]
+        seen.extend(shares)
+        return all(map(holds, shares))
 
     await until_answered(look, pause_s=0.2)
     return set(seen)
 
 
-async def answers(shell):
-    """Return each site's percentage of 500 DNS answers."""
-    shell.write("queries", f"+short @{NS1} {HOST}\n" * 500)
-    counts = Counter((await shell.output("dig -f queries")).split())
-    return {site: counts[address] / 5 for site, address in SITES.items()}
+async def answers_with_eu(shell):
+    """Return eu's percentage of 500 DNS answers, for each node."""
+    percentages = []
+    for address in NAME_SERVERS.values():
+        shell.write("queries", f"+short @{address} {HOST}\n" * 500)
+        percentages.append((await shell.output("dig -f queries")).split().count(SITES["eu"]) / 5)
+    return percentages
 
 
 async def assert_returns_without_a_ramp(shell):
@@ -92,7 +91,7 @@ async def assert_returns_without_a_ramp(shell):
     assert await until_share(shell, lambda share: share > 30) <= {0, 5, 9, 33, 34, 50}
 
     async def is_answered():
-        return (await answers(shell))["eu"] > 25
+        return min(await answers_with_eu(shell)) > 25
 
     await until_answered(is_answered)
 
@@ -123,7 +122,7 @@ async def test_when_a_survivor_fails_the_drained_site_returns_at_once(shell, pat
 @slow
 async def test_a_drill_that_the_manager_runs_returns_the_site_at_once_too(shell):
     async with three_sites(shell):
-        await call_api(shell, "drills/start", {"text": SCENARIO, "reason": "test"})
+        await call_api(shell, "ns1", "drills/start", {"text": SCENARIO, "reason": "test"})
         await until_share(shell, lambda share: share == 0)
         shell.write("nginx/us/cart", "")
         await assert_returns_without_a_ramp(shell)
@@ -143,5 +142,6 @@ async def test_a_drain_that_an_operator_made_during_the_drill_stays(shell):
         shell.write("nginx/us/cart", "")
         ran, _ = await drill
         assert ran.code == 4, ran.out + ran.err
-        assert (await answers(shell))["eu"] == 0
-        assert "repair" in await shell.output("gtm override list", "ns1")
+        assert await answers_with_eu(shell) == [0, 0]
+        for node in NAME_SERVERS:
+            assert "repair" in await shell.output("gtm override list", node)

@@ -6,9 +6,10 @@ import json
 import pytest
 
 from tests.integration.dns_guides.shell import needs
-from tests.support.drill_sites import HOST, OTHER_HOST, manifest, own_service, scenario
+from tests.support.drill_sites import HOST, OTHER_HOST, manifest, scenario
+from tests.support.peer_nodes import own_service
 
-pytestmark = [*needs("dig", "unbound"), pytest.mark.faults]
+pytestmark = [*needs("dig", "openssl", "unbound"), pytest.mark.faults]
 
 
 async def test_the_survivors_are_tried_for_a_cname_of_the_steered_name(shell):

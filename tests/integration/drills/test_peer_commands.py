@@ -100,7 +100,7 @@ async def test_overrides_and_switches_reach_the_peer_unless_this_node_rejects_th
 
 @pytest.mark.faults
 async def test_a_failback_reaches_the_peer(shell):
-    text = manifest(second_server="independent").replace('"order":', '"failback": "manual", "order":')
+    text = manifest().replace('"order":', '"failback": "manual", "order":')
     text = text.replace('"interval": "10s"', '"interval": "1s", "rise": 1, "fall": 1')
     text = text.replace('"timeout": "8s"', '"timeout": "1s"')
     async with Sites(shell).running(), peer_nodes(shell, text) as (ns1, ns2):

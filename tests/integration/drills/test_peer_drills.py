@@ -144,7 +144,7 @@ async def test_a_drill_is_not_restored_until_the_peer_is(shell):
 
 @slow
 async def test_a_failed_survivor_restores_the_peer_without_a_ramp(shell):
-    text = manifest(second_server="independent").replace('"100%", "every": "1s"', '"10%", "every": "60s"')
+    text = manifest().replace('"100%", "every": "1s"', '"10%", "every": "60s"')
     async with own_service_on_two_nodes(shell, text) as (sites, _ns1, ns2):
         async with drill_in_progress(shell, ns2) as drill:
             await sites.set_fault("us", "503")
@@ -180,7 +180,7 @@ async def test_a_schedule_in_both_files_runs_once(shell):
     spec["schedule"] = {"dates": [str(today + dt.timedelta(days)) for days in (0, 1)]}
     spec["schedule"] |= {"earliest": "00:00", "latest": "23:59"}
     plan = f"kind: DrillPlan\nmetadata: {{name: daily}}\nspec: {json.dumps(spec)}\n"
-    async with Sites(shell).running(), peer_nodes(shell, manifest(second_server=True, more=[plan])) as nodes:
+    async with Sites(shell).running(), peer_nodes(shell, manifest(more=[plan])) as nodes:
 
         async def runs_of(node):
             rows = (await node.json("drill history"))["drills"]

@@ -8,8 +8,9 @@ import pytest
 from tests.integration.dns_guides.shell import needs
 from tests.support.drill_sites import HOST, SITES, URL
 from tests.support.nginx_sites import APEX, API, IPV6, TOKEN, NginxSites
+from tests.support.peer_nodes import reports_of, write_on_both
 
-pytestmark = [*needs("dig", "unbound", "nginx"), pytest.mark.faults]
+pytestmark = [*needs("dig", "openssl", "unbound", "nginx"), pytest.mark.faults]
 WEB = f"--without eu --ca-file ca.pem --url {URL}"
 BOTH = f"{WEB} --url https://{API}/orders --secret-header '{API}=Authorization: Bearer @secrets/token'"
 
@@ -64,6 +65,7 @@ async def test_the_default_rate_passes_the_limit_and_the_token_goes_only_to_the_
         printed = await shell.output(f"gtm drill plan {flags} --print-scenario", "ns1")
         printed += await shell.output(f"gtm drill run {flags} --yes --report r.json --report r.html", "ns1")
         history = await shell.output("gtm drill history && gtm audit && cat r.json r.html log", "ns1")
+        history += await shell.output("gtm drill history && gtm audit && cat log", "ns2")
     assert TOKEN not in printed + history
     report = json.loads(shell.path("ns1/r.json").read_text())
     assert any("can go unnoticed" in line for line in report["not_tested"])
@@ -110,14 +112,10 @@ async def test_a_manager_reads_only_the_secret_files_of_the_health_check(shell, 
     async with sites.nginx(), sites.gtm():
         services = shell.path("ns1/gtm.yaml").read_text()
         for file, outcome in (("other", "refused"), ("token", "passed")):
-            shell.write("ns1/gtm.yaml", f"{services}\n---\n{scheduled(file, file)}")
+            write_on_both(shell, "gtm.yaml", f"{services}\n---\n{scheduled(file, file)}")
             await shell.until_output("gtm drill history -o json", f'"outcome": "{outcome}"', "ns1")
-        rows = json.loads(await shell.output("gtm drill history -o json", "ns1"))["drills"]
-        commands = [
-            *(f"gtm drill report {row['id']} -o json" for row in rows),
-            "gtm drill plan token -o json",
-        ]
-        printed = "".join([(await shell.run(command, "ns1")).out for command in commands])
+        printed = json.dumps([await reports_of(shell, name) for name in ("other", "token")])
+        printed += (await shell.run("gtm drill plan token -o json", "ns1")).out
         assert "does not use the secret file other" in printed
         assert ("X-Key" in printed, "literal-key" in printed) == (True, False)
         ran = await shell.run("gtm drill plan token --probe", "ns1")

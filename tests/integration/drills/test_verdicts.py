@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The verdict table: each drill must not pass with its fault, and must pass once the fault is removed.
 
-The web servers send no gtm header, and the system's resolver is Unbound.
+Two `gtm up` peers serve the zone. The web servers send no gtm header, and the system's resolver is Unbound.
 """
 
 import json
@@ -13,6 +13,7 @@ from tests.integration.dns_guides.servers import nsd
 from tests.integration.dns_guides.shell import needs
 from tests.support.drill_sites import (
     HOST,
+    NAME_SERVERS,
     NS1,
     NS2,
     OTHER_HOST,
@@ -20,14 +21,14 @@ from tests.support.drill_sites import (
     Sites,
     manifest,
     name_server,
-    own_service,
     resolver,
     run_drill,
     scenario,
 )
+from tests.support.peer_nodes import own_service, peer_nodes, reports_of, write_on_both
 from tests.support.waiting import until_answered
 
-pytestmark = needs("dig", "nsd", "unbound")
+pytestmark = needs("dig", "nsd", "openssl", "unbound")
 slow = pytest.mark.faults
 
 
@@ -51,7 +52,8 @@ async def test_a_survivor_that_fails_its_page_rejects_the_drill_before_any_traff
     async with own_service(shell) as sites:
         await sites.set_fault("us", "503")
         await assert_rejected_before_the_fault(shell, scenario(), "us (192.0.2.12)", "HTTP 503")
-        assert "drill-phase" not in await shell.output("gtm audit", "ns1")
+        for node in NAME_SERVERS:
+            assert "drill-phase" not in await shell.output("gtm audit", node)
 
         probed = await shell.run("gtm drill plan drill.yaml --probe", "ns1")
         assert (probed.code, "HTTP 503" in probed.out) == (3, True), probed
@@ -108,7 +110,7 @@ async def test_the_ttl_outlasts_the_drill(shell):
 @slow
 @pytest.mark.parametrize("expect", ["{moved: 1m}", "{failedShare: 0.1%}"])
 async def test_a_resolver_keeps_its_answer_beyond_the_ttl(shell, expect):
-    async with Sites(shell).running(), name_server(shell, manifest()):
+    async with Sites(shell).running(), peer_nodes(shell):
         async with resolver(shell, min_ttl_s=3600):
             ran, _ = await run_drill(shell, scenario(expect=expect))
             assert (ran.code, "system resolver" in ran.out) == (1, True), ran.out + ran.err
@@ -119,14 +121,15 @@ async def test_a_resolver_keeps_its_answer_beyond_the_ttl(shell, expect):
 @slow
 @pytest.mark.parametrize("expect", ["{moved: 1m}", "{failedShare: 0.1%}"])
 async def test_one_of_two_name_servers_keeps_answering_the_drained_site(shell, expect):
-    independent = manifest(second_server="independent")
-    async with Sites(shell).running(), name_server(shell, independent), resolver(shell):
-        async with name_server(shell, independent, NS2, "ns2", "--api-listen 127.0.0.1:8481"):
-            ran, _ = await run_drill(shell, scenario(expect=expect))
+    """The nodes are not peers."""
+    async with Sites(shell).running(), name_server(shell, manifest()), resolver(shell, nodes=["ns1"]):
+        async with name_server(shell, manifest(), NS2, "ns2", "--api-listen 127.0.0.1:8481"):
+            await assert_rejected_before_the_fault(shell, scenario(expect=expect), NS2, "peers:")
+            ran, _ = await run_drill(shell, scenario(expect=expect), "--force")
             assert (ran.code, NS2 in ran.out) == (1, True), ran.out + ran.err
 
         # A secondary follows the drain.
-        shell.write("ns1/gtm.yaml", manifest(second_server="secondary"))
+        shell.write("ns1/gtm.yaml", manifest(has_secondary=True))
         await shell.until_output(f"dig -b {NS2} @{NS1} shop.test AXFR", HOST)
         zone = f"zone:\n name: shop.test\n allow-notify: 0.0.0.0/0 NOKEY\n request-xfr: {NS1} NOKEY\n"
         async with nsd(shell, NS2, f"{zone} outgoing-interface: {NS2}\n"):
@@ -165,11 +168,11 @@ async def test_a_survivor_that_cannot_be_reached_from_here_is_listed(shell):
             f'"address": "{SITES["ap"]}"',
             f'"address": "{SITES["ap"]}", "port": 443, "checkAddress": "{SITES["us"]}"',
         )
-        shell.write(
-            "ns1/gtm.yaml", checked_on_443.replace('"HTTP"', '"TCP"').replace('"path": "/healthz", ', "")
-        )
-        await shell.until_output("gtm get globalservice shop/web -o json", "checkAddress", "ns1")
-        await shell.until_output("gtm status", directory="ns1")
+        text = checked_on_443.replace('"HTTP"', '"TCP"').replace('"path": "/healthz", ', "")
+        write_on_both(shell, "gtm.yaml", text)
+        for node in NAME_SERVERS:
+            await shell.until_output("gtm get globalservice shop/web -o json", "checkAddress", node)
+            await shell.until_output("gtm status", directory=node)
 
         report = await assert_passes(shell, scenario())
         assert any("ap" in line and "cannot be reached from here" in line for line in report["not_tested"])
@@ -182,17 +185,16 @@ def scheduled(name):
     return f"kind: DrillPlan\nmetadata: {{name: {name}}}\nspec:\n{spec}"
 
 
+async def only_report(shell, name):
+    await until_answered(lambda: reports_of(shell, name), 180, pause_s=3)
+    (report,) = await reports_of(shell, name)
+    return report
+
+
 async def run_scheduled(shell, name):
     """Add a DrillPlan that is due now, and return its report."""
-
-    async def finished():
-        rows = json.loads(await shell.output("gtm drill history -o json", "ns1"))["drills"]
-        return [row["id"] for row in rows if row["plan"] == name and row["phase"] == "over"]
-
-    shell.write("ns1/gtm.yaml", manifest(more=[scheduled(name)]))
-    await until_answered(finished, 180, pause_s=1)
-    (drill_id,) = await finished()
-    return json.loads(await shell.output(f"gtm drill report {drill_id} -o json", "ns1"))
+    write_on_both(shell, "gtm.yaml", manifest(more=[scheduled(name)]))
+    return await only_report(shell, name)
 
 
 @slow
@@ -212,13 +214,11 @@ async def test_a_scheduled_drill(shell):
 @slow
 async def test_a_scheduled_drill_dials_no_address_outside_the_allow_list(shell):
     """us has no health check, so only the drill's own allow list keeps the manager from contacting it."""
-    shell.environment["GTM_CHECKS__ALLOWED_NETWORKS"] = json.dumps([SITES["eu"], SITES["ap"], NS1])
+    shell.environment["GTM_CHECKS__ALLOWED_NETWORKS"] = json.dumps([SITES["eu"], SITES["ap"], NS1, NS2])
     unchecked = f'"address": "{SITES["us"]}"', f'"address": "{SITES["us"]}", "check": false'
     text = manifest(more=[scheduled("nightly")]).replace(*unchecked)
-    async with Sites(shell).running() as sites, name_server(shell, text):
-        await shell.until_output("gtm drill history -o json", '"phase": "over"', "ns1", deadline_s=180)
-        (row, *_) = json.loads(await shell.output("gtm drill history -o json", "ns1"))["drills"]
-        report = json.loads(await shell.output(f"gtm drill report {row['id']} -o json", "ns1"))
+    async with Sites(shell).running() as sites, peer_nodes(shell, text):
+        report = await only_report(shell, "nightly")
     assert report["outcome"] == "refused"
     assert any("outside checks.allowed_networks" in line for line in report["not_tested"])
     assert sites.requests["us"] == 0
