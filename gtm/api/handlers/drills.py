@@ -133,6 +133,7 @@ class DrillReads:
             unforceable += peer_obstacles
         skipped = check_recovery(self._manager.world, scenario.spec, observer_of(self._manager))
         fields = {
+            "scenario": redact_scenario(assessment.scenario),
             "refusals": skipped + failed_checks,
             "final": skipped + unforceable,
             "left_out": scenario.ignored_parts,

@@ -85,6 +85,8 @@ class DrillFollower:
                 )
                 self._drill_id, self._is_restored = request.drill_id, False
                 self._events = [Event(0.0, f"{request.sender.node} runs this drill, and keeps its report")]
+                # The drill may end before its first heartbeat.
+                await self._repository.beat(request.drill_id, "steady", self._events, {})
         return Empty()
 
     async def _on_phase(self, request: messages.DrillPhase) -> messages.DrillProgress:

@@ -2,7 +2,7 @@
 """Runs a drill on every node: each step is taken here first, and then on the peers.
 
 A drill needs the lock of every node, and takes its own first. Two drills that start at once therefore
-cannot both run.
+cannot both run. The peers send no probes, so they get no header values.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor, raise_unless_forced
 from gtm.drill.manager_api import SharesBySource, unrestored_shares
 from gtm.drill.records import LOCK, DrillLock, Event, State, state_key
+from gtm.drill.report.redaction import redact_scenario
 from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import GuardRefused
 from gtm.standalone.peers import _messages as messages
@@ -66,7 +67,8 @@ class DrillLeader(DrillRepository):
         """Return the peers' failed safety checks, and the obstacles that `--force` does not override."""
         if not messages.traffic_faults(spec):
             return [], []
-        request = messages.DrillCheck(spec.model_dump(mode="json", by_alias=True, exclude_none=True), is_lab)
+        scenario = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+        request = messages.DrillCheck(redact_scenario(scenario), is_lab)
         replies = await self._link.call(
             "drill-check", request, messages.DrillObstacles, timeout_s=_STEP_TIMEOUT_S
         )
@@ -116,7 +118,7 @@ class DrillLeader(DrillRepository):
         raise_unless_forced(failed_checks, actor)
         state = await begin_here(spec, actor)
         sender = messages.Sender.of(actor, self._link.name)
-        request = messages.DrillBegin(state.id, sender, state.scenario, state.plan, is_lab)
+        request = messages.DrillBegin(state.id, sender, redact_scenario(state.scenario), state.plan, is_lab)
         if errors := _errors(await self._link.call("drill-begin", request, Empty, timeout_s=_STEP_TIMEOUT_S)):
             await end_without_report(self._manager, state.id, "", actor)
             await self._link.call("drill-end", messages.DrillEnd(state.id, sender, ""), Empty)

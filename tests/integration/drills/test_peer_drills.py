@@ -13,13 +13,14 @@ import pytest
 from gtm.drill.scenarios.parser import read_drill_scenario
 from tests.architecture.tree import ROOT
 from tests.integration.dns_guides.shell import needs
-from tests.support.drill_sites import NS2, URL, Sites, manifest, run_drill, scenario
+from tests.support.drill_sites import NS1, NS2, URL, Sites, manifest, run_drill, scenario
 from tests.support.peer_nodes import cut_link, own_service_on_two_nodes, peer_nodes
 from tests.support.waiting import until_answered
 
 pytestmark = needs("dig", "openssl", "unbound")
 slow = pytest.mark.faults
 RUN = "drill run drill.yaml --reason test --yes"
+VIEWS = ("drill status", "drill history", "status", "audit")
 
 
 @asynccontextmanager
@@ -60,6 +61,22 @@ async def test_a_drill_is_rejected_while_a_peer_is_drained_or_cut_off(shell):
         ran, report = await run_drill(shell, scenario(), "--force")
         assert (ran.code, report, "has a drain of eu" in " ".join(ran.out.split())) == (3, None, True), ran
         assert (await ns1.overrides(), len(await ns2.overrides())) == ([], 1)
+
+
+@slow
+async def test_the_peer_gets_no_header_value_and_names_the_node_with_the_report(shell):
+    headers = '"headers": {"Authorization": "s3cret"}, "timeout"'
+    async with own_service_on_two_nodes(shell) as (_sites, ns1, ns2):
+        drill = asyncio.create_task(run_drill(shell, scenario(hold="100s").replace('"timeout"', headers)))
+        await ns2.until_answer("us")
+        printed = [await node.gtm(f"{view} -o json") for node in (ns1, ns2) for view in VIEWS]
+        await ns1.gtm("drill abort --reason enough")
+        await assert_aborts(drill, "enough")
+        ran = await ns2.gtm("drill report")
+        assert (ran.code, f"{NS1} runs this drill, and keeps its report" in ran.err) == (2, True), ran
+    assert ("Authorization" in str(printed), "s3cret" in str(printed)) == (True, False)
+    stored = b"".join(path.read_bytes() for path in shell.path("ns2").rglob("*") if path.is_file())
+    assert (b"Authorization" in stored, b"s3cret" in stored) == (True, False)
 
 
 @slow

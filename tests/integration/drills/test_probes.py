@@ -73,6 +73,20 @@ async def test_the_default_rate_passes_the_limit_and_the_token_goes_only_to_the_
     assert {host for _, host, _, _, header in sites.requests() if TOKEN in header} == {API}
 
 
+async def test_the_survivors_get_a_literal_header_that_the_forecast_redacts(shell, sites):
+    provider = {"type": "http", "url": f"https://{API}/orders", "tls": {"ca": sites.ca.pem}}
+    provider["headers"] = {"Authorization": f"Bearer {TOKEN}"}
+    plan = json.loads(scheduled("literal", "token"))
+    del plan["spec"]["schedule"]
+    plan["spec"]["steady-state-hypothesis"]["probes"][0]["provider"] = provider
+    shell.write("ns1/literal.json", json.dumps(plan["spec"]))
+    async with sites.nginx(), sites.gtm():
+        write_on_both(shell, "gtm.yaml", f"{shell.path('ns1/gtm.yaml').read_text()}\n---\n{json.dumps(plan)}")
+        await shell.until_output("gtm get drillplan", "literal", "ns1")
+        for source in ("literal", "literal.json"):
+            assert ("passed", SITES["us"], "HTTP 200") in await survivors(shell, source, 0)
+
+
 async def test_a_drill_that_is_rate_limited_before_the_fault_is_rejected(shell, sites):
     async with sites.nginx(rate=2, burst=8), sites.gtm():
         ran = await shell.run(f"gtm drill run {WEB} --service shop/web --rate 20 --yes -o json", "ns1")

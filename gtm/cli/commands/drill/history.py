@@ -239,6 +239,9 @@ async def _fetch_report(client: ApiClient, drill_id: str) -> Report:
     state = response["state"]
     if report_json is None and not state["phase"]:
         raise ConfigError([f"{drill_id}: never began: {state['events'][0]['what']}"])
+    if report_json is None and state["phase"] == "over" and state["events"]:
+        # Only a peer ends a drill without a report. Its one event names the node that ran the drill.
+        raise ConfigError([f"{drill_id}: has no report here: {state['events'][0]['what']}"])
     if report_json is None:
         raise ConfigError([f"{drill_id}: has no report; see `gtm drill history`"])
     # An older manager redacts nothing.
