@@ -24,15 +24,20 @@ class Peers(Protocol):
 
     async def change_overrides(
         self,
-        actor: Actor,
+        actor: Actor | None,
         added: Mapping[str, Override],
         removed_ids: Sequence[str] = (),
         selectors: Sequence[OverrideSelector] = (),
     ) -> list[PeerOutcome]:
-        """On each peer, set `added`, and remove the overrides that have these IDs or match a selector."""
+        """On each peer, set `added`, and remove the overrides that have these IDs or match a selector.
+
+        Without an actor, this and `fail_back` only report what would happen.
+        """
         ...
 
-    async def fail_back(self, actor: Actor, services: Sequence[str], cluster: str) -> list[PeerOutcome]: ...
+    async def fail_back(
+        self, actor: Actor | None, services: Sequence[str], cluster: str
+    ) -> list[PeerOutcome]: ...
 
     async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
         """Return the peers' failed safety checks, and the obstacles that `--force` does not override."""

@@ -5,10 +5,22 @@ from collections.abc import Awaitable, Mapping, Sequence
 
 from gtm.control._peers import peers_of
 from gtm.control.manager_protocol import Manager
-from gtm.control.writes.transactions import Actor
+from gtm.control.writes.transactions import Actor, _new_override_id
 from gtm.model._peers import OverrideSelector, PeerOutcome
 from gtm.model.errors import NotSaved
 from gtm.model.override import Override
+
+
+async def dry_run_on_peers(
+    manager: Manager,
+    added: Sequence[Override],
+    removed_ids: Sequence[str] = (),
+    selectors: Sequence[OverrideSelector] = (),
+) -> dict[str, list[PeerOutcome]]:
+    """Return the `peers` field of a dry run's response, if there are peers."""
+    peers = peers_of(manager)
+    by_id = {_new_override_id(override): override for override in added}
+    return {"peers": await peers.change_overrides(None, by_id, removed_ids, selectors)} if peers else {}
 
 
 async def write_and_forward(

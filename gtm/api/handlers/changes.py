@@ -14,7 +14,7 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
-from gtm.api.handlers._forwarding import write_and_forward
+from gtm.api.handlers._forwarding import dry_run_on_peers, write_and_forward
 from gtm.api.handlers.fleet import documents_response
 from gtm.api.http.conditional import require_if_match
 from gtm.api.http.progress import with_progress
@@ -233,7 +233,7 @@ class ChangeHandlers:
     async def remove_overrides(self, request: web.Request) -> web.Response:
         """Remove overrides by id or by cluster. With `dry_run`, only forecast the effect."""
         body = await read_body(request, Removal)
-        has_peers = peers_of(self._manager) is not None and not body.dry_run
+        has_peers = peers_of(self._manager) is not None
         if has_peers:
             await wait_for_latest_overrides(self._manager)
         world = self._manager.world
@@ -244,18 +244,21 @@ class ChangeHandlers:
         if not (body.ids or body.cluster):
             raise ConfigError(["overrides: give ids or a cluster"])
         if body.scopes and not has_peers:
-            raise ConfigError(["scopes: needs a `gtm up` node with peers, and no dry run; give ids instead"])
-        if actor is None:
-            return await dry_run_overrides(self._manager, _require_overrides(world, ids, selector), ())
+            raise ConfigError(["scopes: needs a `gtm up` node with peers; give ids instead"])
         # After a missed peer, the repeated request finds nothing to remove here.
         removed = _stored_ids(world, ids) if has_peers else _require_overrides(world, ids, selector)
-        write = transactions.remove_overrides(self._manager.store, world, removed, actor) if removed else None
         # Unknown ids have no scope, and must not select every scope on the peers.
         selectors = [selector] if body.cluster and (selector.scopes or not body.ids) else []
-        peers = await write_and_forward(self._manager, write, actor, {}, ids, selectors)
+        if actor is None:
+            result = await _dry_run_here(self._manager, removed, ())
+            peers = await dry_run_on_peers(self._manager, (), ids, selectors)
+        else:
+            result, store = {"removed": removed}, self._manager.store
+            write = transactions.remove_overrides(store, world, removed, actor) if removed else None
+            peers = await write_and_forward(self._manager, write, actor, {}, ids, selectors)
         if not (removed or any(outcome.error or outcome.changes for outcome in peers["peers"])):
             _require_overrides(world, ids, selector)
-        return json_response({"removed": removed, **peers})
+        return json_response({**result, **peers})
 
     async def confirm(self, request: web.Request) -> web.Response:
         """Confirm the pending bulk deletions."""
@@ -446,17 +449,25 @@ def require_reason(reason: str, required_by: str = "this") -> None:
 
 
 async def dry_run_overrides(
-    manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
+    manager: Manager,
+    removed_ids: Sequence[str],
+    new_overrides: Sequence[Override],
+    selectors: Sequence[OverrideSelector] = (),
 ) -> web.Response:
     """Return the forecast and failed safety checks for removing the ids in `removed_ids` and setting
-    `new_overrides`.
+    `new_overrides`. The peers of `gtm up` check the removal of the overrides that match `selectors`.
     """
+    result = await _dry_run_here(manager, removed_ids, new_overrides)
+    return json_response({**result, **await dry_run_on_peers(manager, new_overrides, (), selectors)})
+
+
+async def _dry_run_here(
+    manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
+) -> dict[str, object]:
     world = manager.world
     failed_checks, outlook = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
     outlook = with_bound_services(outlook, manager.plan, (), _drained_clusters(new_overrides))
-    return json_response(
-        {"refused": [*await override_lock_errors(manager.store), *failed_checks], "forecast": outlook}
-    )
+    return {"refused": [*await override_lock_errors(manager.store), *failed_checks], "forecast": outlook}
 
 
 def _drained_clusters(overrides: Sequence[Override]) -> set[str]:

@@ -92,7 +92,7 @@ class Switches:
         owner = caller_of(request).name
         drains = [_drain_override(cluster, body, owner, world.clock) for cluster in body.off]
         if actor is None:
-            return await dry_run_overrides(self._manager, removed_ids, drains)
+            return await dry_run_overrides(self._manager, removed_ids, drains, selectors)
         added = {_new_override_id(drain): drain for drain in drains}
         write = switch_overrides(self._manager.store, world, removed_ids, added, actor, "switch")
         peers = await write_and_forward(self._manager, write, actor, added, selectors=selectors)
@@ -109,7 +109,7 @@ class Switches:
         if not body.services:
             raise ConfigError(["services: name at least one service"])
         result = await fail_back(self._manager, body.services, body.cluster, actor)
-        if actor is not None and (peers := peers_of(self._manager)):
+        if peers := peers_of(self._manager):
             result.peers = await peers.fail_back(actor, body.services, body.cluster)
         return json_response(result)
 

@@ -126,7 +126,7 @@ class DrillForecast(Struct):
     """The expected effect of a drill, and the safety checks that it fails."""
 
     scenario: dict[str, object]
-    """The parsed scenario, with defaults filled in."""
+    """The parsed scenario, with defaults filled in. Header values other than Host are redacted."""
     clusters: list[str]
     """Clusters that would fail."""
     forecast: Forecast
@@ -183,6 +183,8 @@ class Foreseen(Struct):
     """The failed safety checks. Empty if the change is allowed."""
     forecast: Outlook
     """The effect on traffic once the change is complete."""
+    peers: tuple[PeerOutcome, ...] = ()
+    """What each peer would do. Only a `gtm up` node with peers has this field."""
 
 
 class OverrideSet(Struct):

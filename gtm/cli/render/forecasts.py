@@ -129,14 +129,15 @@ def show_drain_advice(override_response: Row, console: Console) -> None:
         )
 
 
-def show_dry_run(response: Row, output: Output) -> None:
+def show_dry_run(response: Row, output: Output, notes: Sequence[str] = ()) -> None:
     """Print the dry run of an override change. Exit with 3 if a safety check would reject it."""
 
     def print_table(console: Console) -> None:
         show_whole_forecast(response["forecast"], console)
         show_drain_advice(response, console)
         show_failed_checks(response["refused"], console)
-        console.print("nothing was changed")
+        for line in (*notes, "nothing was changed"):
+            console.print(line)
 
     show(response, output, print_table)
     if response["refused"]:

@@ -14,13 +14,14 @@ from gtm.api.handlers.changes import NewOverride, _build_override
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes._override_switch import switch_overrides, wait_for_latest_overrides
 from gtm.control.writes.failback import fail_back
-from gtm.control.writes.transactions import Actor
+from gtm.control.writes.transactions import Actor, override_lock_errors
 from gtm.health.overrides import is_unexpired
 from gtm.model._peers import OverrideSelector, PeerOutcome
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused, StaleWrite
 from gtm.model.override import Override
 from gtm.retry import Backoff
+from gtm.routing.guards.overrides import check_switch
 from gtm.standalone.peers._drill_follower import DrillFollower
 from gtm.standalone.peers._drill_leader import DrillLeader
 from gtm.standalone.peers._messages import Sender, describe_override
@@ -31,14 +32,16 @@ _ATTEMPTS = 5
 
 
 class _OverrideChange(msgspec.Struct, forbid_unknown_fields=True):
-    sender: Sender
+    sender: Sender | None
+    """None in a dry run."""
     added: dict[str, NewOverride]
     removed_ids: Sequence[str]
     selectors: Sequence[OverrideSelector]
 
 
 class _Failback(msgspec.Struct, forbid_unknown_fields=True):
-    sender: Sender
+    sender: Sender | None
+    """None in a dry run."""
     services: Sequence[str]
     cluster: str
 
@@ -62,23 +65,31 @@ class Forwarder:
 
     async def change_overrides(
         self,
-        actor: Actor,
+        actor: Actor | None,
         added: Mapping[str, Override],
         removed_ids: Sequence[str] = (),
         selectors: Sequence[OverrideSelector] = (),
     ) -> list[PeerOutcome]:
-        requests = {override_id: _as_request(override) for override_id, override in added.items()}
-        change = _OverrideChange(Sender.of(actor, self._link.name), requests, removed_ids, selectors)
+        requests = {
+            override_id: _as_request(override, is_dry_run=actor is None)
+            for override_id, override in added.items()
+        }
+        change = _OverrideChange(self._sender(actor), requests, removed_ids, selectors)
         return await self._send("overrides", change)
 
-    async def fail_back(self, actor: Actor, services: Sequence[str], cluster: str) -> list[PeerOutcome]:
-        return await self._send("failback", _Failback(Sender.of(actor, self._link.name), services, cluster))
+    async def fail_back(
+        self, actor: Actor | None, services: Sequence[str], cluster: str
+    ) -> list[PeerOutcome]:
+        return await self._send("failback", _Failback(self._sender(actor), services, cluster))
 
     async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
         return await self.drills.check_peers(spec, is_lab=is_lab)
 
     async def leaves_to_peer(self, plan: DrillPlan) -> bool:
         return await self._drill_follower.leaves_to_peer(plan)
+
+    def _sender(self, actor: Actor | None) -> Sender | None:
+        return Sender.of(actor, self._link.name) if actor else None
 
     async def _send(self, call: str, request: object) -> list[PeerOutcome]:
         outcomes = []
@@ -93,24 +104,35 @@ class Forwarder:
             return await Backoff(0.05, 0.5).call(apply, retry_on=StaleWrite, max_attempts=_ATTEMPTS)
 
     async def _apply(self, change: _OverrideChange) -> _Applied:
-        manager, actor = self._manager, change.sender.actor()
+        manager, actor = self._manager, change.sender.actor() if change.sender else None
         await wait_for_latest_overrides(manager)
         world, added = manager.world, {}
         for override_id, request in change.added.items():
             if override_id not in world.overrides:  # The sender may list this node under two addresses.
-                world, added[override_id] = await _build_override(manager, request, actor.name)
+                world, added[override_id] = await _build_override(
+                    manager, request, actor.name if actor else ""
+                )
         removed = {
             override_id: override
             for override_id, override in sorted(world.overrides.items())
             if override_id in change.removed_ids or any(each.matches(override) for each in change.selectors)
         }
-        action = _audit_action(list(added.values()), has_removals=bool(removed))
-        await switch_overrides(manager.store, world, list(removed), added, actor, action)
+        if actor:
+            action = _audit_action(list(added.values()), has_removals=bool(removed))
+            await switch_overrides(manager.store, world, list(removed), added, actor, action)
+        elif added or removed:
+            failed_checks = await asyncio.to_thread(check_switch, world, list(removed), list(added.values()))
+            if failed_checks := [*await override_lock_errors(manager.store), *failed_checks]:
+                raise GuardRefused("\n".join(failed_checks))
+        ended = "ended" if actor else "would end"
         clusters = {each.cluster for each in change.selectors} | {each.cluster for each in removed.values()}
         return _Applied(
             changes=(
-                *(f"set {override_id}" for override_id in added),
-                *(f"ended the {describe_override(override)}" for override in removed.values()),
+                *(
+                    f"set {name}" if actor else f"would set the {new.action} of {new.cluster}"
+                    for name, new in added.items()
+                ),
+                *(f"{ended} the {describe_override(override)}" for override in removed.values()),
             ),
             kept=tuple(
                 describe_override(override)
@@ -122,14 +144,16 @@ class Forwarder:
         )
 
     async def _on_failback(self, request: _Failback) -> _Applied:
-        result = await fail_back(self._manager, request.services, request.cluster, request.sender.actor())
-        changes = [f"{name} fails back to {', '.join(each)}" for name, each in result.returning.items()]
+        actor = request.sender.actor() if request.sender else None
+        result = await fail_back(self._manager, request.services, request.cluster, actor)
+        verb = "fails" if actor else "would fail"
+        changes = [f"{name} {verb} back to {', '.join(each)}" for name, each in result.returning.items()]
         if result.refused:
             raise GuardRefused("\n".join([*result.refused, *changes]))
         return _Applied((*changes, *result.notes))
 
 
-def _as_request(override: Override) -> NewOverride:
+def _as_request(override: Override, *, is_dry_run: bool) -> NewOverride:
     """Replace the times with a duration, because each node has its own plan time."""
     return NewOverride(
         cluster=override.cluster,
@@ -141,6 +165,7 @@ def _as_request(override: Override) -> NewOverride:
         every_s=override.every_s,
         side=None if override.side is msgspec.UNSET else override.side,
         reason=override.reason,
+        dry_run=is_dry_run,
     )
 
 

@@ -81,7 +81,6 @@ async def test_overrides_and_switches_reach_the_peer_unless_this_node_rejects_th
         await ns2.until_answer("eu")
         await ns1.gtm("override lock --reason sale")
         assert (await ns1.gtm(DRAIN)).code == 3
-        assert (await ns2.gtm(f"{DRAIN} --dry-run")).code == 0
         assert (await ns1.overrides(), await ns2.overrides()) == ([], [])
         await ns1.gtm("override unlock --reason over")
 
@@ -96,6 +95,29 @@ async def test_overrides_and_switches_reach_the_peer_unless_this_node_rejects_th
         assert (await ns1.gtm("override set us force-down --force --reason test")).code == 0
         assert (await ns1.gtm("override clear us")).code == 0
         assert [row["cluster"] for row in await ns2.overrides()] == ["ap"]
+
+
+@pytest.mark.faults
+async def test_a_dry_run_has_the_exit_code_of_the_real_command_and_changes_no_node(shell):
+    async with Sites(shell).running(), peer_nodes(shell) as (ns1, ns2):
+        await ns2.until_answer("eu")
+        await ns2.gtm("override lock --reason sale")
+        for command in (DRAIN, "override switch --off eu --reason test", "failback shop/web"):
+            ran = await ns1.gtm(f"{command} --dry-run")
+            assert (ran.code, f"peer {NS2}" in ran.err, "locked" in ran.err) == (1, True, True), ran
+            assert "in effect" not in ran.err
+        await ns2.gtm("override unlock --reason over")
+        assert (await ns1.gtm(f"{DRAIN} --dry-run")).code == 0
+        assert (await ns1.overrides(), await ns2.overrides()) == ([], [])
+
+        async with cut_link(shell):
+            assert (await ns1.gtm(f"{DRAIN} --dry-run")).code == 1
+            assert (await ns2.gtm(DRAIN)).code == 1
+        for command in ("undrain eu", "undrain eu --cluster-wide"):
+            ran = await ns1.gtm(f"{command} --dry-run")
+            assert (ran.code, "would end the drain of eu" in ran.out) == (0, True), ran
+        assert (await ns1.gtm("undrain us --dry-run")).code == 2
+        assert len(await ns2.overrides()) == 1
 
 
 @pytest.mark.faults

@@ -30,10 +30,12 @@ def missed_peers(response: Mapping[str, object]) -> list[str]:
     return [f"peer {outcome.peer} {outcome.error}" for outcome in _outcomes(response) if outcome.error]
 
 
-def require_every_peer(response: Mapping[str, object]) -> None:
+def require_every_peer(response: Mapping[str, object], *, is_dry_run: bool = False) -> None:
     """Raise GtmError if a peer may not have made the change."""
     if missed := missed_peers(response):
         advice = (
             "The change is in effect on this node. Nothing is queued, so run the command again for the peer."
         )
+        if is_dry_run:
+            advice = "Nothing was changed. The real command would change this node, but miss the peer."
         raise GtmError("\n".join([*missed, advice]))

@@ -62,4 +62,4 @@ async def failback(
     if response["refused"]:
         rejections = [f"cannot fail back: {text}" for text in response["refused"]]
         raise GuardRefused("\n".join([*rejections, *missed_peers(response)]))
-    require_every_peer(response)
+    require_every_peer(response, is_dry_run=dry_run)

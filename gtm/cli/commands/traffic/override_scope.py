@@ -88,7 +88,7 @@ async def _request_removal(
     try:
         ids = ids_in_scopes(str(request["cluster"]), overrides, scopes) if scopes else ids
     except ConfigError:
-        if client.scheme == "http" and not request["dry_run"]:  # A peer of `gtm up` may still have one.
+        if client.scheme == "http":  # A peer of `gtm up` may still have one.
             with suppress(ConfigError):
                 return dict(await client.delete("overrides", {**request, "scopes": scopes}))
         raise

@@ -172,7 +172,7 @@ async def drain(
         body["service"] = service = await _service_scope(client, service, namespace)
         if dry_run:
             response = await client.post("overrides", {**body, **options})
-            show_dry_run(response | await _demand_advice(client, cluster, service, options["for_s"]), output)
+            _show_dry_run(response | await _demand_advice(client, cluster, service, options["for_s"]), output)
             return
         progress_class = AddressDrainTracker if is_address_or_host_name(cluster) else ClusterDrainTracker
         progress = progress_class(client, cluster, service, quiet=output is not Output.TABLE)
@@ -187,6 +187,11 @@ async def drain(
             await _wait_until_drained(progress, timeout_s)
     undrain_command = f"gtm undrain {cluster} {scope_flag(service)}"
     _show_change(response, output, f"{response['id']} is set; end it with: {undrain_command}")
+
+
+def _show_dry_run(response: dict[str, object], output: Output) -> None:
+    show_dry_run(response, output, describe_peers(response))
+    require_every_peer(response, is_dry_run=True)
 
 
 def _show_change(response: dict[str, object], output: Output, *lines: str) -> None:
@@ -271,7 +276,7 @@ async def _remove_overrides(
         request = {"cluster": cluster_or_address, "action": action, **options}
         response = await _request_removal(client, request, matching, scopes)
     if options["dry_run"]:
-        show_dry_run(response, output)
+        _show_dry_run(response, output)
         return
     removed = msgspec.convert(response["removed"], list[str])
     summary = f"removed: {', '.join(removed) or 'nothing on this node'}"
@@ -325,7 +330,7 @@ async def set_override(
         }
         response = await client.post("overrides", {**body, **options})
     if dry_run:
-        show_dry_run(response, output)
+        _show_dry_run(response, output)
         return
     _show_change(response, output, f"{response['id']} is set")
 
@@ -419,7 +424,7 @@ async def switch(
             )
         response = await client.post("overrides/switch", body)
     if dry_run:
-        show_dry_run(response, output)
+        _show_dry_run(response, output)
         return
     summary = f"{len(response['set'])} set, {len(response['removed'])} removed, at once"
     _show_change(response, output, summary, *describe_removal(overrides, response["removed"]))
