@@ -13,7 +13,7 @@ from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.signals import CallSample, FailureCause
 from gtm.model.world import World
-from gtm.routing._calls import name_calls
+from gtm.routing._calls import calling_federation, name_calls
 from gtm.routing.impairments import detector_of
 
 _KIND = "service-errors"
@@ -28,6 +28,10 @@ _FIXES: dict[str, str] = {
     FailureCause.CLOSED: "A gateway does that if it does not trust the caller's certificate. Check that the "
     "other end has this cluster's current root, and allows its gateway's identity.",
     FailureCause.CONNECTION: "Check the network path and the servers at its other end.",
+    FailureCause.CALLER_REJECTED: "Check that the Federation's bundle has the partner's current root, and "
+    "that the partner's certificate is valid and has an ID from `inbound.callers`.",
+    FailureCause.GATEWAY_REJECTED: "Check that the partner has this cluster's current root "
+    "(`gtm federation bundle`), and expects its gateway's identity.",
 }
 
 _ClusterAndSample = tuple[str, CallSample]
@@ -48,7 +52,7 @@ def with_failed_calls(
     ongoing = {incident.id for incident in previous_incidents if incident.kind == _KIND}
     failing = defaultdict[str, list[_ClusterAndSample]](list)
     for cluster, sample in world.current_calls():
-        incident_id = f"{_KIND}/{sample.service or 'partner/' + '+'.join(sample.to_partners)}"
+        incident_id = _incident_id(world, sample)
         error_rate = _error_rate(world, sample)
         if (
             error_rate is not None
@@ -69,8 +73,16 @@ def with_failed_calls(
     return list(incidents.values())
 
 
+def _incident_id(world: World, sample: CallSample) -> str:
+    if sample.is_of_handshakes:
+        return f"{_KIND}/partner/{calling_federation(world, sample)}/handshakes"
+    return f"{_KIND}/{sample.service or 'partner/' + '+'.join(sample.to_partners)}"
+
+
 def _error_rate(world: World, sample: CallSample) -> float | None:
     """Return the limit for these calls, or None if their service or Federation is gone or ignores errors."""
+    if sample.is_of_handshakes:
+        return DEFAULT_GRAY_FAILURE.error_rate if calling_federation(world, sample) else None
     if sample.to_partners:
         exists = any(federation.metadata.name in sample.to_partners for federation in world.federations())
         return DEFAULT_GRAY_FAILURE.error_rate if exists else None
@@ -115,6 +127,21 @@ def _incident(world: World, incident_id: str, samples: Sequence[_ClusterAndSampl
     }
     rate = sum(signal.requests_per_second for signal in alike.values())
     failed_rate = sum(signal.errors / signal.window_s for signal in alike.values())
+    if worst.is_of_handshakes:
+        # It is only a warning, because a stranger can cause it while the partner is idle.
+        return Incident(
+            id=incident_id,
+            kind=_KIND,
+            severity=IncidentSeverity.WARNING,
+            summary=f"{name_calls(world, worst)} fail in {abbreviate_names(list(alike))}, "
+            f"because {worst.reason}",
+            clusters=tuple(sorted({cluster for cluster, _ in samples})),
+            effect=f"{sum(signal.errors for signal in alike.values())} handshakes failed in the last "
+            f"{worst.signal.window_s:.0f} s, and the gateways have counted no recent call from the partner.",
+            reaction="gtm shifts no traffic because of these failures.",
+            next_step="Anyone can send that server name, so ask the partner whether its calls fail. "
+            f"{_FIXES.get(worst.cause, '')}".rstrip(),
+        )
     calls, share = name_calls(world, worst), f"{100 * failed_rate / rate:.0f} %"
     if worst.service:
         subject = f"{worst.service} fails {share} of its {calls}"

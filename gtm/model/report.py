@@ -331,6 +331,8 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The Envoy has no internal listeners, so it lacks peer pools and adaptive concurrency limits."""
     keeps_sessions: bool = False
     """Whether the Envoy's bootstrap and its agent are new enough to keep TCP sessions through edits."""
+    logs_handshakes: bool = False
+    """Whether the Envoy counts partners' failed TLS handshakes. It must have started with such an agent."""
     backend_traffic: dict[ServiceName, SideTraffic] = {}
     """The traffic that still reaches the cluster's endpoints, for each service that is drained there. The key
     '' has the total during a drain of the cluster, beside up to 100 services that have traffic.

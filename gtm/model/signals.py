@@ -60,7 +60,7 @@ class WaitCause(StrEnum):
 
 
 class FailureCause(StrEnum):
-    """Why a caller got an error. The last two are counted only in calls to and from partners."""
+    """Why a caller got an error. The last four are counted only in calls to and from partners."""
 
     WASM = "wasm"
     NO_UPSTREAM = "no-upstream"
@@ -68,6 +68,8 @@ class FailureCause(StrEnum):
     CLOSED = "closed"
     """A TLS 1.3 client has finished its handshake when its certificate is rejected, and sees only this."""
     CONNECTION = "connection"
+    CALLER_REJECTED = "caller-rejected"
+    GATEWAY_REJECTED = "gateway-rejected"
     TIMEOUT = "timeout"
     RESPONSE = "response"
 
@@ -78,6 +80,8 @@ _REASON_BY_CAUSE: dict[str, str] = {
     FailureCause.TLS: "TLS handshakes fail",
     FailureCause.CLOSED: "the remote gateway closes its connections after the TLS handshake",
     FailureCause.CONNECTION: "upstream connections fail or close early",
+    FailureCause.CALLER_REJECTED: "the gateways reject the caller's certificate",
+    FailureCause.GATEWAY_REJECTED: "the caller rejects the gateways' certificate",
     FailureCause.TIMEOUT: "they time out",
     FailureCause.RESPONSE: "the service responds with a server error",
 }
@@ -196,6 +200,11 @@ class CallSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     signal: Signal
     cause: str = ""
     is_recent: bool = False
+
+    @property
+    def is_of_handshakes(self) -> bool:
+        """Whether this counts only failed TLS handshakes with a partner's server name, from any caller."""
+        return bool(self.from_partner) and not self.service
 
     @property
     def reason(self) -> str:

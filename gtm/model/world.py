@@ -205,13 +205,18 @@ class World:
         return {cluster: signals[cluster] for cluster in sorted(signals) if cluster in self.heartbeats}
 
     def current_calls(self) -> list[tuple[str, CallSample]]:
-        """Return what callers got in each cluster, sorted, without agents that have no heartbeat."""
-        return [
+        """Return what callers got in each cluster, sorted, without agents that have no heartbeat.
+
+        Anyone can send a partner's server name, so failed handshakes count only while it has no calls.
+        """
+        samples = [
             (cluster, sample)
             for cluster, shards in sorted(self.signal_reports.items())
             if cluster in self.heartbeats and CALLS_SHARD in shards
             for sample in shards[CALLS_SHARD].calls
         ]
+        calling = {sample.from_partner for _, sample in samples if sample.service and sample.from_partner}
+        return [(name, each) for name, each in samples if each.service or each.from_partner not in calling]
 
     def clusters(self) -> dict[str, Cluster]:
         """Return all Clusters by name, sorted."""

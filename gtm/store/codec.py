@@ -371,7 +371,7 @@ def _validate_signals(record: SignalReport, shard: str) -> str | None:
             return f"services: {service}: a count or the window is out of range"
     for sample in record.calls:
         try:
-            if not sample.to_partners or sample.service:
+            if not (sample.to_partners or sample.from_partner) or sample.service:
                 ServiceKey.parse(sample.service)
         except ValueError as error:
             return f"calls: {error}"

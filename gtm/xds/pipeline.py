@@ -8,6 +8,8 @@ The stages run in this order, and the agent works between them:
 3. `ReplicaPipeline.adapt`, for each Envoy. The agent then sends the result in phases.
 4. `add_runtime_layer`, for each phase.
 
+The xDS stream then adds the log of failed handshakes (gtm.xds.server._handshake_log).
+
 A pass returns the mappings and resources that it leaves unchanged, not copies. Later passes compare them by
 identity, so that an endpoint update does not cost more in a larger fleet.
 """

@@ -5,16 +5,27 @@ import asyncio
 from collections import Counter, defaultdict
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import grpc
+import pytest
 from immutables import Map
 
+from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
+from gtm.incidents.compute import compute_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.model.ids import ServiceKey
 from gtm.model.vote import WitnessHeartbeat
+from gtm.routing._calls import describe_calls
 from gtm.store.world_builder import WorldBuilder
+from gtm.xds.gateway import bootstrap
+from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.server.load_reports import INTERVAL_S
 from gtm_agent.signals._calls import CallWriter
 from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.writer import SignalWriter
+from tests.support.envoy import eventually
+from tests.support.skips import not_applicable
 
 
 class SignalFeed:
@@ -55,6 +66,67 @@ class SignalFeed:
                 counters.record(name, replace(load, attempts_interval_s=INTERVAL_S), now_s, [name])
                 signal_writer.update(counters.signals, now_s)
                 call_writer.update(counters.calls.samples, now_s)
+
+
+def report_frequently(monkeypatch):
+    """Make gateways report five times a second. `SignalFeed` counts each report as a whole interval."""
+    render = bootstrap.render_stats_sink
+    monkeypatch.setattr(bootstrap, "render_stats_sink", lambda **fields: render(**fields, interval_s=0.2))
+
+
+def skip_without_signals(site):
+    if not can_count_attempts(site.extensions):
+        pytest.skip(not_applicable("Envoy 1.36 reports no signals"))
+
+
+class Observer:
+    """The agents' counts and a manager's incidents for one mesh."""
+
+    def __init__(self, mesh, send):
+        self.mesh, self.send, self.incidents = mesh, send, []
+        self.feed = SignalFeed(mesh.sites)
+
+    @property
+    def world(self):
+        return self.feed.add_to(self.mesh.fleet.world())
+
+    async def until(self, expected):
+        """Send requests until the error incidents are exactly those with these IDs and texts."""
+
+        async def matches():
+            await self.send()
+            facts = LocalProcessHealth(previous_incidents=tuple(self.incidents))
+            found = compute_incidents(self.world, self.mesh.fleet.plan(), facts)
+            self.incidents = [each for each in found if each.kind == "service-errors"]
+            texts = {each.id: f"{each.summary} {each.effect} {each.next_step}" for each in self.incidents}
+            return texts.keys() == expected.keys() and all(expected[id_] in texts[id_] for id_ in texts)
+
+        try:
+            await eventually(matches, f"the incidents are {expected}")
+        except AssertionError as error:
+            error.add_note(f"found: {self.incidents}")
+            raise
+
+    async def stays_quiet(self, reports=10):
+        """Send requests for this many reports of each gateway, during which no error incident may open."""
+        ends = [(site, len(site.loads) + reports) for site in self.mesh.sites.values()]
+
+        async def has_ended():
+            await self.send()
+            found = compute_incidents(self.world, self.mesh.fleet.plan())
+            assert [each.summary for each in found if each.kind.endswith("-errors")] == []
+            return all(len(site.loads) >= end for site, end in ends)
+
+        await eventually(has_ended, "the gateways have reported")
+
+    def explanation(self, service):
+        return "\n".join(text for _, text in describe_calls(self.world, ServiceKey.parse(service)))
+
+    def partner_state(self):
+        statuses = with_failed_calls(
+            trust_bundle_statuses(self.world, "control", datetime.now(UTC)), self.world
+        )
+        return next(status.state for status in statuses if status.federation)
 
 
 async def stall_http(backend, stack):

@@ -325,6 +325,7 @@ class GatewaySession:
             ejected=self._ejected if self._client.connected else {},
             old_bootstrap=bool(self.extensions) and INTERNAL_LISTENERS not in self.extensions,
             keeps_sessions=TCP_SESSIONS in self.extensions,
+            logs_handshakes=self._client.logs_handshakes,
         )
         if _sync_state(status) == _sync_state(self.status):
             return status

@@ -20,6 +20,8 @@ from gtm_agent.signals.writer import EtcdKeyPublisher
 
 _MAX_SAMPLES = 100
 _RECENT_INTERVALS = 2
+_MIN_HANDSHAKE_INTERVALS = 4
+"""Failed handshakes in fewer intervals are a burst, such as a scan or an operator's test."""
 _FAILING_INTERVAL_S, _QUIET_INTERVAL_S = 4.0, 60.0
 """The shortest times between two writes, with and without a change in calls that fail."""
 
@@ -30,6 +32,7 @@ class _Series:
     causes: dict[str, float] = field(default_factory=dict)
     """The failures by cause. Each new interval with failures halves the earlier counts."""
     intervals_since_failure: float = math.inf
+    failing_intervals: int = 0
 
     def add(self, requests: int, failures: Mapping[str, int], interval_s: float) -> None:
         sample, errors = AttemptSample(), sum(failures.values())
@@ -37,6 +40,7 @@ class _Series:
         self.window.add(sample, interval_s)
         self.intervals_since_failure = 0 if errors else self.intervals_since_failure + 1
         if errors:
+            self.failing_intervals += 1
             causes = self.causes.keys() | failures.keys()
             self.causes = {cause: self.causes.get(cause, 0) / 2 + failures.get(cause, 0) for cause in causes}
 
@@ -84,6 +88,16 @@ class CallWindows:
                 cause=state.cause if signal.errors else "",
                 is_recent=state.intervals_since_failure < _RECENT_INTERVALS,
             )
+        self._drop_doubtful_handshakes()
+
+    def _drop_doubtful_handshakes(self) -> None:
+        """Anyone can send a partner's server name, and must not cause writes to etcd while it calls."""
+        calling = {series.from_partner for series in self.samples if series.service}
+        for series in [series for series, sample in self.samples.items() if sample.is_of_handshakes]:
+            if series.from_partner in calling:
+                del self.samples[series], self._series[series]
+            elif self._series[series].failing_intervals < _MIN_HANDSHAKE_INTERVALS:
+                del self.samples[series]
 
 
 class CallWriter:

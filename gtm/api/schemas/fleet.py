@@ -411,7 +411,7 @@ class TrustRow(Struct):
     trust_domain: str
     """The trust domain."""
     state: str
-    """`good`, `stale` (not refreshed recently), `expiring`, `failing` (the partner's calls), `expired`,
+    """`good`, `stale` (not refreshed recently), `expiring`, `failing` (calls or handshakes), `expired`,
     `revoked` or `missing`."""
     federation: str
     """The name of the Federation resource, or empty for the local trust domain."""
@@ -431,3 +431,5 @@ class TrustRow(Struct):
     """When the last CA expires (ISO 8601)."""
     alarm: Sentence
     """The active alert for this bundle, or empty if there is none."""
+    unchecked_clusters: list[str] = []
+    """The clusters whose gateways do not count this partner's failed TLS handshakes."""

@@ -59,6 +59,8 @@ class TrustBundleStatus:
     """The bundle's refresh interval, in seconds."""
     first_end: datetime | None = None
     last_end: datetime | None = None
+    unchecked_clusters: tuple[str, ...] = ()
+    """The clusters in which this partner's failed TLS handshakes would go unnoticed."""
 
     @property
     def alert(self) -> str:
@@ -80,7 +82,7 @@ class TrustBundleStatus:
             case TrustBundleState.EXPIRED:
                 return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
             case TrustBundleState.FAILING:
-                return f"{name}: calls to or from the partner fail. `gtm status` names the cause"
+                return f"{name}: calls or TLS handshakes fail. `gtm status` names the cause"
             case TrustBundleState.EXPIRING:
                 return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
             case TrustBundleState.STALE:
@@ -126,7 +128,22 @@ def with_failed_calls(statuses: Iterable[TrustBundleStatus], world: World) -> li
             for each in failing
         )
         else status
-        for status in statuses
+        for status in _with_unchecked_clusters(statuses, world)
+    ]
+
+
+def _with_unchecked_clusters(statuses: Iterable[TrustBundleStatus], world: World) -> list[TrustBundleStatus]:
+    callers = {each.metadata.name for each in world.federations() if each.spec.inbound}
+    unchecked = tuple(
+        cluster
+        for cluster in world.clusters()
+        if any(
+            each.connected and not each.logs_handshakes for each in world.gateways.get(cluster, {}).values()
+        )
+    )
+    return [
+        replace(each, unchecked_clusters=unchecked) if each.federation in callers else each
+        for each in statuses
     ]
 
 

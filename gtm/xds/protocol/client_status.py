@@ -61,6 +61,8 @@ class ClientStatus:
     synced_version_by_type: Mapping[str, str] = field(default_factory=dict)
     """The snapshot version of each fully synced type. Pending and NACKed types are omitted."""
     nacks_by_type: Mapping[str, XdsNack] = field(default_factory=dict)
+    logs_handshakes: bool = False
+    """Whether the client's ingress listener has the log of failed handshakes."""
 
 
 def stream_client_status(
@@ -96,6 +98,7 @@ def merge_statuses(statuses_oldest_first: Iterable[ClientStatus]) -> ClientStatu
             acked_by_type={**merged.acked_by_type, **status.acked_by_type},
             synced_version_by_type={**merged.synced_version_by_type, **status.synced_version_by_type},
             nacks_by_type={**merged.nacks_by_type, **status.nacks_by_type},
+            logs_handshakes=merged.logs_handshakes or status.logs_handshakes,
         )
     return merged
 

@@ -6,28 +6,28 @@ import shutil
 from collections import Counter
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
 
 import aiohttp
 import grpc
 import pytest
 
-from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
-from gtm.incidents.compute import compute_incidents
-from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.ids import ServiceKey
 from gtm.model.rollout import RolloutLimits
 from gtm.rollout.checks import find_regression
 from gtm.rollout.observation import _sample
-from gtm.routing._calls import describe_calls
-from gtm.xds.gateway import bootstrap
-from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.resources.names import WASM_CAN_CRASH
 from gtm_agent.wasm.modules import WasmModuleProvider
 from gtm_agent.wasm_settings import WasmSettings
 from tests.integration.gateways.mesh import apply, ask, running_mesh
 from tests.support.envoy import eventually
-from tests.support.failed_calls import SignalFeed, stall_grpc, stall_http
+from tests.support.failed_calls import (
+    Observer,
+    SignalFeed,
+    report_frequently,
+    skip_without_signals,
+    stall_grpc,
+    stall_http,
+)
 from tests.support.gateway_world import route, service_document
 from tests.support.partner_fleets import partner_fleets
 from tests.support.pki import cluster_trust_domain, make_pki
@@ -58,52 +58,7 @@ spec:
 
 @pytest.fixture(autouse=True)
 def frequent_reports(monkeypatch):
-    """Gateways report five times a second. `SignalFeed` counts each report as a whole interval."""
-    render = bootstrap.render_stats_sink
-    monkeypatch.setattr(bootstrap, "render_stats_sink", lambda **fields: render(**fields, interval_s=0.2))
-
-
-def skip_without_signals(site):
-    if not can_count_attempts(site.extensions):
-        pytest.skip(not_applicable("Envoy 1.36 reports no signals"))
-
-
-class Observer:
-    """The agents' counts and a manager's incidents for one mesh."""
-
-    def __init__(self, mesh, send):
-        self.mesh, self.send, self.incidents = mesh, send, []
-        self.feed = SignalFeed(mesh.sites)
-
-    @property
-    def world(self):
-        return self.feed.add_to(self.mesh.fleet.world())
-
-    async def until(self, expected):
-        """Send requests until the error incidents are exactly those with these IDs and texts."""
-
-        async def matches():
-            await self.send()
-            facts = LocalProcessHealth(previous_incidents=tuple(self.incidents))
-            found = compute_incidents(self.world, self.mesh.fleet.plan(), facts)
-            self.incidents = [each for each in found if each.kind == "service-errors"]
-            texts = {each.id: f"{each.summary} {each.effect} {each.next_step}" for each in self.incidents}
-            return texts.keys() == expected.keys() and all(expected[id_] in texts[id_] for id_ in texts)
-
-        try:
-            await eventually(matches, f"the incidents are {expected}")
-        except AssertionError as error:
-            error.add_note(f"found: {self.incidents}")
-            raise
-
-    def explanation(self, service):
-        return "\n".join(text for _, text in describe_calls(self.world, ServiceKey.parse(service)))
-
-    def partner_state(self):
-        statuses = with_failed_calls(
-            trust_bundle_statuses(self.world, "control", datetime.now(UTC)), self.world
-        )
-        return next(status.state for status in statuses if status.federation)
+    report_frequently(monkeypatch)
 
 
 def open_channel(site, host):
@@ -162,6 +117,28 @@ async def test_a_gateways_own_errors_open_an_incident_until_the_repair(tmp_path,
         mesh.publish()
         await observer.until({})
         assert mesh.refusals == []
+
+
+@pytest.mark.parametrize("status", [429, 503])
+async def test_denials_by_a_rate_limit_open_no_incident(tmp_path, session, status):
+    rules = [{"name": "all", "requests": 1, "per": "1h"}]
+    limits = {"status": status, "sides": ["egress", "ingress"], "rules": rules}
+    async with partner_fleets(tmp_path) as (acme, lab):
+        eu, statuses = acme.sites["eu"], Counter()
+        skip_without_signals(eu)
+        acme.publish(services=(service_document("shop/web", spec={"rateLimits": limits}),))
+        await acme.settle()
+        await lab.settle()
+
+        async def send():
+            statuses["local", (await ask(session, eu))[0]] += 1
+            statuses["partner", (await ask(session, lab.sites["lab"], host="web.shop.acme.global"))[0]] += 1
+
+        observer = Observer(acme, send)
+        await observer.stays_quiet()
+        assert min(statuses["local", status], statuses["partner", status]) > statuses.total() / 4
+        assert observer.partner_state() == "good"
+        assert "calls from partner lab: 0.0 % of" in observer.explanation("shop/web")
 
 
 @pytest.mark.skipif(not shutil.which("wat2wasm"), reason="wat2wasm is not installed (apt-get install wabt)")

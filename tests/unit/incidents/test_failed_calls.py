@@ -9,15 +9,19 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 from aiohttp.test_utils import make_mocked_request
+from immutables import Map
+from rich.console import Console
 
 from gtm.api.handlers.federations import FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
-from gtm.federation.bundles.status import trust_bundle_statuses
+from gtm.cli.commands.identity.federation import _print_bundles
+from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.document import Federation
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
+from gtm.model.report import GatewayStatus
 from gtm.model.signals import CallerClass
 from gtm.routing.explain import explain_service
 from gtm.xds.resources.telemetry._call_stats import CallSeries
@@ -27,6 +31,7 @@ from tests.support.gateway_world import Fleet, route, service_document
 from tests.support.pki import cluster_trust_domain, make_pki
 
 WEB = ServiceKey("shop", "web")
+LAB = cluster_trust_domain("lab")
 
 
 class Cluster:
@@ -109,6 +114,52 @@ def test_steady_calls_of_a_partner_are_not_written_again():
     for requests in (90, 110) * 30:
         eu.report(1, requests, partner="lab.example")
         assert eu.world.current_calls() == stored != []
+
+
+def with_calling_partner(fleet, directory):
+    inbound = [{"callers": [f"spiffe://{LAB}/gateway"], "services": [str(WEB)]}]
+    spec = {"trustDomain": LAB, "bundle": '{"keys": []}', "inbound": inbound}
+    return replace(
+        fleet,
+        policies=(Federation.model_validate({"metadata": {"name": "lab"}, "spec": spec}),),
+        partners={LAB: make_pki(directory, ["lab"]).bundles()[LAB]},
+    )
+
+
+@pytest.mark.parametrize(
+    ("failing_reports", "calls_in_us", "incidents"), [(4, 0, 1), (3, 0, 0), (30, 1, 0)], ids=str
+)
+def test_failed_handshakes_count_only_if_they_last_and_the_partner_calls_no_cluster(
+    tmp_path, failing_reports, calls_in_us, incidents
+):
+    def reports(series, counts):
+        load = GatewayLoad(interval_s=0, total_rps_by_service={}, calls={series: counts})
+        return SimpleNamespace(loads=[load] * failing_reports)
+
+    fleet = with_calling_partner(Cluster().fleet, tmp_path)
+    sites = {
+        "eu": reports(CallSeries(from_partner=LAB), {"caller-rejected": 50}),
+        "us": reports(CallSeries(str(WEB), LAB), {"": calls_in_us}),
+    }
+    world = SignalFeed(sites).add_to(fleet.world())
+    assert sum(each.kind == "service-errors" for each in compute_incidents(world, fleet.plan())) == incidents
+    statuses = with_failed_calls(trust_bundle_statuses(world, "control.example", datetime.now(UTC)), world)
+    assert [each.state for each in statuses] == ["failing" if incidents else "good"]
+
+
+@pytest.mark.parametrize(("logs_handshakes", "state"), [(True, "good"), (False, "unchecked")])
+def test_federation_show_names_the_gateways_that_would_miss_failed_handshakes(
+    tmp_path, logs_handshakes, state
+):
+    gateways = Map(eu=Map(gw=GatewayStatus(connected=True, logs_handshakes=logs_handshakes)))
+    world = with_calling_partner(Cluster().fleet, tmp_path).world().evolve(gateways=gateways)
+    (status,) = with_failed_calls(trust_bundle_statuses(world, "control.example", datetime.now(UTC)), world)
+    console = Console(width=300, record=True)
+    _print_bundles([json.loads(json.dumps(status.row()))], console)
+    text = console.export_text()
+    assert state in text.split()
+    assert ("gateways in eu do not count failed TLS handshakes" in text) != logs_handshakes
+    assert not status.alert, "an upgrade must not change the exit code"
 
 
 async def test_the_api_shows_a_failing_partner_and_explains_its_service(tmp_path):

@@ -213,7 +213,7 @@ def _print_bundles(rows: list[Row], console: Console) -> None:
         table.add_row(
             str(row["trust_domain"]),
             str(row["federation"] or "(local)"),
-            str(row["state"]),
+            "unchecked" if row["state"] == "good" and row.get("unchecked_clusters") else str(row["state"]),
             "-" if age_s is None else f"{age_s:.0f} s",
             str(row.get("authorities", "-")),
             str(row.get("last_end") or "-")[:16].replace("T", " "),
@@ -223,3 +223,9 @@ def _print_bundles(rows: list[Row], console: Console) -> None:
     for row in rows:
         if row["alarm"]:
             console.print(row["alarm"])
+        if isinstance(clusters := row.get("unchecked_clusters"), list) and clusters:
+            console.print(
+                f"Federation {row['federation']}: gateways in {', '.join(clusters)} do not count failed TLS "
+                "handshakes, so the partner's calls could fail unnoticed. They start counting at their next "
+                "restart, with a current agent and Envoy 1.37 or later."
+            )

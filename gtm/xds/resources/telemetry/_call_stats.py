@@ -10,13 +10,16 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import FailureCause
 from gtm.xds.resources import names
 
 CALLS_STAT, FAILURES_STAT = f"{names.ERRORS_STAT}_of_calls", f"{names.ERRORS_STAT}_by_cause"
 """Running gateways forward only statistics with this prefix. The first counts all calls of its series."""
+HANDSHAKES_STAT = f"{names.ERRORS_STAT}_of_handshakes"
 SERIES_TAG, CAUSE_TAG = "gtm_calls", "gtm_cause"
-"""A series is the calling partner's trust domain, if there is one, a colon and the Envoy cluster."""
+"""A series is the calling partner's trust domain, if there is one, a colon and the Envoy cluster.
+For handshakes, it is the server name."""
 
 _DETAILS, _TRANSPORT_FAILURE = "response.code_details", "upstream.transport_failure_reason"
 _POOL_FAILURE = f"response.headers['{names.FAILURE_HEADER}']"
@@ -26,6 +29,17 @@ _IS_TO_PARTNER = (
     f" && xds.cluster_name.endsWith('{names.partner_cluster('')}')"
 )
 _NO_CONNECTION = "upstream_reset_before_response_started"
+
+_HANDSHAKE_FAILURE = "connection.transport_failure_reason"
+IS_REJECTED_HANDSHAKE = (
+    f"has({_HANDSHAKE_FAILURE}) && connection.requested_server_name.endsWith('.{CALLER_SUFFIX}')"
+    f" && {_HANDSHAKE_FAILURE}.matches('CERTIFICATE_VERIFY_FAILED|ALERT_(UNKNOWN_CA|(BAD_)?CERTIFICATE)')"
+)
+"""One end rejected a certificate. Port scans, TCP checks and clients without a certificate do not match."""
+HANDSHAKE_CAUSE_FORMAT = (
+    f"%CEL({_HANDSHAKE_FAILURE}.contains('CERTIFICATE_VERIFY_FAILED')"
+    f" ? '{FailureCause.CALLER_REJECTED}' : '{FailureCause.GATEWAY_REJECTED}')%"
+)
 
 
 class CallSeries(NamedTuple):
@@ -84,6 +98,8 @@ def read_calls(counters: Iterable[tuple[Mapping[str, str], int]]) -> dict[CallSe
 
 def _series(tags: Mapping[str, str]) -> CallSeries | None:
     partner, _, cluster = tags.get(SERIES_TAG, "").partition(":")
+    if not cluster and partner.endswith(f".{CALLER_SUFFIX}"):
+        return CallSeries(from_partner=partner.removesuffix(f".{CALLER_SUFFIX}"))
     if federations := names.federations_of(cluster):
         return CallSeries(to_partners=federations)
     service = names.http_service(cluster)
