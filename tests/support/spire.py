@@ -67,9 +67,9 @@ async def _run(*command: str) -> tuple[int, str]:
 
 @asynccontextmanager
 async def running_spire(
-    directory: Path, trust_domain: str, federation: str = "", environment: Mapping[str, str] | None = None
+    directory: Path, trust_domain: str, settings: str = "", environment: Mapping[str, str] | None = None
 ) -> AsyncIterator[Spire]:
-    """Run a server. `federation` is a settings section, in which `PORT` is the bundle endpoint's port."""
+    """Run a server. `settings` go into its server section. In them, `PORT` is the bundle endpoint's port."""
     program = find_spire()
     assert program is not None
     spire = Spire(
@@ -79,7 +79,7 @@ async def running_spire(
         port=free_port(),
         endpoint=free_port(),
     )
-    config = write_file(directory / "server.conf", _server_settings(directory, spire, federation))
+    config = write_file(directory / "server.conf", _server_settings(directory, spire, settings))
     command = (program, "run", "-config", str(config))
     async with _running(directory / "server.log", command, lambda: spire("healthcheck"), environment or {}):
         yield spire
@@ -131,7 +131,7 @@ async def _running(
         await process.wait()
 
 
-def _server_settings(directory: Path, spire: Spire, federation: str) -> str:
+def _server_settings(directory: Path, spire: Spire, settings: str) -> str:
     return f"""
 server {{
   bind_address = "127.0.0.1"
@@ -140,7 +140,7 @@ server {{
   trust_domain = "{spire.trust_domain}"
   data_dir = "{directory}"
   log_level = "INFO"
-  {federation.replace("PORT", str(spire.endpoint))}
+  {settings.replace("PORT", str(spire.endpoint))}
 }}
 plugins {{
   DataStore "sql" {{

@@ -18,7 +18,7 @@ from gtm.model.single_active import ActiveRecord, GateReport, Switchover, Switch
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
+from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
 from tests.integration.agent.stage import SmallManager
 from tests.integration.gateways.streams import GrpcBackend, StreamBackend
 from tests.support.envoy import REPORTS_LOAD, Envoy, eventually, write_file
@@ -51,6 +51,7 @@ class Site:
         self.tcp, self.tls = TcpBackend(name), TcpBackend(name)
         self.http, self.grpc = StreamBackend(name), GrpcBackend(name)
         self.agent_settings = {}
+        self.spire: SpireAgentSocket | None = None
 
     async def start(self) -> None:
         await self.tls.start(
@@ -126,7 +127,7 @@ class Site:
             trust_domain=cluster_trust_domain(self.name),
             locality=Locality(self.name),
             agent_address=self._xds,
-            identity_source=identity,
+            identity_source=self.spire or identity,
             sds_files_directory=secrets,
             admin_address=admin,
             send_load_reports=REPORTS_LOAD,
