@@ -137,19 +137,6 @@ def _call_loggers(stat_prefix: str, server_name: str) -> list[AccessLog]:
     return loggers
 
 
-def _handshake_logger() -> AccessLog:
-    """Build the ingress listener's own logger.
-
-    A change to it would drain the listener's TCP sessions at an upgrade. A handshake can fail only in a
-    filter chain, so the server name is a partner's, and strangers cannot create statistics.
-    """
-    tags = {
-        _call_stats.SERIES_TAG: "%REQUESTED_SERVER_NAME%",
-        _call_stats.CAUSE_TAG: _call_stats.HANDSHAKE_CAUSE_FORMAT,
-    }
-    return _call_logger(_call_stats.HANDSHAKES_STAT, tags, cel_filter(_call_stats.IS_REJECTED_HANDSHAKE))
-
-
 def _call_logger(
     stat_name: str, format_by_tag: Mapping[str, str], log_filter: AccessLogFilter | None
 ) -> AccessLog:

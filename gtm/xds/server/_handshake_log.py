@@ -9,22 +9,41 @@ learns that version before it must respond, so this is no pass of gtm.xds.pipeli
 
 from collections.abc import Set as AbstractSet
 
+from envoy.config.accesslog.v3.accesslog_pb2 import AccessLog
 from envoy.config.listener.v3.listener_pb2 import Listener
+from envoy.extensions.access_loggers.stats.v3 import stats_pb2
 from msgspec.structs import replace
 
-from gtm.xds.gateway.attempt_stats import _handshake_logger, can_count_attempts
+from gtm.model.document.federation import CALLER_SUFFIX
+from gtm.model.signals import FailureCause
 from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant, XdsResponse
 from gtm.xds.resource import LISTENER, Resource
-from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.names import ERRORS_STAT, SIGNALS, ListenerName
+from gtm.xds.resources.proto import pack
+from gtm.xds.resources.telemetry._call_stats import CAUSE_TAG, SERIES_TAG
+from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
 
 _VERSION_SUFFIX = "+handshakes"
+_LOGGER = "envoy.access_loggers.stats"
+_REQUIRED_EXTENSIONS = frozenset({SIGNALS, _LOGGER, "envoy.access_loggers.extension_filters.cel"})
+_FAILURE = "connection.transport_failure_reason"
+_IS_REJECTED = (
+    f"has({_FAILURE}) && connection.requested_server_name.endsWith('.{CALLER_SUFFIX}')"
+    f" && {_FAILURE}.matches('CERTIFICATE_VERIFY_FAILED|ALERT_(UNKNOWN_CA|(BAD_)?CERTIFICATE)')"
+)
+"""One end rejected a certificate. Port scans, TCP checks and clients without a certificate do not match.
+A handshake can fail only in a filter chain, so a stranger's own server name creates no statistic."""
+_CAUSE = (
+    f"%CEL({_FAILURE}.contains('CERTIFICATE_VERIFY_FAILED')"
+    f" ? '{FailureCause.CALLER_REJECTED}' : '{FailureCause.GATEWAY_REJECTED}')%"
+)
 
 
 class HandshakeLog:
     """Translates between one stream's messages and the snapshots, which have neither log nor suffix."""
 
     def __init__(self, variant: Variant, envoy_extensions: AbstractSet[str]) -> None:
-        self._is_undecided = variant is Variant.DELTA and can_count_attempts(envoy_extensions)
+        self._is_undecided = variant is Variant.DELTA and envoy_extensions >= _REQUIRED_EXTENSIONS
         self.is_enabled = False
 
     def read(self, request: ParsedXdsRequest) -> ParsedXdsRequest:
@@ -48,5 +67,16 @@ def _with_log(listener: Resource) -> Resource:
     if listener.name != ListenerName.INGRESS:
         return listener
     # Protobuf merges concatenated messages.
-    log = Listener(access_log=[_handshake_logger()]).SerializeToString(deterministic=True)
+    log = Listener(access_log=[_build_logger()]).SerializeToString(deterministic=True)
     return Resource(LISTENER, listener.name, listener.version + _VERSION_SUFFIX, (*listener.parts, log))
+
+
+def _build_logger() -> AccessLog:
+    """A changed logger would drain running gateways. They must keep this one, so use a new version suffix."""
+    prefix, _, name = f"{ERRORS_STAT}_of_handshakes".partition(".")
+    config = stats_pb2.Config(stat_prefix=prefix)
+    counter = config.counters.add()
+    counter.stat.name, counter.value_fixed.value = name, 1
+    counter.stat.tags.add(name=SERIES_TAG, value_format="%REQUESTED_SERVER_NAME%")
+    counter.stat.tags.add(name=CAUSE_TAG, value_format=_CAUSE)
+    return AccessLog(name=_LOGGER, filter=cel_filter(_IS_REJECTED), typed_config=pack(config))

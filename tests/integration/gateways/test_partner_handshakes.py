@@ -114,7 +114,7 @@ async def test_failed_handshakes_open_an_incident_only_until_the_partner_calls(f
 
 async def test_only_an_envoy_that_starts_gets_the_log_and_no_new_agent_drains_it(tmp_path, monkeypatch):
     with monkeypatch.context() as older_agent:
-        older_agent.setattr(_handshake_log, "can_count_attempts", lambda _: False)
+        older_agent.setattr(_handshake_log, "_REQUIRED_EXTENSIONS", {"missing"})
         async with partner_fleets(tmp_path) as (acme, _):
             eu = acme.sites["eu"]
             skip_without_signals(eu)

@@ -16,7 +16,6 @@ from gtm.xds.resources import names
 
 CALLS_STAT, FAILURES_STAT = f"{names.ERRORS_STAT}_of_calls", f"{names.ERRORS_STAT}_by_cause"
 """Running gateways forward only statistics with this prefix. The first counts all calls of its series."""
-HANDSHAKES_STAT = f"{names.ERRORS_STAT}_of_handshakes"
 SERIES_TAG, CAUSE_TAG = "gtm_calls", "gtm_cause"
 """A series is the calling partner's trust domain, if there is one, a colon and the Envoy cluster.
 For handshakes, it is the server name."""
@@ -29,17 +28,6 @@ _IS_TO_PARTNER = (
     f" && xds.cluster_name.endsWith('{names.partner_cluster('')}')"
 )
 _NO_CONNECTION = "upstream_reset_before_response_started"
-
-_HANDSHAKE_FAILURE = "connection.transport_failure_reason"
-IS_REJECTED_HANDSHAKE = (
-    f"has({_HANDSHAKE_FAILURE}) && connection.requested_server_name.endsWith('.{CALLER_SUFFIX}')"
-    f" && {_HANDSHAKE_FAILURE}.matches('CERTIFICATE_VERIFY_FAILED|ALERT_(UNKNOWN_CA|(BAD_)?CERTIFICATE)')"
-)
-"""One end rejected a certificate. Port scans, TCP checks and clients without a certificate do not match."""
-HANDSHAKE_CAUSE_FORMAT = (
-    f"%CEL({_HANDSHAKE_FAILURE}.contains('CERTIFICATE_VERIFY_FAILED')"
-    f" ? '{FailureCause.CALLER_REJECTED}' : '{FailureCause.GATEWAY_REJECTED}')%"
-)
 
 
 class CallSeries(NamedTuple):
