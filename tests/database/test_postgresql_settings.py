@@ -103,6 +103,9 @@ async def test_the_check_fails_if_the_old_primary_would_not_count_as_a_synchrono
     fails(await hooks.run("check", to="us"), "commits would hang")
     await configure(us, synchronous_commit="local")
     assert "commits would hang" in succeeds(await hooks.run("check", to="us")).out
+    await eu.query("alter database template1 set synchronous_commit = on")
+    await wait_for_row(us, "select 1 from pg_db_role_setting where 'synchronous_commit=on' = any(setconfig)")
+    fails(await hooks.run("check", to="us"), "commits would hang")
     await configure(us, synchronous_standby_names='us, "db eu"', synchronous_commit="on")
     succeeds(await hooks.run("check", to="us"))
     await move(hooks, "us")

@@ -146,7 +146,7 @@ def _lacks_standbys(cluster: dict, *expected: str) -> bool:
     # CloudNativePG relaxes `preferred` and minSyncReplicas by itself.
     if not configured or configured.get("dataDurability") == "preferred":
         return False
-    if query("show synchronous_commit") in ("local", "off"):
+    if not synchronous.do_commits_wait():
         return False
     return synchronous.missing_standbys(*query(_HIDDEN_STANDBYS).splitlines(), *expected) > 0
 

@@ -11,6 +11,14 @@ from replication import query
 
 _LIST = re.compile(r"\s*(?:first\s+|any\s+)?(\d+)\s*\((.*)\)\s*", re.IGNORECASE | re.DOTALL)
 _NAME = re.compile(r'"((?:""|[^"])*)"|([^\s,]+)')
+# A value that is set for this session hides the server's, which then counts as `on`.
+_COMMITS_WAIT = """
+    select setting not in ('local', 'off') or source not in ('configuration file', 'command line') or exists (
+        select from pg_db_role_setting, unnest(setconfig) as entry
+        where entry ~* '^synchronous_commit=(?!(local|off|false|no|0)$)'
+    )
+    from pg_settings where name = 'synchronous_commit'
+"""
 
 
 def _standby_names() -> str:
@@ -53,12 +61,13 @@ def turn_off() -> None:
     query("alter system set synchronous_standby_names = ''; select pg_reload_conf()")
 
 
-def _do_commits_wait() -> bool:
-    return query("show synchronous_commit") not in ("local", "off")
+def do_commits_wait() -> bool:
+    """Return whether the commits of any role, in any database, may wait for a standby."""
+    return query(_COMMITS_WAIT) == "t"
 
 
 def check_primary() -> None:
-    if missing_standbys() and _do_commits_wait():
+    if missing_standbys() and do_commits_wait():
         raise HookError(
             f"commits hang, because too few standbys match synchronous_standby_names ({_standby_names()}). "
             "Connect a standby, or change the setting"
@@ -83,6 +92,6 @@ def check(primary: PrimarySettings | None) -> None:
     else:
         return
     problem = f"synchronous commits would hang after a planned move, because {cause}"
-    if _do_commits_wait():
+    if do_commits_wait():
         raise HookError(problem)
     warn(problem)

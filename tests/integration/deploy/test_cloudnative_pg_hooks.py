@@ -186,6 +186,38 @@ async def test_a_missing_synchronous_standby_fails_the_check_but_not_a_fenced_pr
     await us.server.query(INSERT)
 
 
+async def test_a_roles_or_databases_own_synchronous_commit_counts(databases):
+    eu, us = databases
+    for database in databases:
+        await database.site.patch({"spec": {"postgresql": {"synchronous": {"method": "any", "number": 1}}}})
+        await database.configure(synchronous_standby_names='any 1 ("db-2")', synchronous_commit="local")
+        await database.server.run("pg_ctl", "reload")
+
+    async def alter(statement):
+        await eu.server.query(f"set synchronous_commit = local; {statement}")
+        position = await eu.server.query("select pg_current_wal_lsn()")
+        await wait_for_row(us.server, f"select 1 where pg_last_wal_replay_lsn() >= '{position}'")
+
+    async def assert_checks_fail():
+        fails(await eu.run("check"), "commits hang")
+        fails(await us.run("check"), "commits would hang")
+
+    await alter("create role app; alter role app set synchronous_commit = 'OFF'")
+    for database in databases:
+        succeeds(await database.run("check"))
+    for owner in ("role app", "database template1"):
+        await alter(f"alter {owner} set synchronous_commit = remote_apply")
+        await assert_checks_fail()
+        await alter(f"alter {owner} reset synchronous_commit")
+
+    # The hook's own setting hides the server's.
+    await alter("alter role gtm_heartbeat set synchronous_commit = local")
+    for database in databases:
+        await database.configure(synchronous_commit="on")
+        await database.server.run("pg_ctl", "reload")
+    await assert_checks_fail()
+
+
 async def test_a_fenced_promotion_waits_for_a_mistaken_demotion_and_reverses_it(databases):
     eu, us = databases
     await us.server.run("pg_ctl", "stop")
