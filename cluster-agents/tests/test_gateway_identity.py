@@ -33,19 +33,34 @@ def directory(tmp_path):
     return Directory(tmp_path)
 
 
-@unusable_files
-def test_the_last_usable_identity_stays_across_a_restart_until_the_repair(directory, options, cause):
+def has_private_key(directory):
+    return any(b"PRIVATE KEY" in path.read_bytes() for path in directory.kept.rglob("*") if path.is_file())
+
+
+def test_the_last_usable_key_stays_across_a_restart_until_the_repair(directory):
     usable, running = directory.write(), directory.open()
     assert running.current().chain_pem == usable
-    assert not directory.kept.exists()
+    assert not has_private_key(directory)
     for files in (running, running, directory.open()):
-        directory.write(**options)
+        directory.write(key="P-521")
         assert files.current().chain_pem == files.current().svid_path.read_bytes() == usable
-        assert cause in files.last_error
-        assert not files.envoy_error
+        assert "P-521 key" in files.envoy_error
+        assert files.uses_fallback
     assert directory.write() == files.current().chain_pem
-    assert not files.last_error
-    assert not directory.kept.exists()
+    assert not files.envoy_error
+    assert not has_private_key(directory)
+
+
+def test_the_saved_root_completes_a_bundle_that_changed_while_the_agent_was_stopped(directory):
+    directory.write()
+    directory.open().current()
+    files = directory.open()
+    for _ in range(2):
+        assert directory.write(chain=(), bundle=("intermediate",)) == files.current().chain_pem
+        assert directory.pki.root.pem in files.current().bundle_pem
+        assert "lacks the root CA" in files.envoy_error
+        assert files.uses_fallback
+    assert not has_private_key(directory)
 
 
 @unusable_files
@@ -54,19 +69,19 @@ def test_an_agent_without_a_usable_identity_starts_and_follows_renewals(director
     for _ in range(2):
         assert directory.write(**options) == files.current().chain_pem
         assert cause in files.envoy_error
+        assert not files.uses_fallback
     assert directory.write() == files.current().chain_pem
     assert not files.envoy_error
 
 
 def test_an_expired_identity_gives_way_to_the_unusable_files(directory, monkeypatch):
-    monkeypatch.setattr(svid_files, "RETRY_INTERVAL_S", 0)
     usable, files = directory.write(), directory.open()
     files.current()
-    unusable = directory.write(bundle=("intermediate",))
+    unusable = directory.write(key="P-521")
     assert files.current().chain_pem == usable
     monkeypatch.setattr(svid_files.Identity, "is_valid", lambda _identity, _now: False)
     assert files.current().chain_pem == unusable
-    assert files.envoy_error
+    assert not files.uses_fallback
 
 
 @unusable_files

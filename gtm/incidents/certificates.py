@@ -37,20 +37,29 @@ def overdue_certificates(
     return sorted(overdue.values(), key=lambda dates: (dates.until_s, not dates.is_root, dates.name))
 
 
+def _unusable_identity(cluster: str, heartbeat: WitnessHeartbeat) -> Incident:
+    calls = "still work" if heartbeat.keeps_usable_identity else "fail"
+    return Incident(
+        id=f"identity-unusable/{cluster}",
+        kind="identity-unusable",
+        severity=IncidentSeverity.CRITICAL,
+        summary=f"the gateways of {cluster} cannot use their identity files: {heartbeat.unusable_identity}",
+        clusters=(cluster,),
+        effect=(
+            f"Calls to and from other clusters {calls}. Gateways read these files to reach their agent, "
+            "so a restarted one may not serve."
+        ),
+        reaction="The agent keeps its last usable identity." if heartbeat.keeps_usable_identity else "",
+        next_step="Replace its identity files, then run `gtm doctor`.",
+    )
+
+
 def certificate_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:
     """Without etcd, heartbeats are ignored, because their senders may have renewed since."""
     heartbeats = world.heartbeats if facts.is_etcd_connected else {}
     for name, heartbeat in sorted(heartbeats.items()):
         if heartbeat.unusable_identity:
-            yield Incident(
-                id=f"identity-unusable/{name}",
-                kind="identity-unusable",
-                severity=IncidentSeverity.CRITICAL,
-                summary=f"the gateways of {name} cannot use their identity: {heartbeat.unusable_identity}",
-                clusters=(name,),
-                effect="Calls to and from other clusters fail, and a restarted gateway may not serve.",
-                next_step="Replace its identity files, then run `gtm doctor`.",
-            )
+            yield _unusable_identity(name, heartbeat)
     now_s = facts.unix_time_s
     if now_s is None:
         return

@@ -72,7 +72,9 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     identity_fault: ErrorText | msgspec.UnsetType = msgspec.UNSET
     """Why changed identity files are unusable. The previous ones stay in use."""
     unusable_identity: ErrorText | msgspec.UnsetType = msgspec.UNSET
-    """Why Envoy cannot use an identity that an agent has in use."""
+    """Why Envoy cannot use an agent's identity files."""
+    keeps_usable_identity: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether the agent uses its last usable identity or trust bundle instead."""
     unserved_since_s: UnixTime | msgspec.UnsetType = msgspec.UNSET
     """The Unix time since which no manager has served the agent."""
     local_answers: tuple[DroppedDnsAddresses, ...] | msgspec.UnsetType = msgspec.UNSET

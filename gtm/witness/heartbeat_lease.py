@@ -56,6 +56,7 @@ class HeartbeatLease:
         self.identity_validity_s: tuple[float, float] | None = None
         """The validity period of the SVID in use, as Unix times."""
         self.unusable_identity = ""
+        self.keeps_usable_identity = False
         self.overdue_certificates: tuple[CertificateDates, ...] = ()
         self.identity_error = ""
         """Why the latest SVID files were rejected."""
@@ -200,6 +201,7 @@ class HeartbeatLease:
             overdue_certificates=self.overdue_certificates or UNSET,
             identity_fault=self.identity_error or UNSET,
             unusable_identity=self.unusable_identity or UNSET,
+            keeps_usable_identity=self.keeps_usable_identity or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
             local_answers=self.local_answers[:_MAX_LISTED] or UNSET,
             local_answer_count=len(self.local_answers) or UNSET,

@@ -378,7 +378,7 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     for name, heartbeat in sorted(heartbeats.items()):
         if heartbeat.unusable_identity:
             problem, _, fix = heartbeat.unusable_identity.rpartition("; ")
-            yield f"calls to and from {name} fail: {problem}", fix
+            yield f"the gateways of {name} cannot use their identity files: {problem}", fix
         if heartbeat.identity_fault:
             problem = f"{name} keeps its previous identity until that expires: {heartbeat.identity_fault}"
             yield problem, "replace its identity files"

@@ -18,7 +18,7 @@ from gtm.federation.svid import load_certificate
 from gtm.model._revocations import FEATURE, FLEET, RevocationPlan, Revocations, current_record, is_withdrawn
 from gtm.model.document import Cluster, Federation
 from gtm.model.errors import ConfigError, WireError
-from gtm.model.ids import DocumentKey, Sentence, ServiceName
+from gtm.model.ids import DocumentKey
 from gtm.model.syntax._humanize import join_names
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -54,7 +54,10 @@ def plan_revocation(world: World, subject: DocumentKey) -> RevocationPlan:
         closes = f"the connections and streams that {domain} has opened; no others"
         return RevocationPlan(closes=closes, warnings=[*_still_trusted(text, domain), *warnings])
     if not isinstance(document, Cluster):
-        warnings.insert(0, f"{subject.name} is not a cluster of this fleet, so it cannot connect again")
+        if not any(
+            subject.name in records for records in (world.profiles, world.bundles, world.cluster_ledgers)
+        ):
+            warnings.insert(0, f"this fleet has no record of a cluster {subject.name}; check the name")
     elif document.spec.trust_domain:
         warnings[:0] = _still_trusted(world.bundles.get(subject.name, ""), document.spec.trust_domain)
     services = sorted(

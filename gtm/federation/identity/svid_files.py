@@ -85,7 +85,9 @@ class IdentityFiles:
         self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
         self.envoy_error = ""
-        """Why Envoy cannot use the current SVID. Only an agent's identities for gateways are checked."""
+        """Why Envoy cannot use the files. Only an agent's identities for gateways are checked."""
+        self.uses_fallback = False
+        """Whether an identity that Envoy can use replaces those files."""
 
     @property
     def is_loaded(self) -> bool:

@@ -415,6 +415,7 @@ def _same_for_agents(before: Cycle, after: Cycle) -> bool:
                 "endpoints",
                 "bundles",
                 "trust",
+                "revocations",
                 "profiles",
             )
         )

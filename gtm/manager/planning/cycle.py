@@ -132,7 +132,7 @@ def is_small_step(before: Cycle | None, after: Cycle) -> bool:
     )
 
 
-_PASSTHROUGH_FIELDS = ("documents", "created", "endpoints", "bundles", "trust", "profiles")
+_PASSTHROUGH_FIELDS = ("documents", "created", "endpoints", "bundles", "trust", "revocations", "profiles")
 """State fields that reach the data planes unchanged."""
 
 

@@ -53,12 +53,15 @@ async def test_an_intermediate_alone_opens_an_incident_and_never_replaces_a_usab
         await eventually(lambda: us_reaches_eu(fleet), "the call works with the root")
 
         issue(fleet, "intermediate")
-        await has_incidents(fleet, "identity-invalid")
+        await has_incidents(fleet, "identity-unusable")
+        issue(fleet, "intermediate", "root")
+        await has_incidents(fleet)
         await fleet.eu.kill_agent()
+        issue(fleet, "intermediate")
         await fleet.eu.start_agent()
         await fleet.record("eu")
         await fleet.eu.reports(is_open=True)
         await fleet.us.envoy.kill()  # A new gateway needs a new handshake.
         await fleet.us.start_envoy()
         await eventually(lambda: us_reaches_eu(fleet), "the call still works")
-        await has_incidents(fleet, "identity-invalid")
+        await has_incidents(fleet, "identity-unusable")

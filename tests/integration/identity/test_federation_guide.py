@@ -121,8 +121,21 @@ async def test_a_pem_bundle_works_and_revoke_asks_before_it_closes_connections(
     assert "pass --yes" in unconfirmed.err
     assert "can connect again" in " ".join(unconfirmed.out.split())
     assert "revoke-access" not in (await acme.gtm("audit")).out
+    reader, writer = await asyncio.open_connection(
+        *acme.at("ingress").split(":"),
+        ssl=client_context(IdentityFiles(partner.identity("agent") / "gateway")),
+        server_hostname=federated_server_name(partner.trust_domain),
+    )
+    writer.write(f"GET / HTTP/1.1\r\nHost: {OWN}\r\n\r\n".encode())
+    assert b" 200 " in await reader.readline()
+    await asyncio.sleep(
+        5
+    )  # Any change that the set-up caused has reached the gateway, so only the command can.
     confirmed = await acme.gtm(*command, "--yes")
     assert confirmed.code == 0, confirmed
+    async with asyncio.timeout(45):  # Less than any idle timeout.
+        await reader.read()
+    writer.close()
     assert "revoke-access" in (await acme.gtm("audit")).out
     await partner.until_called(ORDERS, 200)
     deletion = await acme.gtm("delete", "Cluster/eu", "--dry-run")

@@ -54,7 +54,7 @@ def test_unusable_and_rejected_identity_files_are_reported():
         "us": WitnessHeartbeat(instance="b", sequence=1, identity_fault="tls.crt: wrong key"),
     }
     unusable, rejected = findings(identities, World(heartbeats=Map(heartbeats)))
-    assert unusable == "calls to and from eu fail: ca.crt: lacks the root: add it"
+    assert unusable == "the gateways of eu cannot use their identity files: ca.crt: lacks the root: add it"
     assert rejected.startswith("us keeps its previous identity")
 
 
