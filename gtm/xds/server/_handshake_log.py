@@ -7,7 +7,9 @@ listener, and a suffix on the listener's version tells every later agent to keep
 learns that version before it must respond, so this is no pass of gtm.xds.pipeline.
 """
 
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
+from typing import Any
 
 from envoy.config.accesslog.v3.accesslog_pb2 import AccessLog
 from envoy.config.listener.v3.listener_pb2 import Listener
@@ -69,6 +71,18 @@ def _with_log(listener: Resource) -> Resource:
     # Protobuf merges concatenated messages.
     log = Listener(access_log=[_build_logger()]).SerializeToString(deterministic=True)
     return Resource(LISTENER, listener.name, listener.version + _VERSION_SUFFIX, (*listener.parts, log))
+
+
+def without_log(dump_entry: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Undo `_with_log` in an entry of Envoy's config dump, so that it can be compared with a snapshot."""
+    version = dump_entry.get("version_info", "")
+    if not version.endswith(_VERSION_SUFFIX):
+        return dump_entry
+    listener = dump_entry.get("listener", {})
+    return {
+        "version_info": version.removesuffix(_VERSION_SUFFIX),
+        "listener": {**listener, "access_log": listener.get("access_log", [])[:-1]},
+    }
 
 
 def _build_logger() -> AccessLog:

@@ -17,6 +17,7 @@ from gtm.xds.protocol.snapshot_index import IndexedSnapshot, TypeIndex
 from gtm.xds.protocol.subscription import XdsSubscription
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Resource
 from gtm.xds.resources.cluster.endpoints import real_address
+from gtm.xds.server._handshake_log import without_log
 
 _Json = Mapping[str, Any]
 """A JSON response from Envoy's admin interface."""
@@ -132,9 +133,8 @@ def parse_config_dump(dump: _Json) -> dict[tuple[str, str], DumpedResource]:
         for entry in section.get("dynamic_listeners", ()):
             for key in ("active_state", "warming_state"):
                 if key in entry:
-                    resources.setdefault(
-                        (LISTENER, entry["name"]), _dumped_resource(entry[key], key == "warming_state")
-                    )
+                    listener = _dumped_resource(without_log(entry[key]), key == "warming_state")
+                    resources.setdefault((LISTENER, entry["name"]), listener)
         for entry in section.get("dynamic_route_configs", ()):
             resources[ROUTE, entry["route_config"]["name"]] = _dumped_resource(entry, warming=False)
         for warming, entry in _entries(section, "secrets"):
