@@ -127,7 +127,7 @@ _ENVOY_1_37 = Job(
         # That case imitates an older agent, which sends the Wasm module that can crash this Envoy.
         *("-k", "not unadapted"),
         *_files("integration/gateways", "caller_metrics istio_metrics tcp_handshakes tcp_identity_routes"),
-        *_files("integration/gateways", "injected_tcp_identity"),
+        *_files("integration/gateways", "injected_tcp_identity partner_handshakes tcp_admission"),
         *_files("integration/xds_engine", "load_reports"),
     ],
     {"TEST_ENVOY": str(_CACHE / "envoy-1.37/envoy/_bin/envoy")},
