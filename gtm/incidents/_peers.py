@@ -9,7 +9,10 @@ from gtm.model.name_servers import NodeStatus
 
 _DEPENDS = "A client's answer depends on the name server that it asks."
 _EFFECT_AND_NEXT_STEP = {
-    "resources": (_DEPENDS, "Copy the same file to every node, and run `gtm status` there."),
+    "resources": (
+        _DEPENDS,
+        "Copy the same file to every node, and check each node's status for errors in it.",
+    ),
     "overrides": (_DEPENDS, "Repeat the command that set or ended the override. It reaches every peer."),
     "keys": (
         "Validating resolvers reject some answers.",
@@ -29,7 +32,7 @@ def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
                 summary=f"peer {node.name} is silent: it {node.error}",
                 effect="Drains and overrides do not reach it, and drills are rejected.",
                 reaction="This node keeps serving by its own health checks.",
-                next_step=f"Check `gtm up` on that node, and the path to {node.address}.",
+                next_step=f"Check that gtm runs on that node, and the path to {node.address}.",
             )
         for kind, (effect, next_step) in _EFFECT_AND_NEXT_STEP.items():
             if texts := [difference.text for difference in node.differences if difference.kind == kind]:

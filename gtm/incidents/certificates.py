@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from gtm.incidents._unusable_identity import unusable_identity_incident
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import as_sentence
 from gtm.model.expiry import CertificateDates, CertificateUse
@@ -37,29 +38,12 @@ def overdue_certificates(
     return sorted(overdue.values(), key=lambda dates: (dates.until_s, not dates.is_root, dates.name))
 
 
-def _unusable_identity(cluster: str, heartbeat: WitnessHeartbeat) -> Incident:
-    calls = "still work" if heartbeat.keeps_usable_identity else "fail"
-    return Incident(
-        id=f"identity-unusable/{cluster}",
-        kind="identity-unusable",
-        severity=IncidentSeverity.CRITICAL,
-        summary=f"the gateways of {cluster} cannot use their identity files: {heartbeat.unusable_identity}",
-        clusters=(cluster,),
-        effect=(
-            f"Calls to and from other clusters {calls}. Gateways read these files to reach their agent, "
-            "so a restarted one may not serve."
-        ),
-        reaction="The agent keeps its last usable identity." if heartbeat.keeps_usable_identity else "",
-        next_step="Replace its identity files, then run `gtm doctor`.",
-    )
-
-
 def certificate_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:
     """Without etcd, heartbeats are ignored, because their senders may have renewed since."""
     heartbeats = world.heartbeats if facts.is_etcd_connected else {}
     for name, heartbeat in sorted(heartbeats.items()):
         if heartbeat.unusable_identity:
-            yield _unusable_identity(name, heartbeat)
+            yield unusable_identity_incident(name, heartbeat)
     now_s = facts.unix_time_s
     if now_s is None:
         return
