@@ -31,10 +31,10 @@ def policy(*sources, action="ALLOW", name="db"):
     return manifest("security.istio.io/v1", "AuthorizationPolicy", {"action": action, "rules": rules}, name)
 
 
-def service_policy(service, source, action="ALLOW"):
+def service_policy(service, source, action="ALLOW", *other_sources):
     """Return a policy for one service. A source of None matches everyone."""
-    rule = {"from": [{"source": source}]} if source else {}
-    spec = {"selector": {"matchLabels": {"app": service}}, "action": action, "rules": [rule]}
+    rules = [{"from": [{"source": each}]} if each else {} for each in (source, *other_sources)]
+    spec = {"selector": {"matchLabels": {"app": service}}, "action": action, "rules": rules}
     return manifest("security.istio.io/v1", "AuthorizationPolicy", spec, f"{service}-{action.lower()}")
 
 

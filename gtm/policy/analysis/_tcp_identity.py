@@ -16,6 +16,7 @@ from gtm.model.security import ALWAYS, NEVER, ServiceSecurity
 from gtm.model.traffic import ConnectionRule
 from gtm.model.workload_identity import WorkloadTrust
 from gtm.policy.analysis._lockouts import PortPolicies, ProtectedPort, with_only_rule
+from gtm.policy.analysis._tcp_failover import check_failover_addresses
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import HostIndex
 from gtm.policy.translate.authorization import security_of
@@ -53,6 +54,8 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             for policy, index in _unchecked_address_rules(port):
                 message = f"gateways check no addresses of local callers, so all of them pass to {port}"
                 yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, _ADDRESS_HINT)
+        if not port.access and port.service.spec.hosts:
+            yield from check_failover_addresses(port, resources)
         if port.service.spec.bound_to and not lockouts:
             yield from _check_shared_policies(port, prefix)
 

@@ -163,6 +163,25 @@ async def test_a_destination_in_another_cluster_denies_the_client_behind_an_allo
     await gateways.assert_dropped("old", STRANGER, site="us")
 
 
+@pytest.mark.parametrize("field", ["ipBlocks", "remoteIpBlocks", "notRemoteIpBlocks"])
+async def test_an_allowed_client_reaches_another_cluster_once_the_policy_names_the_gateways(gateways, field):
+    """This is the advice of `gtm analyze`."""
+    principals = [f"{cluster_trust_domain(site)}/gtm/gateway/{site}" for site in ("eu", "us")]
+    services, source = ("db", "broker"), {field: [FRIEND]}
+    action = "DENY" if field.startswith("not") else "ALLOW"
+    await gateways.apply(*(service_policy(name, source, action) for name in services))
+    for name in services:
+        assert (await gateways.call(name), await gateways.call(name, site="us")) == (name, "")
+    sources = [source, {"principals": principals}]
+    if action == "DENY":
+        sources = [source | {"notPrincipals": principals}]
+    await gateways.apply(*(service_policy(name, sources[0], action, *sources[1:]) for name in services))
+    for name in services:
+        for site in ("eu", "us"):
+            assert await gateways.call(name, site=site) == name
+            await gateways.assert_dropped(name, STRANGER, site=site)
+
+
 async def test_denied_silent_clients_hold_no_server_connection(gateways):
     await gateways.apply(service_policy("db", {"ipBlocks": [FRIEND]}))
     before, address = gateways.servers["db"].connections, gateways.mesh.sites["eu"].address

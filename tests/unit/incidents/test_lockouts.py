@@ -140,7 +140,7 @@ def test_addresses_on_a_private_port_get_a_warning(protocol, action):
 
 
 def test_addresses_get_no_warning_if_they_apply_or_admit_nobody():
-    assert not findings(database("hosts: [db.example.com]"), policy(ADDRESSES))
+    assert "check no addresses" not in findings(database("hosts: [db.example.com]"), policy(ADDRESSES))
     assert not findings(policy(ADDRESSES, action="AUDIT"))
     assert "check no addresses" not in findings(policy(ADDRESSES), policy("{}", action="DENY", name="closed"))
 
@@ -149,7 +149,8 @@ def test_a_private_route_to_a_public_port_with_addresses_gets_a_warning():
     manifests = database("hosts: [db.example.com]"), policy(ADDRESSES), tcp_route("old", "db")
     found = findings(database(name="old", port=5433), *manifests)
     assert "local callers of shop/old:5433 pass to shop/db:5432" in found
-    assert not findings(database("hosts: [old.example.com]", name="old", port=5433), *manifests)
+    found = findings(database("hosts: [old.example.com]", name="old", port=5433), *manifests)
+    assert "local callers" not in found
 
 
 def test_routes_that_cannot_work_get_a_warning(pki):
