@@ -92,7 +92,7 @@ class Leader:
         heartbeat.empty_signals = local_cluster.gateway_server.signal_tracker.empty_signals
         link_checks = local_cluster.gateway_server.link_checks
         link_checks.get_world = lambda: fleet_state_cache.world
-        heartbeat.failed_links = link_checks.failed_links
+        link_checks.report_in(heartbeat)
         self._publisher = ReportPublisher(settings.cluster, store, heartbeat, registry)
         self._reporter = ClusterReporter(
             settings.cluster,

@@ -31,6 +31,8 @@ _FAILED_AFTER_S = 50.0
 """How long all checks must fail. This outlasts the restart of a peer's only gateway."""
 _STALE_S = 45.0
 """Failures are forgotten after this long without a result."""
+_INHERITED_S = 120.0
+"""How long a restarted agent repeats its predecessor's failed links while it has no result of its own."""
 
 
 class LinkFailure(StrEnum):
@@ -109,6 +111,12 @@ class LinkChecks:
         self._links: dict[ClusterName, _Link] = {}
         self._pending: dict[int, LinkCheck] = {}
         self._last_id = 0
+        self._inherited: dict[ClusterName, str] = {}
+        self._inherited_until_s = -math.inf
+
+    def inherit(self, causes: Mapping[ClusterName, str], now_s: float) -> None:
+        """Take over a predecessor's failed links. The first result for each one confirms or ends it."""
+        self._inherited, self._inherited_until_s = dict(causes), now_s + _INHERITED_S
 
     def set_peers(self, peers: Mapping[ClusterName, Peer]) -> None:
         self._links = {name: self._links.get(name) or _Link(peer) for name, peer in peers.items()}
@@ -146,6 +154,7 @@ class LinkChecks:
         if link is None or check.started_s <= link.passed_s:
             return  # A timeout can arrive after a later check has passed.
         link.expire(now_s)
+        had_failed = self._inherited.pop(check.peer, None) is not None and now_s < self._inherited_until_s
         if failure is None:
             link.passed_s = check.started_s
             link.clear_failures()
@@ -160,13 +169,14 @@ class LinkChecks:
         link.failures = {address: link.failures[address] for address in addresses if address in link.failures}
         link.failures[check.address] = failure
         has_lasted = check.started_s - link.failing_since_s >= _FAILED_AFTER_S
-        link.has_failed |= has_lasted and link.failures.keys() >= set(addresses)
+        link.has_failed |= had_failed or (has_lasted and link.failures.keys() >= set(addresses))
 
     def failed(self, now_s: float) -> dict[ClusterName, str]:
         """Return the cause of each failed link, by peer."""
         for link in self._links.values():
             link.expire(now_s)
-        return {
+        inherited = self._inherited if now_s < self._inherited_until_s else {}
+        return inherited | {
             peer: min(link.failures.values(), key=list(LinkFailure).index).value
             for peer, link in sorted(self._links.items())
             if link.has_failed

@@ -19,6 +19,7 @@ from gtm.model.world import World
 from gtm.store import codec, keys
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
+from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds._link_checks import METHOD, SERVICE, CheckResult, parse_poll, poll_reply
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 
@@ -52,6 +53,20 @@ class LinkCheckService:
 
     def failed_links(self) -> dict[ClusterName, str]:
         return self._checks.failed(self._monotonic_s())
+
+    def report_in(self, lease: HeartbeatLease) -> None:
+        """Add the failed links to each heartbeat. They start as those of the previous agent's last one."""
+        has_inherited = False
+
+        def failed_links() -> dict[ClusterName, str]:
+            nonlocal has_inherited
+            # The lease reads the previous heartbeat just before it writes its first one.
+            if lease.previous and not has_inherited:
+                has_inherited = True
+                self._checks.inherit(lease.previous.failed_links or {}, self._monotonic_s())
+            return self.failed_links()
+
+        lease.failed_links = failed_links
 
     async def read_profiles(self, store: Store) -> None:
         """Read the profiles that the agent lacks or that may be outdated, until cancelled.

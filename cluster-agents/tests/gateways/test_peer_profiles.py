@@ -3,12 +3,17 @@
 
 import asyncio
 
+from prometheus_client import CollectorRegistry
+
 from gtm.health._link_checks import LinkFailure
 from gtm.model.report import ClusterProfile
+from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
+from gtm.store.ranges import read_entry
 from gtm.waiting import cancel_and_wait
+from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds._link_checks import parse_poll
 from gtm_agent.gateways import _link_checks
 from tests.support.gateway_world import Fleet, gateway
@@ -43,3 +48,18 @@ def test_response_of_another_cluster_fails_and_a_local_limit_is_no_result():
     response = parse_poll(b"eu-1\n1;-;spiffe://ap.test/gtm/gateway/ap;via_upstream ")[1]
     assert (response.failure_of("ap"), response.failure_of("us")) == (None, LinkFailure.CALLER_REJECTS)
     assert not parse_poll(b"eu-1\n1;UO;;upstream_reset_before_response_started{overflow} ")[1].is_conclusive
+
+
+async def test_restarted_agent_repeats_its_predecessors_failed_links_for_a_limited_time():
+    store, now_s = MemoryStore(), 0.0
+    old, new = (HeartbeatLease("eu", store, 15, CollectorRegistry()) for _ in range(2))
+    old.failed_links = lambda: {"us": "timeout"}
+    await old.beat()
+    _link_checks.LinkCheckService("eu", lambda _, node: node.id, lambda: now_s).report_in(new)
+    reported = []
+    for _ in range(3):
+        await new.beat()
+        heartbeat = codec.decode_if_valid(await read_entry(store, keys.heartbeat("eu")), WitnessHeartbeat)
+        reported.append(heartbeat.failed_links or {})
+        now_s += 70
+    assert reported == [{"us": "timeout"}, {"us": "timeout"}, {}]

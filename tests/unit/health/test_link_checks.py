@@ -112,3 +112,29 @@ def test_only_other_clusters_with_their_own_ingress_listeners_are_checked():
         "us": Peer(["[::1]:15443"]),
         "lost": Peer(["127.0.0.1:15443"], is_unreachable=True),
     }
+
+
+def restarted():
+    cluster = Cluster()
+    cluster.checks.inherit({"us": "refused"}, cluster.now_s)
+    return cluster
+
+
+@pytest.mark.parametrize("failure", [REFUSED, TIMEOUT])
+def test_inherited_failure_has_no_gap_while_the_link_stays_broken(failure):
+    cluster = restarted()
+    for _ in range(60):
+        assert "us" in cluster.failed()
+        cluster.run(POLL_INTERVAL_S, lambda *_: failure)
+    assert cluster.failed() == {"us": failure.value}
+
+
+def test_inherited_failure_ends_with_the_first_passed_check():
+    cluster = restarted()
+    assert cluster.run(POLL_INTERVAL_S) == math.inf
+    assert cluster.run(45, lambda *_: REFUSED) == math.inf
+
+
+def test_inherited_failure_ends_after_two_minutes_without_a_result():
+    checks = restarted().checks
+    assert (checks.failed(119), checks.failed(120)) == ({"us": "refused"}, {})
