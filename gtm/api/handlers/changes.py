@@ -43,7 +43,7 @@ from gtm.model.world import World
 from gtm.recovery_plans.readiness.sites import with_bound_services
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
-from gtm.routing.simulation.impact import Outlook, forecast
+from gtm.routing.simulation.impact import Outlook, _forecast_for_services, forecast
 from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.store import keys
 from gtm.store.bulk.staging import FractionDoneCallback, no_progress
@@ -477,6 +477,10 @@ def _drained_clusters(overrides: Sequence[Override]) -> set[str]:
 def _check_and_forecast(
     world: World, removed_ids: Sequence[str], new_overrides: Sequence[Override]
 ) -> tuple[list[str], Outlook]:
-    return check_switch(world, removed_ids, new_overrides), forecast(
-        world, with_override_changes(world, removed_ids, new_overrides)
-    )
+    failed_checks = check_switch(world, removed_ids, new_overrides)
+    after = with_override_changes(world, removed_ids, new_overrides)
+    removed = (override for key, override in world.overrides.items() if key in removed_ids)
+    services = {override.service for override in (*removed, *new_overrides)}
+    if services and "" not in services:
+        return failed_checks, _forecast_for_services(world, after, services)
+    return failed_checks, forecast(world, after)

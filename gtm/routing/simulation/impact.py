@@ -6,7 +6,7 @@ prices that it needs are unknown.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -31,6 +31,7 @@ from gtm.routing.simulation.plan_diff import (
     compare_with_baseline,
     comparison_baseline,
 )
+from gtm.routing.simulation.scenarios import settle_ledgers
 
 RpsByServiceSourcePair = Mapping[tuple[str, str], float]
 """Requests per second by service and source."""
@@ -152,6 +153,25 @@ def forecast(before: World, after: World) -> Outlook:
     planned = replan(None, before)
     return forecast_from_baseline(
         forecast_baseline(before, planned.plan), after, replan(planned.plan_cache, after).plan
+    )
+
+
+def _forecast_for_services(before: World, after: World, services: Collection[str]) -> Outlook:
+    """Forecast a change to these services, without the problems that other services already have."""
+    planned = replan(None, before)
+    baseline = forecast_baseline(before, planned.plan)
+    settled = settle_ledgers(before)  # `after` is settled too, which alone can change an outcome.
+    current = forecast_from_baseline(baseline, settled, replan(planned.plan_cache, settled).plan)
+    outlook = forecast_from_baseline(baseline, after, replan(planned.plan_cache, after).plan)
+    unrelated = {text for text in current.outcomes if text.partition(" ")[0] not in services}
+    return msgspec.structs.replace(
+        outlook,
+        outcomes=tuple(text for text in outlook.outcomes if text not in unrelated),
+        unserved={
+            service: rate
+            for service, rate in outlook.unserved.items()
+            if service in services or rate != current.unserved.get(service)
+        },
     )
 
 
