@@ -7,6 +7,7 @@ It only reads the plan and the state behind it, so it cannot disagree with what 
 import msgspec
 from msgspec.structs import replace
 
+from gtm.health._link_checks import failed_links
 from gtm.health.fleet import view_fleet
 from gtm.health.rotation_status import SIDES, AccessPath
 from gtm.model.document import GlobalService, Sidecar
@@ -35,6 +36,7 @@ from gtm.routing.explanation.history import describe_change_time, describe_ledge
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
+from gtm.routing.simulation._failed_links import FailedLinks, explain_failed_links
 from gtm.routing.simulation.cluster_load import service_loads
 from gtm.routing.single_active.description import describe_active
 from gtm.routing.target_status import target_statuses
@@ -148,13 +150,14 @@ def explain_service(
     lines += explain_calls(world, inputs.key)
     lines += _load_lines(inputs, plan, world) + _gateway_deviation_lines(inputs, world)
     scope_lines_by_source = _scope_lines(inputs, world)
-    distances = Distances(world)
+    distances, links = Distances(world), failed_links(world)
     for route in service_plan.routes:
         if source is None or route.source == source:
             lines += (
                 scope_lines_by_source.get(route.source, [])
                 + _route_lines(inputs, distances.explained_route(route))
                 + _gateway_lines(inputs, route)
+                + _failed_link_lines(links, route)
             )
     if _has_only_targets(inputs):
         lines = [replace(line, is_detail=True) if line.step in _DETAIL_STEPS else line for line in lines]
@@ -391,6 +394,13 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
     source = str(route.source)
     return [ExplanationLine(step="gateways", subject=route.source.name, text=text, source=source)]
+
+
+def _failed_link_lines(links: FailedLinks, route: Route) -> list[ExplanationLine]:
+    return [
+        ExplanationLine(step="gateways", subject=route.source.name, text=text, source=str(route.source))
+        for text in explain_failed_links(links, route)
+    ]
 
 
 def _assumed_host_counts(

@@ -12,7 +12,6 @@ from aiohttp import web
 from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response, read_body
-from gtm.model.expiry import RootOutlook
 from gtm.control.diagnostics.accepted_risks import (
     AcceptedRisk,
     accept_risks,
@@ -27,6 +26,7 @@ from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.views.outage import quorum_facts_of
 from gtm.incidents._peers import peer_incidents
 from gtm.model.errors import StoreUnavailable
+from gtm.model.expiry import RootOutlook
 from gtm.recovery_plans.readiness.sites import bound_services
 from gtm.store.protocol import Member
 
@@ -35,6 +35,7 @@ _FLEET_RULES = frozenset(
         "trial",
         "recovery",
         "gateways",
+        "links",
         "balancers",
         "processes",
         "store",

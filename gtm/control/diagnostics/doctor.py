@@ -13,6 +13,7 @@ from math import ceil
 
 import msgspec
 
+from gtm.control.diagnostics._links import link_problems
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import database_risks
 from gtm.control.diagnostics.service_health import (
@@ -165,6 +166,11 @@ def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
                     f"{name}: gateway {gateway} has an old bootstrap, so its requests wait on a frozen peer"
                 )
                 yield problem, "restart it with the output of `gtm xds bootstrap`"
+
+
+def links(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """No cluster's gateways report a failed link to a cluster that they may need."""
+    return link_problems(fleet.world, fleet.replan_result.plan)
 
 
 def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
@@ -453,6 +459,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     capacity,
     recovery,
     gateways,
+    links,
     witnesses,
     balancers,
     targets,
@@ -467,7 +474,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     sidecars,
 )
 """All rules, in the order in which findings are reported."""
-_STORED_HEALTH_RULES = (capacity, gateways, witnesses, balancers, targets, health, processes, sidecars)
+_STORED_HEALTH_RULES = (capacity, gateways, links, witnesses, balancers, targets, health, processes, sidecars)
 
 
 def find_risks(fleet: DoctorInput) -> list[Risk]:

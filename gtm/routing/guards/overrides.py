@@ -21,7 +21,7 @@ from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import compute_plan
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
-from gtm.routing.simulation._failed_links import describe_link, is_cut_off
+from gtm.routing.simulation._failed_links import describe_failed_targets, is_cut_off
 from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
 from gtm.routing.single_active.commands import move_command
 
@@ -162,8 +162,7 @@ def _check_failed_links(
     if override.action is not Action.DRAIN or not (links := failed_links(world)):
         return []
     return [
-        f"{service}: drain of {override.cluster} needs a failed link: "
-        + describe_link(links, route.source.name, route.targets[0].cluster)
+        f"{service}: drain of {override.cluster} needs a failed link: {describe_failed_targets(links, route)}"
         for route in after.services[service].routes
         if is_cut_off(links, route)
         and not is_cut_off(links, _matching_route(before, service, route) or route)

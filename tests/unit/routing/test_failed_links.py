@@ -6,6 +6,7 @@ import pytest
 from immutables import Map
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.incidents.compute import compute_incidents
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
@@ -18,6 +19,7 @@ from gtm.recovery_plans.readiness.sites import recovery_status
 from gtm.recovery_plans.run.safety_checks import check_run
 from gtm.recovery_plans.run.transition import Evidence
 from gtm.routing.compute import compute_plan
+from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override
 from gtm.store import codec, keys
 from tests.support import standby_fleet
@@ -26,6 +28,7 @@ from tests.support.fleet_records import WEB, cluster_document
 from tests.unit.routing import worlds
 
 PROBLEM = "eu cannot call us (trust failure, us rejects the certificate of eu)"
+STAYS = "so 100 % of the calls fall back to eu, although it is out of rotation"
 DOWN = Withdrawal(at=worlds.NOW)
 
 
@@ -101,7 +104,7 @@ def test_link_to_a_cluster_without_services_opens_no_incident():
 
 
 def test_only_a_drain_that_needs_the_link_is_rejected():
-    assert rejections(broken(), "eu") == [f"shop/web: drain of eu needs a failed link: {PROBLEM}"]
+    assert rejections(broken(), "eu") == [f"shop/web: drain of eu needs a failed link: {PROBLEM}, {STAYS}"]
     assert rejections(broken(), "us") == []
     assert rejections(with_failed_links(fleet("eu", "us", "ap"), "eu", "us"), "eu") == []
     assert rejections(broken(), "eu", Action.FORCE_DOWN) == []
@@ -118,12 +121,39 @@ def test_report_of_a_silent_agent_counts_nowhere():
 
 
 def test_whatif_reports_the_calls_that_would_use_the_link():
-    assert outcomes(broken(), drain=("eu",)) == [
-        f"shop/web from cluster:eu: {PROBLEM}, so 100 % of the calls fail"
-    ]
+    assert outcomes(broken(), drain=("eu",)) == [f"shop/web from cluster:eu: {PROBLEM}, {STAYS}"]
     assert outcomes(broken(), without=("eu",)) == outcomes(broken(), without=("us",)) == []
     (outcome,) = outcomes(with_caller_in_ap(fleet()), without=("eu",))
-    assert "ap cannot call us (the check times out)" in outcome
+    assert outcome.endswith("ap cannot call us (the check times out), so 100 % of the calls fail")
+
+
+def test_whatif_does_not_count_on_a_drained_cluster_behind_a_failed_link():
+    world = with_failed_links(with_caller_in_ap(fleet()), "ap", "eu", "us")
+    (outcome,) = outcomes(world, drain=("eu",))
+    assert outcome.endswith("so 100 % of the calls fail")
+
+
+def test_doctor_reports_a_failed_link_with_its_fix():
+    def risks(world):
+        found = find_risks(DoctorInput(world=world, now_s=worlds.NOW, heartbeat_s=5))
+        return [risk for risk in found if risk.rule == "links"]
+
+    (risk,) = risks(broken())
+    assert risk.what == "eu cannot call us: trust failure, us rejects the certificate of eu"
+    assert "gateway certificate of eu" in risk.remedy
+    assert risks(fleet()) == []
+
+
+@pytest.mark.parametrize(
+    ("healthy_in_eu", "effect"), [(10, "a failover to us would fail"), (0, "100 % of the calls fail")]
+)
+def test_explain_mentions_a_failed_link_for_its_caller_only(healthy_in_eu, effect):
+    world = worlds.world(Routing(strategy="nearest"), healthy={"eu": healthy_in_eu, "us": 10})
+    world = with_failed_links(world, "eu", "us")
+    lines = explain_service(world, compute_plan(world)[0], WEB)
+    assert [(line.source, line.text) for line in lines if "cannot call" in line.text] == [
+        ("cluster:eu", f"{PROBLEM}, so {effect}")
+    ]
 
 
 def test_site_is_not_ready_if_a_surviving_caller_would_need_the_link():

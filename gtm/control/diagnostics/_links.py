@@ -1,0 +1,14 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The findings of `gtm doctor` about the links between clusters. Pure."""
+
+from collections.abc import Iterator
+
+from gtm.incidents._failed_links import failed_link_incidents
+from gtm.model.plan import RoutingPlan
+from gtm.model.world import World
+
+
+def link_problems(world: World, plan: RoutingPlan) -> Iterator[tuple[str, str]]:
+    """Yield the problem and the fix of each `link-failed` incident."""
+    for incident in failed_link_incidents(world, plan):
+        yield incident.summary, incident.next_step
