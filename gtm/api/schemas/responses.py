@@ -126,7 +126,8 @@ class DrillForecast(Struct):
     """The expected effect of a drill, and the safety checks that it fails."""
 
     scenario: dict[str, object]
-    """The parsed scenario, with defaults filled in. Header values other than Host are redacted."""
+    """The parsed scenario, with defaults filled in. A DrillPlan's header values other than Host are redacted,
+    unless the caller may run drills."""
     clusters: list[str]
     """Clusters that would fail."""
     forecast: Forecast

@@ -73,7 +73,7 @@ async def test_the_default_rate_passes_the_limit_and_the_token_goes_only_to_the_
     assert {host for _, host, _, _, header in sites.requests() if TOKEN in header} == {API}
 
 
-async def test_the_survivors_get_a_literal_header_that_the_forecast_redacts(shell, sites):
+async def test_the_survivors_get_a_literal_header_that_the_output_redacts(shell, sites):
     provider = {"type": "http", "url": f"https://{API}/orders", "tls": {"ca": sites.ca.pem}}
     provider["headers"] = {"Authorization": f"Bearer {TOKEN}"}
     plan = json.loads(scheduled("literal", "token"))

@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Only the runner gets a drill's header values back. A viewer can read none of them."""
+"""Only the caller who supplied a drill's header values, or who may run it, gets them back."""
 
 import json
+
+import pytest
+import yaml
 
 from tests.unit.api.test_rollouts import api
 
@@ -15,9 +18,18 @@ rollbacks: [{{name: r, provider: {_PROVIDER}}}]
 """
 
 
-async def test_a_forecast_redacts_header_values(api):
-    forecast = json.dumps(await api.ask("POST", "drills/forecast", {"text": SCENARIO}, by="vic"))
-    assert ("Authorization" in forecast, "s3cret" in forecast) == (True, False)
+@pytest.mark.parametrize(
+    ("body", "caller", "is_whole"),
+    [({"text": SCENARIO}, "vic", True), ({"plan": "p"}, "ann", True), ({"plan": "p"}, "vic", False)],
+)
+async def test_a_forecast_redacts_only_a_stored_plan_for_a_viewer(api, body, caller, is_whole):
+    """The `gtm drill plan --probe` of release 0.6.0 sends the headers that the forecast returns."""
+    plan = {"apiVersion": "gtm.internal/v1alpha1", "kind": "DrillPlan", "metadata": {"name": "p"}}
+    text = json.dumps(plan | {"spec": yaml.safe_load(SCENARIO)})
+    await api.ask("POST", "documents", {"text": text}, by="root")
+    await api.loaded()
+    forecast = json.dumps(await api.ask("POST", "drills/forecast", body, by=caller))
+    assert ("Authorization" in forecast, "s3cret" in forecast) == (True, is_whole)
 
 
 async def test_a_viewer_reads_no_header_value_during_or_after_a_drill(api):

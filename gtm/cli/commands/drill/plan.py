@@ -186,8 +186,8 @@ async def plan(
         is_lab = lab_of(resolve_identity_dir(access.identity)) is not None
         response = await client.post("drills/forecast", {**fields, "lab": is_lab})
         response["refusals"] += _blocking_alerts(response, await client.get("status"), is_lab=is_lab)
-        if probe:
-            response["scenario"] |= await _unredacted_probes(client, fields)
+        if probe and "plan" in fields:
+            response["scenario"] |= await _stored_probes(client, fields["plan"])
     if probe:
         require_secrets_dir(response["scenario"], secrets_dir)
         response["survivors"] = await probe_survivors(response, secrets_dir)
@@ -196,18 +196,14 @@ async def plan(
         raise typer.Exit(EXIT_REFUSED)
 
 
-async def _unredacted_probes(client: ApiClient, fields: Row) -> Row:
-    """Return a scenario's probes from its source, because the forecast redacts their headers."""
-    from gtm.drill.scenarios.parser import read_drill_scenario
+async def _stored_probes(client: ApiClient, name: str) -> Row:
+    """Return a DrillPlan's probes, because a viewer's forecast redacts their headers."""
     from gtm.model.document import DrillPlan
 
-    if "text" in fields:
-        spec = read_drill_scenario(fields["text"]).spec
-    else:
-        rows = await client.get("documents", kind="DrillPlan", name=fields["plan"])
-        if not rows:
-            raise ConfigError([f"{fields['plan']}: there is no such DrillPlan; see `gtm get drillplan`"])
-        spec = DrillPlan.model_validate(rows[0]).spec
+    rows = await client.get("documents", kind="DrillPlan", name=name)
+    if not rows:
+        raise ConfigError([f"{name}: there is no such DrillPlan; see `gtm get drillplan`"])
+    spec = DrillPlan.model_validate(rows[0]).spec
     return spec.model_dump(mode="json", by_alias=True, exclude_none=True, include={"steady_state_hypothesis"})
 
 
