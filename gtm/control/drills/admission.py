@@ -14,7 +14,7 @@ from gtm.control.drills.scope import drill_scope, with_related_failback
 from gtm.control.views.fleet import ApiJsonObject
 from gtm.control.writes.version_gate import check_drill_fields
 from gtm.drill import safety_checks
-from gtm.drill.clients.probed_services import probed_services
+from gtm.drill.clients.probed_services import describe_unrequested_hosts, probed_services
 from gtm.drill.evidence.measurability import check_expectations
 from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
 from gtm.drill.records import DrillScope
@@ -81,7 +81,10 @@ def assess_drill(
                 *check_expectations(plan, candidate, forecast, is_lab=is_lab),
             ),
             scope=scope,
-            not_tested=scenario_limits(candidate, probed_services(plan, candidate), specs),
+            not_tested=(
+                *describe_unrequested_hosts(plan, candidate),
+                *scenario_limits(candidate, probed_services(plan, candidate), specs),
+            ),
         )
         if fleet_wide_errors or not assessment.refusals:
             break  # a failure that applies to every cluster is reported once

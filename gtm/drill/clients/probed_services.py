@@ -8,6 +8,9 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider
 from gtm.model.plan import RoutingPlan
 
+_MAX_HOSTS = 10
+"""The number of one service's hosts that a report lists."""
+
 
 def steered_probes(plan: RoutingPlan, spec: DrillPlanSpec) -> dict[str, str]:
     """Return the service by probe name, for the probes whose URL has a name that DNS steers."""
@@ -29,6 +32,21 @@ def probed_services(plan: RoutingPlan, spec: DrillPlanSpec) -> dict[str, str]:
             service_by_host.setdefault(f"{name}.{namespace}.{suffix}", service)
     found = {name: _find(service_by_host, _host_header(provider)) for name, provider in _http_probes(spec)}
     return steered_probes(plan, spec) | {name: service for name, service in found.items() if service}
+
+
+def describe_unrequested_hosts(plan: RoutingPlan, spec: DrillPlanSpec) -> list[str]:
+    """Return a sentence for each probed service whose other hosts can fail unnoticed."""
+    requested = [_host_header(provider) for _, provider in _http_probes(spec)]
+    service_by_host = _service_by_host(plan)
+    matched = {next(filter(service_by_host.get, matching_hosts(host)), "") for host in requested}
+    sentences = []
+    for service in sorted(set(probed_services(plan, spec).values())):
+        if hosts := [host for host in plan.services[service].hosts if host not in matched]:
+            rest = f" and {len(hosts) - _MAX_HOSTS} more" if len(hosts) > _MAX_HOSTS else ""
+            sentences.append(
+                f"No probe requests these hosts of {service}: {', '.join(hosts[:_MAX_HOSTS])}{rest}."
+            )
+    return sentences
 
 
 def service_of_host(plan: RoutingPlan, host: str) -> str:

@@ -72,10 +72,12 @@ def drill_without(
         raise ConfigError([f"--url: give at most {MAX_PROBES} URLs"])
     probes = [url_probe(url, number, urls, options) for number, url in enumerate(urls, start=1)]
     unprobed = [name for name in moved if name not in probed]
+    # Only the user knows which service is behind a CDN's name, and says so with a single --service.
+    is_behind_cdn = len(services) == 1 and "" in probed
     # A passing health check is why a broken site is still in rotation, so it does not replace a page.
-    is_overlooked = bool(urls and unprobed and not services)
+    is_overlooked = bool(urls and unprobed and not is_behind_cdn)
     if is_overlooked and not options.accepts_unprobed:
-        raise GuardRefused(_unprobed_rejection(site, urls, moved, unprobed, options.command))
+        raise GuardRefused(_unprobed_rejection(site, urls, moved, unprobed, options.command, bool(services)))
     obstacles: dict[str, list[str]] = {}
     # An alias has only the system resolver's client, so its service also gets a probe with localities.
     named = {service_of_host(plan, host_of(url)) for url in urls}
@@ -142,20 +144,30 @@ def _drain_fields(
 
 
 def _unprobed_rejection(
-    site: str, urls: Sequence[str], moved: Sequence[str], unprobed: Sequence[str], command: str
+    site: str,
+    urls: Sequence[str],
+    moved: Sequence[str],
+    unprobed: Sequence[str],
+    command: str,
+    are_named: bool,
 ) -> str:
+    rejection = (
+        f"the drill would also move the users of {abbreviate_names(unprobed)}, which no --url requests. "
+        "Add a --url for each, or accept the risk with --allow-unprobed"
+    )
+    if are_named:
+        return f"{rejection}, or remove {_service_flags(unprobed)}"
     command = command or shlex.join(
         ["gtm", "drill", "run", "--without", site, *(f"--url={url}" for url in urls)]
     )
-    # Only the user knows which service is behind a CDN's name.
     probed = [name for name in moved if name not in unprobed] or (
         moved if len(moved) == 1 else ["NAMESPACE/NAME"]
     )
-    return (
-        f"the drill would also move the users of {abbreviate_names(unprobed)}, which no --url requests. "
-        "Add a --url for each, or accept the risk with --allow-unprobed, or move only the probed services:\n"
-        f"{command} {' '.join(f'--service {name}' for name in probed)}"
-    )
+    return f"{rejection}, or move only the probed services:\n{command} {_service_flags(probed)}"
+
+
+def _service_flags(services: Sequence[str]) -> str:
+    return " ".join(f"--service {name}" for name in services)
 
 
 def _observe_s(probed: Sequence[ServicePlan], site: str, probe_count: int, rate: float | None) -> int:

@@ -20,6 +20,9 @@ from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 
+_MAX_CA_LENGTH = 65_536
+"""The limit of a probe's `tls.ca`."""
+
 WithoutOption = Annotated[
     str,
     typer.Option(
@@ -222,11 +225,18 @@ def _read_ca(path: Path) -> str:
     from gtm.model.document.health_check import require_ca_certificates
 
     try:
-        return require_ca_certificates(path.read_text(encoding="ascii", errors="ignore"))
+        text = require_ca_certificates(path.read_text(encoding="ascii", errors="ignore"))
     except OSError as error:
         raise ConfigError([f"--ca-file {path}: {error.strerror}"]) from None
     except ValueError as error:
         raise ConfigError([f"--ca-file {path}: {error}"]) from None
+    if len(text) > _MAX_CA_LENGTH:
+        problem = (
+            f"--ca-file {path}: is over {_MAX_CA_LENGTH // 1024} KiB, which a scenario cannot hold. "
+            "Give only your private CA, or omit --ca-file to trust the system's CAs or those in SSL_CERT_FILE"
+        )
+        raise ConfigError([problem])
+    return text
 
 
 def _trusted_cas() -> str:

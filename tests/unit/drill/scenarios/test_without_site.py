@@ -167,6 +167,39 @@ def test_a_service_that_no_url_requests_is_rejected_or_counted_in_the_title():
     assert (aliased.spec.title, len(probes(aliased))) == ("All services without fra", 3)
 
 
+def test_a_named_service_that_no_url_requests_is_rejected_or_counted_in_the_title():
+    world, services = healthy(two_sites(), two_sites("api")), ["shop/web", "shop/api"]
+    for urls in ([PAGE], [PAGE, "https://cdn.test/"]):
+        with pytest.raises(GuardRefused, match=r"users of shop/api, .*remove --service shop/api$"):
+            build(world, services=services, urls=urls)
+    accepted = build(world, services=services, urls=[PAGE], accepts_unprobed=True)
+    assert accepted.spec.title == "shop/web, shop/api without fra (1 service unprobed)"
+
+
+def test_a_url_behind_a_cdn_belongs_to_the_only_named_service():
+    world = healthy(two_sites(), two_sites("api"))
+    with pytest.raises(GuardRefused, match=r"--service NAMESPACE/NAME$"):
+        build(world, urls=["https://cdn.test/"])
+    drill = build(world, services=["shop/web"], urls=["https://cdn.test/"])
+    assert drill.spec.title == "shop/web without fra"
+
+
+@pytest.mark.parametrize(
+    ("urls", "untested"),
+    [
+        ([PAGE], "shop.test, *.shop.test"),
+        ([PAGE, "https://SHOP.test./"], "*.shop.test"),
+        (["https://a.b.shop.test/a"], "web.shop.test, shop.test"),
+        ([PAGE, "https://shop.test/", "https://a.shop.test/"], ""),
+    ],
+)
+def test_the_hosts_of_a_probed_service_that_no_url_requests_are_not_tested(urls, untested):
+    world = healthy(two_sites(hosts=["web.shop.test", "shop.test", "*.shop.test"]))
+    limits = [each for each in assess(world, build(world, urls=urls)).not_tested if "hosts" in each]
+    sentence = f"No probe requests these hosts of shop/web: {untested}."
+    assert limits == ([sentence] if untested else [])
+
+
 def test_an_option_that_names_a_host_applies_only_there():
     world, urls = healthy(two_sites(), two_sites("api")), [PAGE, "https://api.shop.test/"]
     options = {"statuses": ["200,301", "api.shop.test=204"], "bodies": [f"{PAGE}=a=b"]}
@@ -217,7 +250,7 @@ def test_hundreds_of_services_get_one_drain_and_a_few_probes():
 
 def test_only_the_named_services_are_drained_and_set_the_holds():
     world = healthy(two_sites(), two_sites("api"), two_sites("slow", dns={"ttl": "1h"}))
-    drill = build(world, services=["shop/web", "shop/api"], urls=[PAGE])
+    drill = build(world, services=["shop/web", "shop/api"], urls=[PAGE], accepts_unprobed=True)
     assert [action.provider.service for action in drill.spec.method] == ["shop/web", "shop/api"]
     assert [probe.provider.url for probe in probes(drill)] == [PAGE, "https://api.shop.test/healthz"]
     assert drill.spec.phases[-1].hold == 70
