@@ -16,6 +16,7 @@ from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, Pr
 from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import Digest, Sentence
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.override import Action
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
 
 RESTORED_TOLERANCE_POINTS = 3
@@ -60,6 +61,17 @@ class GatewayConfigSyncStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies the configuration that the gateway has accepted."""
 
 
+class _StatusOverride(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields of an override in a manager's status that a drill uses."""
+
+    id: str = ""
+    cluster: str = ""
+    action: str = ""
+    service: str = ""
+    owner: str = ""
+    reason: str = ""
+
+
 class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a manager's status that a drill uses."""
 
@@ -72,6 +84,20 @@ class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     gateways: tuple[GatewayConfigSyncStatus, ...] = ()
     incidents: tuple[Incident, ...] = ()
     """One for each of `alarms`. Empty from a manager of release 0.2.0."""
+    overrides: tuple[_StatusOverride, ...] = ()
+
+    def describe_other_drains(self, state: State) -> list[str]:
+        """Name the operators' overrides that keep the drill's clusters out of rotation after it ends."""
+        services = state.scope.services if state.scope else None
+        return [
+            f"{each.cluster} does not return{each.service and f' for {each.service}'}, because "
+            f"{each.owner}'s {each.action} stays in effect ({each.reason}); see `gtm override list`"
+            for each in self.overrides
+            if each.cluster in state.clusters
+            and each.action in (Action.DRAIN, Action.FORCE_DOWN)
+            and not each.id.startswith(state.id)
+            and (not each.service or services is None or each.service in services)
+        ]
 
     def blocking_alerts(
         self, preexisting_incidents: Sequence[Incident] = ()

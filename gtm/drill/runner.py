@@ -380,7 +380,7 @@ class Runner:
         return needs_immediate_return(
             drill.state,
             [incident for _, incident in alerts if incident],
-            [sample for sample in self._traffic.samples() if sample.at >= drill.first_phase_at],
+            self._traffic.samples_by_site(since=drill.first_phase_at),
             have_probes_failed=drill.have_probes_failed,
         )
 
@@ -397,6 +397,9 @@ class Runner:
         self._start_restoring()
         if at_once:
             self._record_event("a survivor failed, so healthy drained sites return without a ramp")
+        if (status := self._detection_timer.status) and has_overrides(drill.spec):
+            for note in status.describe_other_drains(drill.state)[:MAX_REPORTED_ITEMS]:
+                self._record_event(note)
         errors = []
         try:
             await self._with_heartbeats(drill, self._fault_injector.lift())

@@ -9,12 +9,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
+from msgspec.structs import replace
+
 from gtm.drill.clients.plan import DrillClientPlan, fault_duration_s
 from gtm.drill.evidence.clients import service_and_source
 from gtm.drill.evidence.moves import moves_by_plan, request_expectations
 from gtm.drill.http_traffic import HttpProbeTraffic
 from gtm.drill.probes import TrafficGenerator
 from gtm.drill.report import measurements
+from gtm.drill.report.summary import format_error
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider
 from gtm.retry import Backoff
@@ -54,7 +57,7 @@ class _ErrorBudget:
     def exceeded(self) -> str:
         new, self._counted = self._samples[self._counted :], len(self._samples)
         self._errors.update(
-            " at ".join((sample.error, *sample.clusters))
+            " at ".join((format_error(sample.error), *sample.clusters))
             for sample in new
             if sample.kind in measurements.SERVED_KINDS and not sample.ok
         )
@@ -182,6 +185,14 @@ class DrillTraffic:
     def samples(self) -> list[measurements.SampledRequest]:
         generators = (self._lab_load, self._clients)
         return [sample for generator in generators if generator for sample in generator.samples]
+
+    def samples_by_site(self, since: float) -> list[measurements.SampledRequest]:
+        """Return the samples from `since` on, with an unknown site as one more site.
+
+        An address that belongs to no known site is not the drained site's, so its failures are a survivor's.
+        """
+        samples = (sample for sample in self.samples() if sample.at >= since)
+        return [sample if sample.clusters else replace(sample, clusters=("",)) for sample in samples]
 
     def progress(self) -> dict[str, object]:
         """Return the total request counts and the shares of the last few seconds."""

@@ -150,6 +150,7 @@ class InProcessDrillControl:
             "incidents": msgspec.to_builtins(incidents),
             "settled": manager.settled(),
             "digests": manager.digests(),
+            "overrides": fleet.override_views(manager.world),
             "gateways": fleet.gateway_views(
                 manager.world, manager.assignment_digests(), etcd_connected=manager.connected
             ),

@@ -23,7 +23,7 @@ from gtm.model.document.drill_plan import ProbePart
 
 _TRIAL_REQUESTS = 3
 _UNREACHABLE = "its addresses cannot be reached from here"
-_FOREIGN_ADDRESS = "it gets an address that does not belong to the service"
+_FOREIGN_ADDRESS = "the address does not belong to the service"
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,9 +73,8 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
     stragglers = find_stragglers(
         spec, evidence.expected.moves, observations.samples, window, observations.observed_times.decided
     )
-    traffic = _traffic(observations)
     times = _measure_times(observations, evidence, has_ended_early=outcome is not Outcome.PASSED)
-    times = _without_unfinished_moves(times, spec, stragglers, traffic)
+    times = _without_unfinished_moves(times, observations, stragglers)
     forecast = msgspec.convert(state.forecast.get("shares", {}), type=dict[str, dict[str, int]])
     settled_at = observations.fault_at + _settled_after(times, observations.shares_before, forecast)
     if spec.recovery:  # Its steps move the services one after another.
@@ -124,7 +123,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         recoveries=observations.recoveries,
         not_tested=(*observations.not_tested, *not_tested),
         ignored_incidents=observations.ignored_incidents,
-        traffic=traffic,
+        traffic=_traffic(observations, times.moved_90 if times.moved_99 is None else times.moved_99),
     )
     return replace(report, summary=summary_lines(report))
 
@@ -160,11 +159,14 @@ def _verdict(
     return Outcome.PASSED, reason or evidence.caveat()
 
 
-def _traffic(observations: DrillRunObservations) -> TrafficRecord:
+def _traffic(observations: DrillRunObservations, moved_s: float | None = None) -> TrafficRecord:
     started_at = observations.started_at
     marks = phase_marks(observations.events)
     phases_at = [started_at + mark.at_s for mark in marks if mark.what != "restoring"]
-    timeline = DrillTimeline(started_at, phases_at, observations.fault_ended_at, observations.ended_at)
+    moved_at = 0.0 if moved_s is None else observations.fault_at + moved_s
+    timeline = DrillTimeline(
+        started_at, phases_at, observations.fault_ended_at, observations.ended_at, moved_at
+    )
     clusters = observations.spec.clusters
     named = {getattr(action.provider, "service", "") for action in observations.spec.method}
     served_there = {
@@ -222,15 +224,15 @@ def _measure_times(observations: DrillRunObservations, evidence: Evidence, *, ha
 
 
 def _without_unfinished_moves(
-    times: Times, spec: DrillPlanSpec, stragglers: Stragglers, traffic: TrafficRecord
+    times: Times, observations: DrillRunObservations, stragglers: Stragglers
 ) -> Times:
     """Drop the times that stragglers disprove. The last few requests can miss a site by chance."""
     if stragglers.has_stale_name_server:
         return replace(times, dns=None, moved_90=None, moved_99=None, shifted=None)
     if all(expectation.holds for expectation in stragglers.expectations):
         return times
-    served = traffic.displaced
-    if served and sum(served.sites.get(name, 0) for name in spec.clusters) > 0.1 * served.total:
+    served = _traffic(observations).displaced
+    if served and sum(served.sites.get(name, 0) for name in observations.spec.clusters) > 0.1 * served.total:
         times = replace(times, moved_90=None, shifted=None)
     return replace(times, moved_99=None)
 

@@ -142,6 +142,11 @@ def format_percent(part: float, whole: float) -> str:
     return f"{percent:.0f} %" if percent >= 10 else f"{float(f'{percent:.2g}'):g} %"
 
 
+def format_error(error: str) -> str:
+    """Format a request's error to follow "with". Several words may be a clause, so they are quoted."""
+    return f'"{error}"' if " " in error.removeprefix("HTTP ") else error or "an unknown error"
+
+
 def format_served(served: Served | None) -> str:
     """Format the sites of some requests, as `eu` or `eu 60 %, us 30 %, failed 10 %`."""
     if served is None or not served.total:
@@ -310,7 +315,7 @@ def _describe_failures(report: Report) -> str:
 
 
 def _describe_cause(cause: FailureCause) -> str:
-    return f"{cause.count:,} with {cause.error or 'an unknown error'} at {cause.site or 'an unknown site'}"
+    return f"{cause.count:,} with {format_error(cause.error)} at {cause.site or 'an unknown site'}"
 
 
 def _describe_real_traffic(report: Report) -> list[str]:

@@ -127,6 +127,8 @@ class DrillTimeline(NamedTuple):
     phases_at: Sequence[MonotonicTime]
     fault_ended_at: MonotonicTime
     ended_at: MonotonicTime
+    moved_at: MonotonicTime = 0.0
+    """When the traffic had moved, or 0. Earlier requests do not show where it was at the end of the fault."""
 
     def bounds(self) -> dict[Period, tuple[float, float]]:
         """Return the start and end of each period. A drill without a fault has only one."""
@@ -202,8 +204,8 @@ def _snapshots(
     """Return one client's last requests in each period."""
     snapshots = {}
     for period, (start, end) in timeline.bounds().items():
-        # An earlier phase moves only a part of the traffic.
-        since = timeline.phases_at[-1] if period == "during" else start
+        # An earlier phase moves only a part of the traffic, and an abort can follow the move within seconds.
+        since = max(timeline.phases_at[-1], timeline.moved_at) if period == "during" else start
         if sent := [request for request in requests if since <= request.at < end]:
             snapshots[period] = [request for request in sent if request.at >= end - SNAPSHOT_S] or sent[-1:]
     return snapshots

@@ -38,6 +38,7 @@ def client_table(report: Report) -> NotedTable:
     ]
     note = (
         f"Each column shows the last {SNAPSHOT_S:g} s of its period. "
+        "During the fault, only requests after the move count. "
         "Failed requests count from the first phase to the end of the drill."
     )
     if any(cells[-1].endswith(_NOT_BACK) for _, cells, _ in groups):

@@ -142,6 +142,7 @@ async def test_a_drain_that_an_operator_made_during_the_drill_stays(shell):
         shell.write("nginx/us/cart", "")
         ran, _ = await drill
         assert ran.code == 4, ran.out + ran.err
+        assert "eu does not return, because" in ran.out + ran.err
         assert await answers_with_eu(shell) == [0, 0]
         for node in NAME_SERVERS:
             assert "repair" in await shell.output("gtm override list", node)

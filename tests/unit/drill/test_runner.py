@@ -4,6 +4,9 @@
 import asyncio
 from itertools import cycle
 
+import msgspec
+import pytest
+
 from gtm.drill.manager_api import DrillFleetStatus
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.records import State
@@ -25,10 +28,12 @@ class Managers:
     def __init__(self, spec, restores=((0, True),), on_enter=lambda: None, abort_reason="enough"):
         self.spec, self.restores = spec, iter(restores)
         self.on_enter, self.abort_reason = on_enter, abort_reason
+        self.overrides = []
 
     async def begin(self):
         scenario = self.spec.model_dump(mode="json", by_alias=True)
-        return State(id="d", title="t", owner="ann", reason="r", began_at=1, wall_time_s=1, scenario=scenario)
+        fields = {"began_at": 1, "wall_time_s": 1, "scenario": scenario, "clusters": self.spec.clusters}
+        return State(id="d", title="t", owner="ann", reason="r", **fields)
 
     async def enter(self, _drill, _phase):
         self.on_enter()
@@ -38,12 +43,13 @@ class Managers:
         return self.abort_reason if phase == "1" else ""
 
     async def status(self):
-        return DrillFleetStatus(settled=True)
+        return msgspec.convert({"settled": True, "overrides": self.overrides}, type=DrillFleetStatus)
 
     async def targets(self):
         return {}
 
-    async def restore(self, _drill):
+    async def restore(self, _drill, *, at_once=False):
+        self.at_once = at_once
         took_s, succeeds = next(self.restores)
         if took_s:
             await pass_virtual_time(took_s)
@@ -90,3 +96,39 @@ async def test_a_drain_is_aborted_once_its_error_budget_is_spent():
     assert report.outcome is Outcome.ABORTED, report.why
     assert "failedShare allows" in report.why
     assert "HTTP 503" in report.why
+
+
+async def abort_at_an_unknown_site(overrides):
+    """The probe's address belongs to no site. Return the managers and the report."""
+    statuses = {"127.0.0.11": cycle([200])}
+    async with sites_responding(statuses) as port:
+        spec = drain_scenario(f"http://127.0.0.11:{port}/")
+        managers = Managers(
+            spec, on_enter=lambda: statuses.update({"127.0.0.11": cycle([503])}), abort_reason=""
+        )
+        managers.overrides = overrides
+        report = await Runner(managers, NoLabFaultInjector(), None, print).run(spec)
+    assert report.outcome is Outcome.ABORTED, report.why
+    return managers, report
+
+
+async def test_failures_at_an_unknown_site_restore_the_shares_at_once():
+    managers, _ = await abort_at_an_unknown_site([])
+    assert managers.at_once
+
+
+@pytest.mark.parametrize(("service", "scope"), [("", ""), ("shop/web", " for shop/web")])
+async def test_an_abort_names_the_operators_drain_that_keeps_the_site_out(service, scope):
+    drain = {
+        "id": "a",
+        "cluster": "eu",
+        "action": "drain",
+        "owner": "bob",
+        "reason": "repair",
+        "service": service,
+    }
+    others = [drain | changes for changes in ({"cluster": "ap"}, {"id": "d-1"}, {"action": "weight"})]
+    _, report = await abort_at_an_unknown_site([drain, *others])
+    assert [event.what for event in report.events if "bob" in event.what] == [
+        f"eu does not return{scope}, because bob's drain stays in effect (repair); see `gtm override list`"
+    ]

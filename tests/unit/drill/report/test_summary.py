@@ -102,6 +102,24 @@ def test_a_partial_move_names_each_site_and_the_failures():
     assert sentence.endswith("were served by eu (50 %) and us (25 %), and 25 % of their requests failed.")
 
 
+def test_the_end_of_a_fault_that_was_aborted_soon_after_the_move_omits_earlier_requests():
+    samples = visits("us", {START: "us", FAULT_END - 4: "eu"}, per_second=8)
+    samples += visits("ca", {START: "us", FAULT_END - 4: "eu"}, per_second=8)
+    samples += visits("slow", {START: "us"}, end=FAULT_END - 6)
+    report = drain_report(samples, Outcome.ABORTED, "enough")
+    assert opening_sentences(report)[1:3] == [
+        "At the end of the fault, the clients that had used us were served by eu.",
+        "99 % of the traffic had moved 36.0 s after the last phase began.",
+    ]
+    assert {row[0]: row[2] for row in client_table(report).rows} == {"ca, us": "eu", "slow": "unknown"}
+
+
+def test_an_error_of_several_words_is_quoted():
+    samples = visits("us", {START: "us", FAULT_END - 1: ("", "the name does not resolve"), FAULT_END: "us"})
+    sentence = opening_sentences(drain_report(samples))[-1]
+    assert sentence.endswith(': 4 with "the name does not resolve" at an unknown site.')
+
+
 def test_a_rejected_drill_claims_no_fault():
     report = drain_report([], Outcome.REFUSED, "eu: HTTP 503", events=[Event(1.0, "restoring")], fault_at=0.0)
     assert report.summary[:2] == ("refused: eu: HTTP 503", "The drill was rejected, so it moved no traffic.")
