@@ -44,11 +44,11 @@ from gtm.control.views.flows import Flow
 from gtm.control.views.rollouts import RolloutRow
 from gtm.control.views.service_map import ServiceMap
 from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
-from gtm.model._revocations import RevocationPlan
 from gtm.control.writes.failback import FailbackResult
 from gtm.dns.publish.report import Proposal
 from gtm.drill.records import DrillRecoveryProgress, State
 from gtm.forecast.results import DemandForecast, DrainAdvice
+from gtm.model._revocations import RevocationPlan
 from gtm.model.log_levels import GatewayLogLevels
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.plan import RoutingPlan

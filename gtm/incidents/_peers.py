@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of a `gtm up` node's peers: silence, and lasting differences."""
+"""Incidents of a standalone node's peers: silence, and lasting differences."""
 
 from collections.abc import Iterator, Sequence
 

@@ -3,8 +3,8 @@
 
 from msgspec import Struct
 
-from gtm.model.expiry import RootOutlook
 from gtm.control.diagnostics.accepted_risks import AcceptedRisk
+from gtm.model.expiry import RootOutlook
 from gtm.model.ids import (
     BundleUrlOrOrigin,
     ClusterName,
