@@ -12,6 +12,7 @@ import ssl
 import tempfile
 from pathlib import Path
 
+from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
 
 _MIN_LENGTH, _MAX_LENGTH = 32, 4096
@@ -19,7 +20,7 @@ _MIN_DISTINCT = 8
 
 
 def read_secret(path: Path) -> bytes:
-    """Return the secret without the white space around it. Raises ConfigError if it is missing or weak."""
+    """Return the secret, however an editor saved it. Raises ConfigError if it is missing or weak."""
 
     def error(problem: str) -> ConfigError:
         fix = f"create it with `openssl rand -hex 32 > {path}` on one node, and copy it to the others"
@@ -30,7 +31,10 @@ def read_secret(path: Path) -> bytes:
             content = file.read(_MAX_LENGTH + 1)
     except OSError as cause:
         raise error(f"cannot be read ({cause.strerror})") from cause
-    secret = content.strip()
+    try:
+        secret = decode_lines(content).encode().strip()
+    except UnicodeError:  # Random bytes are a secret too.
+        secret = content.strip()
     if len(content) > _MAX_LENGTH:
         raise error(f"has more than {_MAX_LENGTH} bytes")
     # Anyone who connects sees the public key, and can then try secrets offline.

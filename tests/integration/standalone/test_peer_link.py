@@ -13,7 +13,7 @@ from gtm.manager.settings import PeerSettings
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.settings.address import ListenAddress
 from gtm.standalone.peers._listener import MAX_HANDSHAKES
-from gtm.standalone.peers._tls import tls_contexts
+from gtm.standalone.peers._tls import read_secret, tls_contexts
 from gtm.standalone.peers.link import Empty, PeerLink
 from tests.support.ports import free_port
 
@@ -97,6 +97,18 @@ async def test_a_client_without_the_secret_gets_no_response(tmp_path, has_certif
 def test_a_weak_secret_is_rejected_with_the_command_for_a_strong_one(tmp_path, secret):
     with pytest.raises(ConfigError, match=r"too weak.*openssl rand"):
         pair(tmp_path, secret)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_secret_saved_on_windows_is_the_same_secret(tmp_path, encoding):
+    text = f"{SECRET}\n{SECRET[::-1]}"
+    (tmp_path / "secret").write_text(f"{text}\n", encoding, newline="\r\n")
+    assert read_secret(tmp_path / "secret") == text.encode()
+
+
+def test_a_secret_that_is_not_text_is_used_as_it_is(tmp_path):
+    (tmp_path / "secret").write_bytes(binary := bytes(range(128, 192)))
+    assert read_secret(tmp_path / "secret") == binary
 
 
 async def test_each_failure_names_its_cause(tmp_path):
