@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from gtm.drill.manager_api import DrillControl
-from gtm.drill.records import State
+from gtm.drill.records import DRILL_TTL_S, State
 from gtm.drill.report.measurements import SERVED_KINDS, SampledRequest
 from gtm.model.errors import GtmError
 from gtm.model.incident import Incident
@@ -95,6 +95,10 @@ async def remove_overrides(control: DrillControl, drill_id: str, *, at_once: boo
                     last_error = str(error) or last_error
                     await asyncio.sleep(_RETRY_AFTER_S)
     except TimeoutError:
-        return f"overrides could not be removed ({last_error}); they expire within 30 s"
+        return (
+            f"the removal of the overrides was not confirmed within {_TIMEOUT_S:g} s ({last_error}). "
+            f"They last {DRILL_TTL_S:g} s without a heartbeat, so they have expired by now, unless a node or "
+            "etcd was down. Check with `gtm override list`"
+        )
     finally:
         await cancel_and_wait(*pending)

@@ -3,9 +3,11 @@
 
 import pytest
 
+from gtm.drill import undo
 from gtm.drill.records import DrillScope, State
 from gtm.drill.report.measurements import SampledRequest
-from gtm.drill.undo import needs_immediate_return
+from gtm.drill.undo import needs_immediate_return, remove_overrides
+from gtm.model.errors import GuardRefused
 from gtm.model.incident import Incident, IncidentSeverity
 
 SCOPE = DrillScope(services=("shop/web",), clusters=("eu", "us"))
@@ -63,3 +65,15 @@ def test_failed_probes_count_only_at_a_survivor_and_after_an_abort(samples, have
 )
 def test_an_incident_counts_only_if_a_survivor_of_this_drill_fails(new_incident, expected):
     assert needs_immediate_return(STATE, [new_incident], [], have_probes_failed=False) is expected
+
+
+async def test_an_unconfirmed_removal_promises_no_further_wait(monkeypatch):
+    class CutOffPeer:
+        async def restore(self, _drill_id):
+            raise GuardRefused("peer ns2 did not respond")
+
+    monkeypatch.setattr(undo, "_TIMEOUT_S", 0.2)
+    error = await remove_overrides(CutOffPeer(), "drill-1")
+    assert "was not confirmed" in error
+    assert "they have expired by now" in error
+    assert "gtm override list" in error
