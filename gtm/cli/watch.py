@@ -169,10 +169,12 @@ def status_lines(status: Row) -> dict[str, str]:
 
 
 def describe_node(node: Row) -> str:
-    """Return the state of a `gtm up` node, with the kinds of its differences."""
+    """Return the state of a `gtm up` node, with the kinds of its differences and its count of incidents."""
     kinds = dict.fromkeys(difference["kind"] for difference in node["differences"])
     state = "this node" if node["state"] == "self" else node["state"]
-    return f"{state} in {', '.join(kinds)}" if kinds else state
+    state = f"{state} in {', '.join(kinds)}" if kinds else state
+    count = node.get("open_incidents")
+    return state if count is None else f"{state}, {count or 'no'} incident{'' if count == 1 else 's'}"
 
 
 def describe_agent(cluster: Row) -> str:

@@ -8,6 +8,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor
 from gtm.model._peers import OverrideSelector, PeerOutcome
 from gtm.model.document import DrillPlan, DrillPlanSpec
+from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Override
 
 if TYPE_CHECKING:
@@ -38,6 +39,10 @@ class Peers(Protocol):
     async def fail_back(
         self, actor: Actor | None, services: Sequence[str], cluster: str
     ) -> list[PeerOutcome]: ...
+
+    async def compare_now(self) -> list[NodeStatus]:
+        """Return this node and its peers, with the differences that are too recent for an incident."""
+        ...
 
     async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
         """Return the peers' failed safety checks, and the obstacles that `--force` does not override."""

@@ -18,7 +18,12 @@ _EFFECT_AND_NEXT_STEP = {
         "Validating resolvers reject some answers.",
         "Copy the key directory that matches the parent's DS record to every node.",
     ),
+    "rollover": (
+        "Validating resolvers reject a node's answers once the parent's DS record names a key that it lacks.",
+        "Copy the newest key directory to every node, and check their clocks.",
+    ),
 }
+_CRITICAL_KINDS = frozenset({"keys", "rollover"})
 
 
 def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
@@ -40,7 +45,9 @@ def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
                 yield Incident(
                     id=f"peer-differs/{node.address}/{kind}",
                     kind="peer-differs",
-                    severity=IncidentSeverity.CRITICAL if kind == "keys" else IncidentSeverity.WARNING,
+                    severity=IncidentSeverity.CRITICAL
+                    if kind in _CRITICAL_KINDS
+                    else IncidentSeverity.WARNING,
                     summary=f"peer {node.name} {'; it '.join(texts[:MAX_NAMED])}{more}",
                     effect=effect,
                     reaction="Each node keeps serving its own configuration.",

@@ -102,7 +102,7 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
     for error in process_facts.errors:
         path, is_file, _ = error.partition(FILE_REJECTED)
         if not is_file and NAME_SERVERS_DIFFER in error:
-            yield name_server_incident(error)
+            yield name_server_incident(error, world, has_peers=len(process_facts.nodes) > 1)
             continue
         fix = (
             f"Correct {path}. gtm loads it when you save it."

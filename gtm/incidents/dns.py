@@ -81,19 +81,29 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
         )
 
 
-def name_server_incident(alert: str) -> Incident:
+def name_server_incident(alert: str, world: World | None = None, *, has_peers: bool = False) -> Incident:
     """Describe two `gtm up` nodes that answer with different sites."""
     service = alert.partition(NAME_SERVERS_DIFFER)[0]
+    resources = world.global_services() if world else {}
+    if any(str(key) == service and not each.spec.routing.single_active for key, each in resources.items()):
+        effect = "A client's site depends on the name server that it asks."
+        where = "here. It reaches every peer" if has_peers else "on that node"
+        next_step = f"If a node waits for a manual failback, run `gtm failback {service}` {where}."
+    else:
+        effect = "A client's site depends on the name server that it asks, so two sites may take writes."
+        next_step = (
+            "Find the site with the current data, and move the other node's traffic there. "
+            "With singleActive: manual, run one node and make the other name servers its secondaries."
+        )
     return Incident(
         id=f"name-servers-differ/{service}/{message_fingerprint(alert)}",
         kind="name-servers-differ",
         severity=IncidentSeverity.CRITICAL,
         summary=alert,
         services=(service,),
-        effect="A client's site depends on the name server that it asks, so two sites may take writes.",
+        effect=effect,
         reaction="The nodes share no state, so each keeps its answer.",
-        next_step="Find the site with the current data, and move the other node's traffic there. "
-        "With singleActive: manual, run one node and make the other name servers its secondaries.",
+        next_step=next_step,
     )
 
 

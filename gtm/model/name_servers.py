@@ -31,8 +31,8 @@ NodeState = Literal["self", "synced", "settling", "differs", "connecting", "sile
 class NodeDifference(msgspec.Struct, frozen=True, kw_only=True):
     """One lasting difference between a peer and the responding node."""
 
-    kind: Literal["resources", "overrides", "keys"]
-    """What differs."""
+    kind: Literal["resources", "overrides", "keys", "rollover"]
+    """What differs. `rollover` means that the keys still validate, but one node lacks a signing key."""
     text: str
     """The difference, such as `lacks the drain of eu`."""
 
@@ -52,3 +52,5 @@ class NodeStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Why the latest request to it failed."""
     differences: tuple[NodeDifference, ...] = ()
     """The lasting differences."""
+    open_incidents: int | None = None
+    """How many incidents a peer has. Null for the responding node, and while the peer does not respond."""

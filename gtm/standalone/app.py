@@ -110,8 +110,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         self._peer_answers = PeerAnswers(listeners)
         own_name = self._sender_name()
         self._link = PeerLink(settings.peers, settings.dns.listen, own_name) if settings.peers else None
-        self._forwarder = Forwarder(self, self._link) if self._link else None
         self._node_monitor = NodeMonitor(self, own_name, settings.dns.listen, lambda: pool.table, self._link)
+        self._forwarder = Forwarder(self, self._link, self._node_monitor) if self._link else None
         self._drain_monitor = DrainMonitor(self, listeners, lambda: pool.table, self._node_monitor.peer_hosts)
         self._drill_check = DrillNameServerCheck(listeners, settings.state_dir / "dns" / COOKIE_FILE)
         self._saved_plan_digest = ""

@@ -4,6 +4,7 @@
 import asyncio
 import os
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 import msgspec
@@ -12,6 +13,7 @@ from aiohttp import web
 from gtm.api.handlers.changes import actor_of, require_reason
 from gtm.api.handlers.federations import Federator
 from gtm.api.http.responses import json_response, read_body
+from gtm.control._peers import peers_of
 from gtm.control.diagnostics.accepted_risks import (
     AcceptedRisk,
     accept_risks,
@@ -27,6 +29,7 @@ from gtm.control.views.outage import quorum_facts_of
 from gtm.incidents._peers import peer_incidents
 from gtm.model.errors import StoreUnavailable
 from gtm.model.expiry import RootOutlook
+from gtm.model.name_servers import NodeStatus
 from gtm.recovery_plans.readiness.sites import bound_services
 from gtm.store.protocol import Member
 
@@ -67,12 +70,12 @@ class Doctor:
 
     async def examine(self, request: web.Request) -> web.Response:
         """List the failures that the fleet would not survive, each with its fix."""
-        fleet, checked_rules, risks = await self._find_risks(request)
+        nodes = await self._nodes()
+        fleet, checked_rules, risks = await self._find_risks(request, nodes)
         accepted: dict[str, AcceptedRisk] = {}
         if self._manager.connected:
             with suppress(StoreUnavailable):
                 accepted, _ = await read_accepted(self._manager.store)
-        nodes = quorum_facts_of(self._manager).nodes
         return json_response(
             {
                 "name": self._manager.name,
@@ -96,7 +99,7 @@ class Doctor:
         body = await read_body(request, RiskSelection)
         actor = actor_of(request, body.reason)
         require_reason(body.reason, "accepting a risk")
-        _, _, risks = await self._find_risks(request)
+        _, _, risks = await self._find_risks(request, await self._nodes())
         await accept_risks(
             self._manager, body.names, {name: risk.what for name, risk in risks.items()}, actor
         )
@@ -108,7 +111,13 @@ class Doctor:
         await revoke_risks(self._manager, body.names, actor_of(request, body.reason))
         return json_response({"accepted": False})
 
-    async def _find_risks(self, request: web.Request) -> tuple[DoctorInput, list[str], dict[str, Risk]]:
+    async def _nodes(self) -> Sequence[NodeStatus]:
+        peers = peers_of(self._manager)
+        return await peers.compare_now() if peers else quorum_facts_of(self._manager).nodes
+
+    async def _find_risks(
+        self, request: web.Request, nodes: Sequence[NodeStatus]
+    ) -> tuple[DoctorInput, list[str], dict[str, Risk]]:
         """Return the rules' input, the rules that ran, and their findings by name."""
         from gtm.federation.bundles.status import trust_bundle_alerts
 
@@ -133,7 +142,7 @@ class Doctor:
         if resource_file_of(manager):
             risks = [risk for risk in risks if risk.rule not in _FLEET_RULES]
             checked_rules = [rule for rule in checked_rules if rule not in _FLEET_RULES]
-        if len(nodes := quorum_facts_of(manager).nodes) > 1:
+        if len(nodes) > 1:
             checked_rules.append("peers")
             risks += [
                 Risk(rule="peers", what=incident.summary, remedy=incident.next_step)

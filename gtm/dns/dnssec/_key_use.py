@@ -5,6 +5,9 @@ import hashlib
 
 import msgspec
 
+MAX_ROLLOVER_LAG_S = 30.0
+"""The key files schedule each stage in advance, so only the servers' clocks make one of them late."""
+
 
 class KeyUse(msgspec.Struct, frozen=True, kw_only=True):
     """How one server uses a zone's public keys, each given by its digest. All are empty without DNSSEC."""
@@ -29,3 +32,11 @@ def keys_fit(first: KeyUse, second: KeyUse) -> bool:
         signer.signs_keys & other.published and signer.signs_data & other.published
         for signer, other in ((first, second), (second, first))
     )
+
+
+def missing_keys(server: KeyUse, other: KeyUse) -> frozenset[str]:
+    """Return the keys that `other` signs with and `server` lacks.
+
+    If that lasts, a rollover has missed a server, which fails validation once the parent's DS record changes.
+    """
+    return (other.signs_keys | other.signs_data) - server.published

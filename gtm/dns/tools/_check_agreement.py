@@ -6,6 +6,7 @@ differs only if the name is missing, or if it has an address that is not a targe
 """
 
 import asyncio
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,7 +18,7 @@ import dns.message
 import dns.name
 import dns.rdatatype
 
-from gtm.dns.dnssec._key_use import KeyUse, key_digest, keys_fit
+from gtm.dns.dnssec._key_use import MAX_ROLLOVER_LAG_S, KeyUse, key_digest, keys_fit, missing_keys
 from gtm.dns.dnssec.records import key_tag
 from gtm.dns.tools._sampling import Subnet, is_gtm_server, sample
 from gtm.dns.tools.check_zone import ZoneFinding, ZoneFindingLevel
@@ -29,6 +30,8 @@ _BATCH = 100
 """Shares are whole percentages, so one batch covers the weighted cycle of an idle server."""
 _MAX_NAMES = 500
 _MAX_SHOWN = 4
+_ROLLOVER_WAIT_S = MAX_ROLLOVER_LAG_S
+_ROLLOVER_POLL_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,23 +60,39 @@ class _Answers(NamedTuple):
 
 
 async def compare_keys(servers: Sequence[DnsServerAddress], origin: str) -> list[ZoneFinding]:
-    uses, tags = {}, {}
-    for server in servers:
-        with suppress(QueryFailed):  # The check of that server reports it.
-            uses[server], tags[server] = await _read_keys(server, dns.name.from_text(origin))
-    if all(keys_fit(first, second) for first, second in combinations(uses.values(), 2)):
-        return []
-    details = _by_server({server: f"has {_listed(tags[server], 'no key')}" for server in uses})
-    return [
-        _finding(
-            f"{origin}: servers differ in DNSSEC keys, so validators reject some answers: {details}. "
-            "Copy one key directory to all nodes"
-        )
-    ]
+    """A server that is one stage of a rollover behind gets some time to catch up."""
+    deadline = time.monotonic() + _ROLLOVER_WAIT_S
+    while True:
+        uses, names = {}, dict[str, str]()
+        for server in servers:
+            with suppress(QueryFailed):  # The check of that server reports it.
+                uses[server], key_names = await _read_keys(server, dns.name.from_text(origin))
+                names |= key_names
+        if not all(keys_fit(first, second) for first, second in combinations(uses.values(), 2)):
+            held = {server: [names[key] for key in use.published] for server, use in uses.items()}
+            details = _by_server({server: f"has {_listed(held[server], 'no key')}" for server in held})
+            problem = f"so validators reject some answers: {details}. Copy one key directory to all nodes"
+            break
+        lacking = {
+            server: f"lacks {_listed(keys)}"
+            for server, use in uses.items()
+            if (keys := {names[key] for other in uses.values() for key in missing_keys(use, other)})
+        }
+        if not lacking:
+            return []
+        if time.monotonic() >= deadline:
+            problem = (
+                f"because a rollover has not reached them all: {_by_server(lacking)}, which another server "
+                "signs with. Copy the newest key directory to all nodes before the parent's DS record "
+                "changes, and check their clocks"
+            )
+            break
+        await asyncio.sleep(_ROLLOVER_POLL_S)
+    return [_finding(f"{origin}: servers differ in DNSSEC keys, {problem}")]
 
 
-async def _read_keys(server: DnsServerAddress, origin: dns.name.Name) -> tuple[KeyUse, list[str]]:
-    """Return how the server uses its keys, and their tags."""
+async def _read_keys(server: DnsServerAddress, origin: dns.name.Name) -> tuple[KeyUse, dict[str, str]]:
+    """Return how the server uses its keys, and their names by digest."""
     keys_reply = await query_with_dnssec(server, origin, dns.rdatatype.DNSKEY)
     soa_reply = await query_with_dnssec(server, origin, dns.rdatatype.SOA)
     keys = [key.to_wire() or b"" for key in answer_rrset(keys_reply, origin, dns.rdatatype.DNSKEY) or ()]
@@ -87,7 +106,7 @@ async def _read_keys(server: DnsServerAddress, origin: dns.name.Name) -> tuple[K
         signs_keys=signers(keys_reply),
         signs_data=signers(soa_reply),
     )
-    return use, [f"key {key_tag(key)}" for key in keys]
+    return use, {key_digest(key): f"key {key_tag(key)}" for key in keys}
 
 
 async def compare_answers(

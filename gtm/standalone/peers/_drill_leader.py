@@ -18,10 +18,12 @@ from gtm.control.writes.transactions import Actor, raise_unless_forced
 from gtm.drill.manager_api import SharesBySource, unrestored_shares
 from gtm.drill.records import LOCK, DrillLock, Event, State, state_key
 from gtm.drill.report.redaction import redact_scenario
+from gtm.incidents._peers import peer_incidents
 from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import GuardRefused
 from gtm.standalone.peers import _messages as messages
 from gtm.standalone.peers._drill_follower import end_without_report
+from gtm.standalone.peers._monitor import NodeMonitor
 from gtm.standalone.peers.link import Empty, PeerLink, PeerReply
 from gtm.store import keys
 
@@ -51,9 +53,10 @@ class _Drill:
 
 
 class DrillLeader(DrillRepository):
-    def __init__(self, manager: Manager, link: PeerLink) -> None:
+    def __init__(self, manager: Manager, link: PeerLink, monitor: NodeMonitor) -> None:
         super().__init__(manager)
         self._link = link
+        self._monitor = monitor
         self._drill: _Drill | None = None
         self._has_begun = asyncio.Event()
 
@@ -85,7 +88,12 @@ class DrillLeader(DrillRepository):
                     f"{peer} has a {drain}, and this node does not; end it with `gtm override clear`"
                     for drain in self._missing_here(obstacles.drains, spec)
                 ]
-        return failed_checks, unforceable
+        return failed_checks, unforceable or await self._differences()
+
+    async def _differences(self) -> list[str]:
+        """The forecast and the probes use this node's resources, so every peer must have the same."""
+        incidents = peer_incidents(await self._monitor.compare_now())
+        return [f"{incident.summary}. {incident.next_step}" for incident in incidents]
 
     async def begin(
         self,
@@ -131,6 +139,9 @@ class DrillLeader(DrillRepository):
         drill = await self._find(drill_id)
         if drill and (end_reason := _report_end(drill)):
             raise GuardRefused(end_reason)
+        # A file may have changed during the steady phase, or while the drill waited for approval.
+        if drill and phase_number == 1 and (differences := await self._differences()):
+            raise GuardRefused("\n".join(differences))
         override_ids = await super().enter(drill_id, phase_number, actor)
         if drill:
             drill.has_faults = True

@@ -7,7 +7,10 @@ import time
 from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 
+from msgspec.structs import replace
+
 from gtm.control.manager_protocol import Manager
+from gtm.control.views.alerts import tracker_of
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.name_servers import NodeDifference, NodeState, NodeStatus
@@ -26,7 +29,7 @@ _INTERVAL_S = 3.0
 _SILENT_AFTER_S = 15.0
 """Long enough for a restart."""
 _LASTING_AFTER_S = 30.0
-"""Long enough to copy a file to each node in turn."""
+"""Long enough to copy a file to each node in turn, and for clocks that differ during a key rollover."""
 
 
 def node_label(settings: StandaloneSettings) -> str:
@@ -68,7 +71,20 @@ class PeerHistory:
             state=state,
             error=reply.error,
             differences=lasting,
+            open_incidents=reply.value.open_incidents if reply.value else None,
         )
+
+    @property
+    def latest(self) -> NodeStatus:
+        """The status by the latest reply alone. A rollover's stage still counts only if it lasts."""
+        if self._silent_since is not None:
+            return replace(self.status, state="silent")
+        found = tuple(
+            each
+            for each in self._different_since
+            if each.kind != "rollover" or each in self.status.differences
+        )
+        return replace(self.status, state="differs", differences=found) if found else self.status
 
 
 class NodeMonitor:
@@ -102,6 +118,12 @@ class NodeMonitor:
             await self._compare(self._link)
             await asyncio.sleep(_INTERVAL_S)
 
+    async def compare_now(self) -> list[NodeStatus]:
+        """Like `nodes`, but ask the peers first, and do not wait for a difference or silence to last."""
+        if self._link:
+            await self._compare(self._link)
+        return [self._own, *(history.latest for history in self._peers())]
+
     async def meet_new_peers(self) -> None:
         """Ask now if some peer has never responded, because it may have just started."""
         if self._link and not all(history.summary for history in self._peers()):
@@ -134,6 +156,7 @@ class NodeMonitor:
             resources=digests,
             overrides=override_effects(world),
             keys=key_uses(table) if table else {},
+            open_incidents=len(tracker_of(self._manager).latest),
         )
 
 

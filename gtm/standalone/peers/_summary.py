@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.dnssec._key_use import KeyUse, key_digest, keys_fit
+from gtm.dns.dnssec._key_use import KeyUse, key_digest, keys_fit, missing_keys
 from gtm.dns.dnssec.records import DNSKEY
 from gtm.dns.protocol.name import name_to_text
 from gtm.health.overrides import is_unexpired
@@ -32,6 +32,7 @@ class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
     """What each override does. Its owner, reason, pace and expiry may differ between the nodes."""
     keys: dict[str, KeyUse] = {}
     """By zone."""
+    open_incidents: int | None = None
 
 
 def resource_digests(world: World) -> dict[str, str]:
@@ -87,9 +88,18 @@ def differences(own: NodeSummary, peer: NodeSummary) -> Iterator[NodeDifference]
     for effect in sorted(peer.overrides - own.overrides):
         yield NodeDifference(kind="overrides", text=f"has a {effect}, which this node lacks")
     for zone in sorted(own.keys.keys() & peer.keys.keys()):
-        if not keys_fit(own.keys[zone], peer.keys[zone]):
-            which = "other" if peer.keys[zone].published else "no"
-            yield NodeDifference(kind="keys", text=f"has {which} DNSSEC keys for {zone}")
+        yield from _key_differences(zone, own.keys[zone], peer.keys[zone])
+
+
+def _key_differences(zone: str, own: KeyUse, peer: KeyUse) -> Iterator[NodeDifference]:
+    if not keys_fit(own, peer):
+        which = "other" if peer.published else "no"
+        yield NodeDifference(kind="keys", text=f"has {which} DNSSEC keys for {zone}")
+        return
+    if missing_keys(peer, own):
+        yield NodeDifference(kind="rollover", text=f"lacks a DNSSEC key that this node signs {zone} with")
+    if missing_keys(own, peer):
+        yield NodeDifference(kind="rollover", text=f"signs {zone} with a DNSSEC key that this node lacks")
 
 
 def _differing(own: Mapping[str, str], peer: Mapping[str, str]) -> list[str]:

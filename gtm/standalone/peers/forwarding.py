@@ -19,12 +19,14 @@ from gtm.health.overrides import is_unexpired
 from gtm.model._peers import OverrideSelector, PeerOutcome
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused, StaleWrite
+from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Override
 from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
 from gtm.standalone.peers._drill_follower import DrillFollower
 from gtm.standalone.peers._drill_leader import DrillLeader
 from gtm.standalone.peers._messages import Sender, describe_override
+from gtm.standalone.peers._monitor import NodeMonitor
 from gtm.standalone.peers.link import PeerLink
 
 _TIMEOUT_S = 10.0
@@ -54,11 +56,12 @@ class _Applied(msgspec.Struct):
 class Forwarder:
     """Implements `gtm.control._peers.Peers`."""
 
-    def __init__(self, manager: Manager, link: PeerLink) -> None:
+    def __init__(self, manager: Manager, link: PeerLink, monitor: NodeMonitor) -> None:
         self._manager = manager
         self._link = link
+        self._monitor = monitor
         self._applying = asyncio.Lock()
-        self.drills = DrillLeader(manager, link)
+        self.drills = DrillLeader(manager, link, monitor)
         self._drill_follower = DrillFollower(manager, link)
         link.offer("overrides", _OverrideChange, self._on_override_change)
         link.offer("failback", _Failback, self._on_failback)
@@ -81,6 +84,9 @@ class Forwarder:
         self, actor: Actor | None, services: Sequence[str], cluster: str
     ) -> list[PeerOutcome]:
         return await self._send("failback", _Failback(self._sender(actor), services, cluster))
+
+    async def compare_now(self) -> list[NodeStatus]:
+        return await self._monitor.compare_now()
 
     async def check_drill(self, spec: DrillPlanSpec, *, is_lab: bool) -> tuple[list[str], list[str]]:
         return await self.drills.check_peers(spec, is_lab=is_lab)

@@ -25,6 +25,8 @@ async def test_the_dashboard_names_its_node_lists_the_peer_and_reports_a_missed_
                 await Regions(up, {}).show(browser, "world")
                 await browser.until(f"{NODES}?.includes('synced')")
                 assert await browser.run("document.title") == f"Overview · {name} · gtm"
+            second.file.write_text("kind: [")
+            await browser.until(f"{NODES}.includes('1 incident')")
         await browser.until(f"{NODES}.includes('refused the connection')")
         await browser.size(390)
         await check_accessibility(browser)

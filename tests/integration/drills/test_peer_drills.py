@@ -190,6 +190,27 @@ async def test_two_drills_that_start_at_once_do_not_both_run(shell):
 
 
 @slow
+async def test_a_file_that_changes_after_the_drill_began_stops_it_before_traffic_moves(shell):
+    async with own_service_on_two_nodes(shell) as (_sites, ns1, ns2):
+
+        async def post(path, **body):
+            shell.write("body", json.dumps({"reason": "test", **body}))
+            return await shell.output(
+                'curl -s -H "Authorization: Bearer $(cat ns1/gtm-state/token)" '
+                f"-H 'Content-Type: application/json' -d @body http://127.0.0.1:8480/api/v1/{path}"
+            )
+
+        async def differs():
+            return "another version of GlobalService" in (await ns1.gtm("doctor")).out
+
+        drill_id = json.loads(await post("drills", text=scenario()))["id"]
+        shell.write("ns2/gtm.yaml", manifest(ttl_s=3))
+        await until_answered(differs)
+        assert "another version of GlobalService" in await post(f"drills/{drill_id}/phase", number=1)
+        assert (await ns1.overrides(), await ns2.overrides()) == ([], [])
+
+
+@slow
 async def test_a_schedule_in_both_files_runs_once(shell):
     spec = read_drill_scenario(scenario(url="", hold="3s", expect="{}")).spec
     spec = spec.model_dump(mode="json", by_alias=True, exclude_none=True)

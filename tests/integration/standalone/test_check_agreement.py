@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm dns check` compares the keys and answers of two `gtm up` nodes, and of their secondaries."""
 
+import asyncio
 import shutil
 from contextlib import ExitStack
 
 import pytest
 
+from gtm.dns.tools import _check_agreement
 from tests.integration.dns.test_secondaries import running as running_secondary
 from tests.support.command import Command
 from tests.support.name_server_pair import EU, MAIL, node_pair, reload, resources
-from tests.support.secondaries import CONFIGS, ORIGIN
+from tests.support.secondaries import CONFIGS, NODE_A, NODE_B, ORIGIN
 from tests.support.waiting import until_answered
 
 pytestmark = pytest.mark.integration
@@ -60,7 +62,7 @@ async def test_another_address_name_or_record_is_found_but_a_drain_is_not(tmp_pa
         assert await check(first.gtm, *servers) == []
 
 
-async def test_other_keys_are_found_but_a_staged_rollover_is_not(tmp_path):
+async def test_other_keys_are_found_and_so_is_a_rollover_that_misses_a_server(tmp_path, monkeypatch):
     first, second = node_pair(tmp_path, resources(dnssec={}))
     servers, keys = (first.dns, second.dns), [up.directory / "keys" for up in (first, second)]
     for directory in keys:
@@ -79,7 +81,16 @@ async def test_other_keys_are_found_but_a_staged_rollover_is_not(tmp_path):
             for server in servers
         ]
         assert published == [2, 1]
-        assert await check(first.gtm, *servers) == []
+        addresses = [(NODE_A, first.port), (NODE_B, second.port)]
+        monkeypatch.setattr(_check_agreement, "_ROLLOVER_WAIT_S", 0.0)
+        (finding,) = await _check_agreement.compare_keys(addresses, ORIGIN)
+        assert (finding.level, f"{second.dns} lacks key " in finding.message) == ("warning", True), finding
+
+        monkeypatch.setattr(_check_agreement, "_ROLLOVER_WAIT_S", 120.0)
+        comparison = asyncio.create_task(_check_agreement.compare_keys(addresses, ORIGIN))
+        await asyncio.sleep(0.5)
+        shutil.copytree(keys[0], keys[1], dirs_exist_ok=True)
+        assert await comparison == []
 
 
 async def test_secondaries_with_another_localitys_answers_are_no_difference(tmp_path):

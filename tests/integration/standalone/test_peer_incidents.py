@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from tests.support.checked_servers import OK, Site
-from tests.support.name_server_pair import EU, US, make_peers, node_pair, resources
+from tests.support.name_server_pair import EU, US, make_peers, node_pair, reload, resources
 from tests.support.ports import free_port
 from tests.support.secondaries import NODE_A, NODE_B, ORIGIN
 from tests.support.waiting import until, until_answered
@@ -76,6 +76,39 @@ async def test_silence_and_differences_are_incidents_until_they_are_repaired(tmp
                 (NODE_A, [first.dns], "self"),
                 (NODE_B, [second.dns], "synced"),
             ]
+
+
+async def test_a_new_difference_rejects_a_drill_at_once_and_doctor_names_it(tmp_path):
+    first, second = nodes = node_pair(tmp_path, resources(services=["www"]))
+    make_peers(nodes)
+    plan = ["drill", "plan", "--without", "eu", "-o", "json"]
+    async with first.running(), second.running():
+        assert (await first.gtm(*plan)).json()["refusals"] == []
+        await reload(second, resources(us="127.0.38.9"))
+        for words in (plan, ["drill", "run", "--without", "eu", "--yes"], ["doctor"]):
+            ran = await first.gtm(*words)
+            text = " ".join((ran.out + ran.err).split())
+            assert ran.code == (1 if words == ["doctor"] else 3), ran
+            assert "has GlobalService/shop/api, which this node lacks" in text
+            assert "has another version of GlobalService/shop/www" in text
+        assert "drill" not in (await second.gtm("audit")).out
+        await reload(second, first.file.read_text())
+        assert (await first.gtm(*plan)).json()["refusals"] == []
+
+
+async def test_status_counts_an_incident_that_only_the_peer_has(tmp_path):
+    first, second = nodes = node_pair(tmp_path, resources())
+    make_peers(nodes)
+    async with first.running(), second.running():
+        second.file.write_text("kind: [")
+
+        async def counts_it():
+            return (await first.gtm("status", "-o", "json")).json()["nodes"][1]["open_incidents"] == 1
+
+        await until_answered(counts_it, pause_s=0.3)
+        ran = await first.gtm("status")
+        assert "synced, 1 incident" in ran.out
+        assert f"No incidents on this node. Run `gtm status` on {NODE_B}" in ran.out
 
 
 async def test_each_nodes_notification_has_its_sender_and_the_checks_error(tmp_path):

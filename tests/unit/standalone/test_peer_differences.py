@@ -1,10 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which differences between two `gtm up` nodes become incidents, and when."""
 
+import json
+from itertools import pairwise
+
 from msgspec.structs import replace
 
 from gtm.dns.dnssec._key_use import KeyUse
 from gtm.incidents._peers import peer_incidents
+from gtm.incidents.control_plane import process_incidents
+from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.wording import NAME_SERVERS_DIFFER
+from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Action, Override
 from gtm.policy.load import load_documents
 from gtm.standalone.peers._monitor import PeerHistory
@@ -81,6 +88,48 @@ def test_neighbouring_stages_of_a_rollover_fit_but_other_keys_do_not():
     problem = ["peer ns2 has other DNSSEC keys for shop.test"]
     for stages in (single_key, zone_key):
         nodes = [uses(*stage) for stage in stages]
-        assert [lasting(nodes[stage], nodes[stage + 1]) for stage in range(3)] == [[], [], []]
+        for behind, ahead in pairwise(nodes):
+            assert incidents(behind, (0, ahead), (25, ahead)) == []
+            assert incidents(ahead, (0, behind), (25, behind)) == []
         assert lasting(nodes[0], nodes[2]) == lasting(nodes[3], nodes[0]) == problem
     assert lasting(uses("a", "a", "a"), summary()) == ["peer ns2 has no DNSSEC keys for shop.test"]
+
+
+def test_a_lasting_lack_of_a_key_that_the_other_node_signs_with_is_an_incident():
+    old, rolled = uses("a", "a", "a"), uses("ab", "ab", "b")
+    lacks = "lacks a DNSSEC key that this node signs shop.test with"
+    has = "signs shop.test with a DNSSEC key that this node lacks"
+    assert lasting(uses("ab", "ab", "a"), old) == [f"peer ns2 {lacks}"]
+    assert lasting(old, uses("ab", "ab", "a")) == [f"peer ns2 {has}"]
+    assert lasting(uses("ab", "ab", "a"), uses("ac", "ac", "a")) == [f"peer ns2 {lacks}; it {has}"]
+    assert lasting(uses("ab", "ab", "a"), rolled) == []
+    assert lasting(uses("kab", "k", "a"), uses("ka", "k", "a")) == []
+
+
+def test_a_peers_count_of_incidents_is_unknown_while_it_does_not_respond():
+    history, own = PeerHistory("192.0.2.54:5379"), summary()
+    history.record(own, PeerReply("192.0.2.54:5379", "ns2", replace(own, open_incidents=2)), 0)
+    assert (history.status.state, history.status.open_incidents) == ("synced", 2)
+    history.record(own, PeerReply("192.0.2.54:5379", "ns2", error="is down"), 3)
+    assert history.status.open_incidents is None
+
+
+def test_name_servers_that_differ_in_a_manual_failback_get_the_failback_command():
+    def incident(routing, *peers):
+        text = resources().replace('"targets"', f'"routing": {json.dumps(routing)}, "targets"', 1)
+        world = fleet(*load_documents(text)[0])
+        alert = f"shop/www{NAME_SERVERS_DIFFER}192.0.2.54 answers us, and this node answers eu"
+        facts = LocalProcessHealth(errors=[alert], nodes=[NodeStatus(name="ns1", state="self"), *peers])
+        (found,) = process_incidents(world, facts)
+        return f"{found.effect} {found.next_step}"
+
+    manual, peer = {"strategy": "failover", "order": ["eu", "us"]}, NodeStatus(name="ns2", state="synced")
+    with_peer, alone = (
+        incident(manual | {"failback": "manual"}, peer),
+        incident(manual | {"failback": "manual"}),
+    )
+    assert "`gtm failback shop/www` here" in with_peer
+    assert "`gtm failback shop/www` on that node" in alone
+    assert "writes" not in with_peer
+    assert "singleActive" not in with_peer
+    assert "may take writes" in incident(manual | {"singleActive": "manual"}, peer)

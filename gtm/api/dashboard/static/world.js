@@ -34,14 +34,14 @@ export function view({ status: reported, data, mayAct, width }) {
     : `Stored health is ${duration(status.state_age_s)} old${active.some((cluster) => cluster.own_checks) ? ` · ${status.name} reaches ${reached} of ${active.length} clusters` : ""}`;
   return [
     h("div", { class: "lead" },
-      h("h1", { tabindex: "-1" }, headline(status.incidents)),
+      h("h1", { tabindex: "-1" }, headline(status.incidents), status.nodes?.some((node) => node.open_incidents) ? " on this node" : ""),
       h("p", { class: "quiet" }, `${health} · ${status.services} ${status.services === 1 ? "service" : "services"}`, total && status.etcd_connected ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
         status.settled ? "" : " · changes in progress")),
     incidentList(status.incidents),
     activityList(status.activity),
     singleActiveTable(status.single_active),
     status.nodes?.length > 1 && h("section", { class: "card", "aria-labelledby": "nodes" }, h("h2", { id: "nodes" }, "Nodes"),
-      table("This node and its peers", ["Node", "DNS", "State", "Details"], status.nodes.map(nodeRow))),
+      table("This node and its peers", ["Node", "DNS", "State", "Incidents", "Details"], status.nodes.map((node) => nodeRow(node, status)))),
     data?.checks.length > 0 && h("section", { class: "card", "aria-labelledby": "addresses" },
       h("div", { class: "head" }, h("h2", { id: "addresses" }, "Addresses"), data.checks.length > LISTED_ADDRESSES && h("a", { href: "#/checks" }, "All addresses")),
       checkTable(data.checks.slice(0, LISTED_ADDRESSES))),
@@ -68,8 +68,10 @@ export function view({ status: reported, data, mayAct, width }) {
 }
 
 const NODE_TONES = { self: "good", synced: "good", settling: "idle", connecting: "idle", differs: "held", silent: "bad" };
-const nodeRow = ({ name, dns, state, error, differences }) =>
-  [name, dns.join(", ") || "–", tag(NODE_TONES[state], state === "self" ? "this node" : state), error ? prose(error) : differences.map(({ text }) => text).join("; ") || "–"];
+const incidentCount = (count) => (count ? tag("held", `${count} ${count === 1 ? "incident" : "incidents"}`) : count === 0 ? "none" : "unknown");
+const nodeRow = ({ name, dns, state, error, differences, open_incidents: count }, { incidents }) =>
+  [name, dns.join(", ") || "–", tag(NODE_TONES[state], state === "self" ? "this node" : state), incidentCount(state === "self" ? incidents.length : count),
+    error ? prose(error) : differences.map(({ text }) => text).join("; ") || "–"];
 
 function flowRate({ requests_per_s: current, stale_requests_per_s: stale }) {
   if (!stale) return current === null ? "unknown" : number(current);
