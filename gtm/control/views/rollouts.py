@@ -8,7 +8,7 @@ from gtm.model.document import Rollout
 from gtm.model.ids import ClusterName, FractionOfOne, OneBasedIndex, ServiceKey, ServiceName, WholePercent
 from gtm.model.plan import SubsetSplit
 from gtm.model.rollout import PauseCause, RequestSample, RolloutLimits, RolloutRecord, RolloutStep
-from gtm.model.signals import latency_quantile_ms
+from gtm.model.signals import UNANSWERED_BUCKET, latency_quantile_ms
 from gtm.model.world import World
 
 NOT_STARTED = "not-started"
@@ -25,6 +25,12 @@ class VersionRow(msgspec.Struct, frozen=True, kw_only=True):
     """The fraction of requests that succeeded. Null without requests."""
     latency_ms: float | None = None
     """Latency at `checks.latency_percentile`. Null if it is unknown."""
+    client_error_ratio: FractionOfOne | None = None
+    """The fraction of requests that got a 4xx response. Null if it is unknown."""
+    unanswered_ratio: FractionOfOne | None = None
+    """The fraction of requests that had no response after 4 s. Null if it is unknown."""
+    abandoned_ratio: FractionOfOne | None = None
+    """The fraction of requests whose caller left before the response ended. Null if it is unknown."""
 
 
 class WaveRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -201,4 +207,11 @@ def _version_row(subset_or_clusters: str, sample: RequestSample, limits: Rollout
         requests=round(sample.requests),
         success_rate=None if rate is None else round(rate, 5),
         latency_ms=None if latency is None else round(latency, 1),
+        client_error_ratio=_ratio(sample.client_errors, sample),
+        unanswered_ratio=_ratio(sum(sample.latency[UNANSWERED_BUCKET:]) if sample.latency else None, sample),
+        abandoned_ratio=_ratio(sample.abandoned, sample),
     )
+
+
+def _ratio(count: int | None, sample: RequestSample) -> float | None:
+    return None if count is None or not sample.requests else round(min(1.0, count / sample.requests), 5)

@@ -109,12 +109,15 @@ function waves(row) {
 }
 
 function checks({ old, new: next, checks: limits, active }) {
-  const rate = ({ success_rate: value }) => (value === null ? "no data" : `${(100 * value).toFixed(2)} %`);
+  const rate = (value) => (value === null ? "no data" : `${(100 * value).toFixed(2)} %`);
+  const otherFailures = Object.entries({ client_error_ratio: "4xx responses", unanswered_ratio: "Unanswered", abandoned_ratio: "Abandoned" })
+    .filter(([key]) => old[key] || next[key]).map(([key, title]) => [title, rate(old[key]), rate(next[key]), "not far above the old rate"]);
   const latency = ({ latency_ms: value }) => (value === null ? "no data" : `${number(value)} ms`);
   return table(active ? "Checks of the latest window" : "Last measurements", ["Check", `Old: ${old.name}`, `New: ${next.name}`, "Limit for the new version"], [
     ["Requests", number(old.requests), number(next.requests), "–"],
-    ["Success rate", rate(old), rate(next), `at least the old rate minus ${Number((100 * limits.max_success_rate_drop).toPrecision(3))} %`],
+    ["Success rate", rate(old.success_rate), rate(next.success_rate), `at least the old rate minus ${Number((100 * limits.max_success_rate_drop).toPrecision(3))} %`],
     [`p${limits.latency_percentile} latency`, latency(old), latency(next), `at most ${limits.max_latency_ratio} times as high, or ${number(1000 * limits.latency_tolerance_s)} ms higher`],
+    ...otherFailures,
   ]);
 }
 

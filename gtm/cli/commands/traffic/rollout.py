@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 import typer
 from rich.console import Console
+from rich.table import Table
 
 from gtm.api.client import ApiClient, ResponseLost
 from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutJson, RolloutWaiter
@@ -354,22 +355,33 @@ def _print_details(rollout: RolloutJson, console: Console) -> None:
     waves = make_table("wave", "clusters", f"assigned to {rollout['new']['name']}")
     for number, wave in enumerate(rollout["waves"], start=1):
         waves.add_row(str(number), ", ".join(wave["clusters"]), f"{wave['weight']} %")
-    versions = make_table(
-        "version", "compared requests", "success rate", f"p{rollout['checks']['latency_percentile']} latency"
-    )
-    for version in (rollout["old"], rollout["new"]):
-        rate = version["success_rate"]
-        latency_ms = version["latency_ms"]
-        versions.add_row(
-            version["name"],
-            str(version["requests"]),
-            "-" if rate is None else f"{100 * rate:.2f} %",
-            "-" if latency_ms is None else f"{latency_ms:.0f} ms",
-        )
     events = make_table("after", "event")
     for event in rollout["events"]:
         events.add_row(f"{event['after_s']:.0f} s", event["message"])
     console.print(make_grid(*facts))
-    for table in (waves, versions, events):
+    for table in (waves, _version_table(rollout), events):
         console.print()
         console.print(table)
+
+
+def _version_table(rollout: RolloutJson) -> Table:
+    """Add a column for each kind of failure that occurred and that the success rate omits."""
+    versions = rollout["old"], rollout["new"]
+    columns = {"client_error_ratio": "4xx", "unanswered_ratio": "unanswered", "abandoned_ratio": "abandoned"}
+    columns = {key: title for key, title in columns.items() if any(each.get(key) for each in versions)}
+    latency_title = f"p{rollout['checks']['latency_percentile']} latency"
+    table = make_table("version", "compared requests", "success rate", latency_title, *columns.values())
+    for version in versions:
+        latency_ms = version["latency_ms"]
+        table.add_row(
+            version["name"],
+            str(version["requests"]),
+            _percent(version["success_rate"]),
+            "-" if latency_ms is None else f"{latency_ms:.0f} ms",
+            *(_percent(version.get(key)) for key in columns),
+        )
+    return table
+
+
+def _percent(ratio: float | None) -> str:
+    return "-" if ratio is None else f"{100 * ratio:.2f} %"
