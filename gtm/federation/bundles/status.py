@@ -61,10 +61,14 @@ class TrustBundleStatus:
     last_end: datetime | None = None
     unchecked_clusters: tuple[str, ...] = ()
     """The clusters in which this partner's failed TLS handshakes would go unnoticed."""
+    is_pending: bool = False
+    """Whether the bundle is missing only because the managers have not had the time to store it."""
 
     @property
     def alert(self) -> str:
-        """The alert text, or an empty string if the bundle is healthy."""
+        """The alert text, or an empty string if the bundle is healthy or about to be stored."""
+        if self.is_pending:
+            return ""
         name = f"Federation {self.federation}" if self.federation else f"trust domain {self.trust_domain}"
         owner = "their" if self.federation else "our"
         fix = (
@@ -97,7 +101,7 @@ class TrustBundleStatus:
         """Return the status as the CLI and the API show it."""
         expiries = {"first_end": self.first_end, "last_end": self.last_end}
         return {
-            **{field.name: getattr(self, field.name) for field in fields(self)},
+            **{field.name: getattr(self, field.name) for field in fields(self) if field.name != "is_pending"},
             **{name: expiry.isoformat() if expiry else None for name, expiry in expiries.items()},
             "alarm": self.alert,
         }

@@ -9,8 +9,9 @@ import asyncio
 import secrets
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from time import monotonic
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter
@@ -30,7 +31,7 @@ from gtm.federation.bundles.refresh_schedule import (
     must_seed,
     wait_s,
 )
-from gtm.federation.bundles.status import TrustBundleStatus, trust_bundle_statuses
+from gtm.federation.bundles.status import TrustBundleState, TrustBundleStatus, trust_bundle_statuses
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.model.document import Federation
 from gtm.model.errors import StaleWrite, StoreUnavailable, WireError
@@ -44,6 +45,8 @@ from gtm.supervision import log_and_suppress
 
 ROLE = "bundle-refresh"
 POLL_INTERVAL_S = 1.0
+_FIRST_BUNDLE_S = 15.0
+"""The time for an election, one fetch and the write of a new Federation's bundle."""
 _MAX_CONCURRENT_FETCHES = 8
 _MAX_WATCH_CHECKS, _WATCH_CHECK_INTERVAL_S = 100, 0.02
 """Number and interval of checks while waiting for this process's watch to deliver its own write."""
@@ -79,11 +82,21 @@ class BundleRefresh:
         self._control_domain = control_plane_trust_domain
         self._election = election
         self._poll_states: dict[str, _BundlePollState] = {}
+        self._missing_since: dict[str, MonotonicTime] = {}
         self._metrics = _BundleMetrics(registry, self.bundle_statuses)
         self._fetch_slots = asyncio.Semaphore(_MAX_CONCURRENT_FETCHES)
 
     def bundle_statuses(self) -> list[TrustBundleStatus]:
-        return trust_bundle_statuses(self._follower.world, self._control_domain, datetime.now(UTC))
+        """Return the statuses. A missing bundle has no alert at first, but a failed poll has its own."""
+        statuses = trust_bundle_statuses(self._follower.world, self._control_domain, datetime.now(UTC))
+        now = monotonic()
+        self._missing_since = {
+            each.trust_domain: self._missing_since.get(each.trust_domain, now)
+            for each in statuses
+            if each.state is TrustBundleState.MISSING
+        }
+        pending = {domain for domain, since in self._missing_since.items() if now - since < _FIRST_BUNDLE_S}
+        return [replace(each, is_pending=each.trust_domain in pending) for each in statuses]
 
     def served(self) -> dict[str, Bundle]:
         return served_bundles(self._follower.world, self._control_domain)
