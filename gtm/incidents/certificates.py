@@ -40,7 +40,7 @@ def overdue_certificates(
 
 def certificate_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:
     """Without etcd, heartbeats are ignored, because their senders may have renewed since."""
-    heartbeats = world.heartbeats if facts.is_etcd_connected else {}
+    heartbeats = world.member_heartbeats() if facts.is_etcd_connected else {}
     for name, heartbeat in sorted(heartbeats.items()):
         if heartbeat.unusable_identity:
             yield unusable_identity_incident(name, heartbeat)

@@ -86,8 +86,8 @@ def etcd_incidents(
 
 def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield this process's errors and, while etcd is reachable, those that heartbeats report."""
-    heartbeats = sorted(world.heartbeats.items()) if process_facts.is_etcd_connected else []
-    for name, heartbeat in heartbeats:
+    heartbeats = world.member_heartbeats() if process_facts.is_etcd_connected else {}
+    for name, heartbeat in heartbeats.items():
         clusters = () if heartbeat.roles else (name,)
         for problem in _heartbeat_problems(name, heartbeat, process_facts):
             yield Incident(

@@ -143,7 +143,7 @@ def client_error_incidents(world: World, previous_incidents: Collection[Incident
         detector = GrayFailureDetector(_alert_settings(service.spec))
         if detector.settings.action == "ignore":
             continue
-        signals = _with_failure_statuses(world.current_signals(key), detector.settings)
+        signals = _with_failure_statuses(_member_signals(world, key), detector.settings)
         for cluster, peers in client_error_outliers(detector, signals, known):
             signal = signals[cluster]
             yield Incident(
@@ -314,9 +314,15 @@ def _error_incident(
     )
 
 
+def _member_signals(world: World, key: ServiceKey) -> dict[str, Signal]:
+    """Return the signals by cluster, without those that a deleted cluster's agent still writes."""
+    signals = world.current_signals(key)
+    return {cluster: signal for cluster, signal in signals.items() if world.has_member_agent(cluster)}
+
+
 def _live_signals(world: World, key: ServiceKey) -> Mapping[str, Signal]:
     """Return the signals by cluster, without the requests of a version that was just rolled back."""
-    signals, rollout = dict(world.current_signals(key)), world.rollouts.get(key)
+    signals, rollout = _member_signals(world, key), world.rollouts.get(key)
     if rollout is None or rollout.phase is not RolloutPhase.ROLLED_BACK:
         return signals
     if world.clock - (rollout.finished_at or 0.0) > _SAMPLE_LIFETIME_S:

@@ -199,20 +199,34 @@ class World:
                 documents |= of_kind
         return documents
 
+    def member_heartbeats(self) -> dict[WitnessName, WitnessHeartbeat]:
+        """Return the heartbeats by name, sorted, without those of agents whose Cluster does not exist."""
+        return {
+            name: heartbeat
+            for name, heartbeat in sorted(self.heartbeats.items())
+            if heartbeat.roles
+            or self.has_member_agent(name)
+            or DocumentKey("Witness", "", name) in self.documents
+        }
+
+    def has_member_agent(self, cluster: ClusterName) -> bool:
+        """Return whether the Cluster exists and has a heartbeat. A deleted cluster's agent can run on."""
+        return cluster in self.heartbeats and DocumentKey("Cluster", "", cluster) in self.documents
+
     def current_signals(self, service: ServiceKey) -> dict[str, Signal]:
         """Return a service's signals by cluster, sorted, without those of agents that have no heartbeat."""
         signals = self.signals.get(service, Map())
         return {cluster: signals[cluster] for cluster in sorted(signals) if cluster in self.heartbeats}
 
     def current_calls(self) -> list[tuple[str, CallSample]]:
-        """Return what callers got in each cluster, sorted, without agents that have no heartbeat.
+        """Return what callers got in each cluster, sorted, without silent agents and deleted clusters.
 
         Anyone can send a partner's server name, so failed handshakes count only while it has no calls.
         """
         samples = [
             (cluster, sample)
             for cluster, shards in sorted(self.signal_reports.items())
-            if cluster in self.heartbeats and CALLS_SHARD in shards
+            if CALLS_SHARD in shards and self.has_member_agent(cluster)
             for sample in shards[CALLS_SHARD].calls
         ]
         calling = {sample.from_partner for _, sample in samples if sample.service and sample.from_partner}

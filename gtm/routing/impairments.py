@@ -175,6 +175,8 @@ def _describe_signal(signal: Signal) -> str:
         text += ", but the errors have subsided"
     if signal.client_errors:
         text += f"; {100 * signal.client_error_ratio:.1f} % got a 4xx"
+    if signal.abandoned:
+        text += f"; {100 * signal.abandoned / signal.attempts:.1f} % were abandoned before the response ended"
     latency = signal.latency_ms(QUANTILE)
     return text if latency is None else f"{text}; p90 {latency:.0f} ms"
 

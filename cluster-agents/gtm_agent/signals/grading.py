@@ -156,7 +156,7 @@ def _wait_cause_changed(stored: Signal, current: Signal, limit: float) -> bool:
 
 
 def _abandonment_changed(stored: Signal, current: Signal) -> bool:
-    """Only rollouts read these counts. They wait while a burst could explain them."""
+    """Only `gtm explain` and rollouts read these counts. Rollouts wait while a burst could explain them."""
     before, after = stored.abandoned or 0, current.abandoned or 0
     if stored.abandoned_together and not current.abandoned_together:
         return is_failing(before, stored.attempts, _ABANDONED_STEP)

@@ -19,10 +19,11 @@ from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_cal
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.document import Federation
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.reason import Because, Reason
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import CallerClass
+from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.explain import explain_service
 from gtm.xds.resources.telemetry._call_stats import CallSeries
 from gtm.xds.server.load_reports import GatewayLoad, LocalAttemptCounts
@@ -116,6 +117,52 @@ def test_steady_calls_of_a_partner_are_not_written_again():
         assert eu.world.current_calls() == stored != []
 
 
+@pytest.mark.parametrize(
+    "evidence",
+    [{"closed": 100}, {"attempts": [LocalAttemptCounts(WEB, "", CallerClass.LOCAL, 50, [50], 50)]}],
+)
+def test_the_counts_of_a_deleted_cluster_open_no_incident(evidence):
+    eu = Cluster()
+    assert eu.report(6, 100, **evidence)[-1] == 1
+    world = eu.world.evolve(documents=eu.world.documents.delete(DocumentKey("Cluster", "", "eu")))
+    facts = LocalProcessHealth(previous_incidents=tuple(eu.incidents))
+    assert "service-errors" not in {each.kind for each in compute_incidents(world, eu.fleet.plan(), facts)}
+
+
+def test_the_heartbeat_of_a_deleted_clusters_agent_opens_no_incident():
+    fleet = Cluster().fleet
+    heartbeat = WitnessHeartbeat(
+        instance="a",
+        sequence=1,
+        identity_fault="no key",
+        unusable_identity="an Ed25519 key",
+        failed_links={"eu": "peer-rejects"},
+    )
+
+    def kinds(**heartbeats):
+        world = fleet.world().evolve(heartbeats=Map(heartbeats))
+        return {each.kind for each in compute_incidents(world, fleet.plan())}
+
+    assert kinds(eu=heartbeat) >= {"identity-invalid", "identity-unusable"}
+    assert kinds(ap=heartbeat) == kinds()
+
+
+def test_responses_that_stall_after_their_headers_are_explained_but_open_no_incident():
+    eu = Cluster()
+    whole = LocalAttemptCounts(WEB, "", CallerClass.LOCAL, 0, [50], 0)
+
+    def traffic():
+        lines = explain_service(eu.world, eu.fleet.plan(), WEB)
+        return next(line.text for line in lines if "requests/s" in line.text)
+
+    eu.report(20, 50, [whole])
+    assert "abandoned" not in traffic()
+    assert eu.report(80, 50, [whole._replace(unfinished_count=50)]) == [0] * 80
+    assert "100.0 % were abandoned before the response ended" in traffic()
+    eu.report(80, 50, [whole])
+    assert "abandoned" not in traffic()
+
+
 def with_calling_partner(fleet, directory):
     inbound = [{"callers": [f"spiffe://{LAB}/gateway"], "services": [str(WEB)]}]
     spec = {"trustDomain": LAB, "bundle": '{"keys": []}', "inbound": inbound}
@@ -136,7 +183,8 @@ def test_failed_handshakes_count_only_if_they_last_and_the_partner_calls_no_clus
         load = GatewayLoad(interval_s=0, total_rps_by_service={}, calls={series: counts})
         return SimpleNamespace(loads=[load] * failing_reports)
 
-    fleet = with_calling_partner(Cluster().fleet, tmp_path)
+    fleet = replace(Cluster().fleet, domains={"eu": "eu.example", "us": "us.example"})
+    fleet = with_calling_partner(fleet, tmp_path)
     sites = {
         "eu": reports(CallSeries(from_partner=LAB), {"caller-rejected": 50}),
         "us": reports(CallSeries(str(WEB), LAB), {"": calls_in_us}),
