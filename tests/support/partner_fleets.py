@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two fleets with one real gateway each, of which one calls the other as a partner."""
+"""Two fleets with one real gateway for each cluster, of which one calls the other as a partner."""
 
 from contextlib import asynccontextmanager
 
@@ -18,12 +18,12 @@ def _federation(name, domain, spec):
 
 
 @asynccontextmanager
-async def partner_fleets(root):
-    """Yield two fleets. lab calls shop/web at its partner acme, whose cluster is eu."""
-    pki = make_pki(root / "pki", ["eu", "lab"])
+async def partner_fleets(root, clusters=("eu",)):
+    """Yield two fleets. lab calls shop/web at its partner acme, through the cluster eu."""
+    pki = make_pki(root / "pki", [*clusters, "lab"])
     routes = {"shop/web": (route("eu", {"eu": 100}),)}
     async with (
-        running_mesh(root, pki, ["eu"], (service_document("shop/web"),), routes, 2) as acme,
+        running_mesh(root, pki, list(clusters), (service_document("shop/web"),), routes, 2) as acme,
         running_mesh(root, pki, ["lab"], (service_document("desk/tickets"),), {}, 1) as lab,
     ):
         eu, bundles = acme.sites["eu"], pki.bundles()
@@ -32,10 +32,11 @@ async def partner_fleets(root):
             f"outbound: {{gateways: ['{eu.address}:{eu.ports['ingress']}'], "
             f"spiffeId: 'spiffe://{EU}/gtm/gateway/eu', services: [{{namespace: shop, name: web}}]}}"
         )
-        for mesh, own, other, document in (
-            (acme, EU, LAB, _federation("lab", LAB, inbound)),
-            (lab, LAB, EU, _federation("acme", EU, outbound)),
+        for mesh, other, document in (
+            (acme, LAB, _federation("lab", LAB, inbound)),
+            (lab, EU, _federation("acme", EU, outbound)),
         ):
-            mesh.publish(bundles={own: bundles[own]}, partners={other: bundles[other]}, policies=(document,))
+            own = {domain: bundles[domain] for domain in map(cluster_trust_domain, mesh.sites)}
+            mesh.publish(bundles=own, partners={other: bundles[other]}, policies=(document,))
         yield acme, lab
         assert acme.refusals + lab.refusals == []

@@ -110,11 +110,11 @@ def _count_attempts(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass)
     manager.http_filters[-1].typed_config.CopyFrom(pack(router))
     # Only the request's own log shows a route timeout. Its attempt looks cancelled.
     timed_out = [_flags("UT", "SI"), _is_recent(), cel_filter(_TIMED_OUT)]
-    manager.access_log.append(_logger(caller, timed_out, _counter_config(caller, ERRORS_STAT)))
+    manager.access_log.append(_signal_logger(caller, timed_out, _counter_config(caller, ERRORS_STAT)))
     # The same holds for a caller that gives up. A timeout before the response is an error instead.
     unfinished = [_flags(*_UNFINISHED_FLAGS), _status_filter(ComparisonFilter.LE, 399)]
     counter = _counter_config(caller, names.UNFINISHED_STAT, {names.EVENT_TAG: names.UNFINISHED})
-    manager.access_log.append(_logger(caller, unfinished, counter))
+    manager.access_log.append(_signal_logger(caller, unfinished, counter))
 
 
 def _call_loggers(stat_prefix: str, server_name: str) -> list[AccessLog]:
@@ -147,7 +147,7 @@ def _call_logger(
 
 @lru_cache(maxsize=1 << 8)
 def with_backend_stats(resource: Resource) -> Resource:
-    """Count the traffic at local endpoints that signals omit: open streams, TCP, and outside callers."""
+    """Count the local endpoints' traffic that signals omit: streams, TCP, outside and forwarded calls."""
     message = listener_pb2.Listener.FromString(resource.body)
     caller = _CALLERS.get(resource.name, CallerClass.LOCAL)
     for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
@@ -184,19 +184,21 @@ def _count_streams(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) 
     router.upstream_log.append(_event_logger(caller, is_open, names.OPEN_STREAM))
     if manager.stat_prefix in _OUTSIDE_CALLERS:
         router.upstream_log.append(_event_logger(caller, ended, names.ENDED))
+    elif manager.stat_prefix == ListenerName.INGRESS:
+        forwarded = _all(_forwarded_filter(is_forwarded=True), ended)
+        router.upstream_log.append(_event_logger(caller, forwarded, names.ENDED))
     router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
     manager.http_filters[-1].typed_config.CopyFrom(pack(router))
 
 
 def _event_logger(caller: CallerClass, log_filter: AccessLogFilter, event: str) -> AccessLog:
-    return _logger(
-        caller, [log_filter], _counter_config(caller, names.BACKEND_STAT, {names.EVENT_TAG: event})
-    )
+    config = _counter_config(caller, names.BACKEND_STAT, {names.EVENT_TAG: event})
+    return _local_logger(caller, [log_filter], config)
 
 
 @cache
 def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
-    """Build the loggers of each attempt. CEL is the slowest filter, so it always comes last."""
+    """Build the loggers of each attempt. CEL is the slowest filter, so it follows the others."""
     ended, in_flight = _log_type_filter(UpstreamEnd), _log_type_filter(UpstreamPeriodic)
     responded, no_response = _status_filter(ComparisonFilter.GE, 1), _status_filter(ComparisonFilter.EQ, 0)
     reset = _all(_flags(*_RESET_FLAGS), cel_filter("!has(response.code) || response.code != 101"))
@@ -232,10 +234,26 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
         )
         counter = _counter_config(caller, names.UNANSWERED_STAT, {names.WAITED_TAG: str(age_ms)})
         loggers.append(([in_flight, no_response, *is_due], counter))
-    return tuple(_logger(caller, filters, config) for filters, config in loggers)
+    return tuple(_signal_logger(caller, filters, config) for filters, config in loggers)
 
 
-def _logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_pb2.Config) -> AccessLog:
+def _signal_logger(
+    caller: CallerClass, filters: list[AccessLogFilter], config: stats_pb2.Config
+) -> AccessLog:
+    """Omit forwarded requests. The first ingress has counted them, and only it knows a partner's calls."""
+    direct = [_forwarded_filter(is_forwarded=False)] if caller is CallerClass.EAST_WEST else []
+    return _local_logger(caller, [*filters, *direct], config)
+
+
+def _forwarded_filter(*, is_forwarded: bool) -> AccessLogFilter:
+    log_filter = AccessLogFilter()
+    header = log_filter.header_filter.header
+    header.name, header.string_match.suffix = names.SOURCE_HEADER, names.FORWARDED_MARK
+    header.invert_match = header.treat_missing_header_as_empty = not is_forwarded
+    return log_filter
+
+
+def _local_logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_pb2.Config) -> AccessLog:
     # The ingress listener has only local endpoints.
     local = [] if caller is CallerClass.EAST_WEST else [cel_filter(_IS_LOCAL)]
     return AccessLog(name=_LOGGER, filter=_all(*filters, *local), typed_config=pack(config))

@@ -13,6 +13,10 @@ SOURCE_HEADER = "x-gtm-source"
 """The source cluster, which the first gateway always overwrites.
 For a verified workload, a semicolon and the path of its SPIFFE ID follow."""
 
+FORWARDED_MARK = ";forwarded"
+"""Ends the source header of a request that an ingress listener has forwarded to another cluster.
+A workload's path, which can also follow a semicolon, starts with a slash."""
+
 HOPS_HEADER = "x-gtm-hops"
 """One character for each egress or public listener that the request has entered."""
 

@@ -215,6 +215,35 @@ async def test_errors_for_half_of_a_partners_calls_show_at_both_ends(tmp_path, s
         assert "from partner lab" in ours.explanation("shop/web")
 
 
+async def test_a_partners_forwarded_calls_are_counted_once_and_in_no_signal(tmp_path, session):
+    async with partner_fleets(tmp_path, ("eu", "us")) as (acme, lab):
+        eu, us = acme.sites["eu"], acme.sites["us"]
+        skip_without_signals(eu)
+        acme.publish(routes={"shop/web": (route("eu", {"us": 100}), route("us", {"us": 100}))})
+        await acme.settle()
+        await lab.settle()
+        us.backends["shop/web"][0].status = 500
+
+        async def send():
+            await ask(session, lab.sites["lab"], host="web.shop.acme.global")
+
+        observer = Observer(acme, send)
+        await observer.until({"service-errors/shop/web": "calls from partner lab in eu"})
+        await eventually(
+            lambda: any(
+                each.requests_per_second for load in us.loads for each in load.backend_traffic.values()
+            ),
+            "a drain of us would see the calls",
+        )
+        assert not observer.world.signals
+        assert [cluster for cluster, _ in observer.world.current_calls()] == ["eu"]
+        assert not any(
+            each.requests_per_second for load in eu.loads for each in load.backend_traffic.values()
+        )
+        await ask(session, eu)
+        await eventually(lambda: observer.feed.signals("us"), "the fleet's own call is in a signal")
+
+
 async def abandon_http(session, site, name):
     url = f"http://{site.address}:{site.ports['egress']}/"
     async with session.get(url, headers={"host": f"{name}.s.global"}) as response:

@@ -49,8 +49,6 @@ FORWARDED_DOMAIN = "forwarded.gtm.internal"
 _XFCC = "x-forwarded-client-cert"
 _CERT_HEADER = "x-gtm-forwarded-cert"
 _WORKLOAD_HEADER = "x-gtm-forwarded-caller"
-_MARK = ";forwarded"
-"""Ends the source header. A workload's path, which can also follow a semicolon, starts with a slash."""
 
 _PortAndSubsetByCluster = Mapping[str, tuple[ServicePortConfig, str]]
 _PercentBySubset = tuple[tuple[str, int], ...]
@@ -170,7 +168,7 @@ def _forwarding_routes(
     headers = {
         names.SERVICE_HEADER: _forwarded_host(service),
         names.SUBSET_HEADER: names.subset_header_value(subset, port.id),
-        names.SOURCE_HEADER: f"%REQ({names.SOURCE_HEADER})%{_MARK}",
+        names.SOURCE_HEADER: f"%REQ({names.SOURCE_HEADER})%{names.FORWARDED_MARK}",
         _CERT_HEADER: f"%REQ({_XFCC})%",
         _WORKLOAD_HEADER: f"%DYNAMIC_METADATA({names.CALLER_METADATA}:{names.WORKLOAD_KEY})%",
     }
@@ -202,7 +200,9 @@ def _receiving_host(service: Service, forwarding: Forwarding) -> VirtualHost:
     # Without per-filter config, the filter chains of partners and of plaintext callers deny every request.
     host.ClearField("typed_per_filter_config")
     host.typed_per_filter_config[names.CALLER_METADATA].CopyFrom(pack(_record_forwarded_workload()))
-    is_marked = AttributeMatch(RequestAttribute.HEADER, "suffix", _MARK, (names.SOURCE_HEADER,))
+    is_marked = AttributeMatch(
+        RequestAttribute.HEADER, "suffix", names.FORWARDED_MARK, (names.SOURCE_HEADER,)
+    )
     peers = (
         AttributeMatch(RequestAttribute.IDENTITY, "exact", peer) for peer in forwarding.single_active_gateways
     )

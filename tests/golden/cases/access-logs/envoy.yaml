@@ -310,6 +310,15 @@ Listener:
                               '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                               expression: response.code_details == 'response_timeout' || (response.code_details
                                 == 'stream_idle_timeout' && response.code == 504)
+                          header_filter: (removed)
+                        '[3]':
+                          header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
                   typed_config:
                     counters:
                       '[0]':
@@ -337,6 +346,13 @@ Listener:
                             op: LE
                             value:
                               default_value: 399
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config

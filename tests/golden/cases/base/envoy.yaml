@@ -1926,6 +1926,13 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                       expression: response.code_details == 'response_timeout' || (response.code_details == 'stream_idle_timeout'
                         && response.code == 504)
+                - header_filter:
+                    header:
+                      invert_match: true
+                      name: x-gtm-source
+                      string_match:
+                        suffix: ;forwarded
+                      treat_missing_header_as_empty: true
             name: envoy.access_loggers.stats
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -1950,6 +1957,13 @@ Listener:
                       op: LE
                       value:
                         default_value: 399
+                - header_filter:
+                    header:
+                      invert_match: true
+                      name: x-gtm-source
+                      string_match:
+                        suffix: ;forwarded
+                      treat_missing_header_as_empty: true
             name: envoy.access_loggers.stats
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2056,6 +2070,13 @@ Listener:
                           op: GE
                           value:
                             default_value: 1
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2077,6 +2098,13 @@ Listener:
                     - status_code_filter:
                         comparison:
                           value: {}
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2157,6 +2185,13 @@ Listener:
                               op: LE
                               value:
                                 default_value: 32800
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2223,6 +2258,13 @@ Listener:
                                   op: GE
                                   value:
                                     default_value: 1
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2277,6 +2319,13 @@ Listener:
                               op: GE
                               value:
                                 default_value: 4100
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2308,6 +2357,13 @@ Listener:
                           op: LE
                           value:
                             default_value: 7325
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2340,6 +2396,13 @@ Listener:
                           op: LE
                           value:
                             default_value: 11425
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2372,6 +2435,13 @@ Listener:
                           op: LE
                           value:
                             default_value: 20225
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2404,6 +2474,13 @@ Listener:
                           op: LE
                           value:
                             default_value: 36225
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2432,6 +2509,30 @@ Listener:
                         value_format: east-west:%UPSTREAM_CLUSTER_RAW%
                       - name: gtm_event
                         value_format: open_stream
+                    value_fixed: '1'
+                  stat_prefix: gtm_backends
+              - filter:
+                  and_filter:
+                    filters:
+                    - header_filter:
+                        header:
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                    - log_type_filter:
+                        types:
+                        - UpstreamEnd
+                name: envoy.access_loggers.stats
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                  counters:
+                  - stat:
+                      name: events
+                      tags:
+                      - name: gtm_detail_series
+                        value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                      - name: gtm_event
+                        value_format: ended
                     value_fixed: '1'
                   stat_prefix: gtm_backends
               upstream_log_options:

@@ -400,6 +400,13 @@ Listener:
                         '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                         expression: response.code_details == 'response_timeout' || (response.code_details == 'stream_idle_timeout'
                           && response.code == 504)
+                  - header_filter:
+                      header:
+                        invert_match: true
+                        name: x-gtm-source
+                        string_match:
+                          suffix: ;forwarded
+                        treat_missing_header_as_empty: true
               name: envoy.access_loggers.stats
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -424,6 +431,13 @@ Listener:
                         op: LE
                         value:
                           default_value: 399
+                  - header_filter:
+                      header:
+                        invert_match: true
+                        name: x-gtm-source
+                        string_match:
+                          suffix: ;forwarded
+                        treat_missing_header_as_empty: true
               name: envoy.access_loggers.stats
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -530,6 +544,13 @@ Listener:
                             op: GE
                             value:
                               default_value: 1
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -551,6 +572,13 @@ Listener:
                       - status_code_filter:
                           comparison:
                             value: {}
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -631,6 +659,13 @@ Listener:
                                 op: LE
                                 value:
                                   default_value: 32800
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -697,6 +732,13 @@ Listener:
                                     op: GE
                                     value:
                                       default_value: 1
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -751,6 +793,13 @@ Listener:
                                 op: GE
                                 value:
                                   default_value: 4100
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -782,6 +831,13 @@ Listener:
                             op: LE
                             value:
                               default_value: 7325
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -814,6 +870,13 @@ Listener:
                             op: LE
                             value:
                               default_value: 11425
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -846,6 +909,13 @@ Listener:
                             op: LE
                             value:
                               default_value: 20225
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -878,6 +948,13 @@ Listener:
                             op: LE
                             value:
                               default_value: 36225
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -906,6 +983,30 @@ Listener:
                           value_format: east-west:%UPSTREAM_CLUSTER_RAW%
                         - name: gtm_event
                           value_format: open_stream
+                      value_fixed: '1'
+                    stat_prefix: gtm_backends
+                - filter:
+                    and_filter:
+                      filters:
+                      - header_filter:
+                          header:
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                      - log_type_filter:
+                          types:
+                          - UpstreamEnd
+                  name: envoy.access_loggers.stats
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                    counters:
+                    - stat:
+                        name: events
+                        tags:
+                        - name: gtm_detail_series
+                          value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_event
+                          value_format: ended
                       value_fixed: '1'
                     stat_prefix: gtm_backends
                 upstream_log_options:

@@ -120,7 +120,9 @@ def matches_success(log_filter, expressions):
         assert not config.comparison.value.runtime_key
         status = config.comparison.value.default_value
         return {ComparisonFilter.GE: status <= 200, ComparisonFilter.EQ: status == 200}[config.comparison.op]
-    assert kind in {"response_flag_filter", "header_filter"}
+    if kind == "header_filter":
+        return config.header.invert_match
+    assert kind == "response_flag_filter"
     return False
 
 
