@@ -160,6 +160,9 @@ def _abandonment_changed(stored: Signal, current: Signal) -> bool:
     before, after = stored.abandoned or 0, current.abandoned or 0
     if stored.abandoned_together and not current.abandoned_together:
         return is_failing(before, stored.attempts, _ABANDONED_STEP)
+    # The last step to none or to all is too small for the score, so the share before it would stay stored.
+    if (before and not after) or (after == current.attempts and 0 < before < stored.attempts):
+        return True
     score = ratio_change_score(before, stored.attempts, after, current.attempts, _ABANDONED_STEP)
     return score > _SIGNIFICANT_SCORE
 

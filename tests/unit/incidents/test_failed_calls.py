@@ -157,9 +157,9 @@ def test_responses_that_stall_after_their_headers_are_explained_but_open_no_inci
 
     eu.report(20, 50, [whole])
     assert "abandoned" not in traffic()
-    assert eu.report(80, 50, [whole._replace(unfinished_count=50)]) == [0] * 80
+    assert eu.report(20, 50, [whole._replace(unfinished_count=50)]) == [0] * 20
     assert "100.0 % were abandoned before the response ended" in traffic()
-    eu.report(80, 50, [whole])
+    eu.report(20, 50, [whole])
     assert "abandoned" not in traffic()
 
 
