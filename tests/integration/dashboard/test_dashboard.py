@@ -193,7 +193,7 @@ async def test_a_drills_report_is_one_file_that_opens_by_itself(screen: Screen, 
     browser.requests.clear()
     await browser.size(360)
     await browser.open(path.as_uri())
-    await browser.until_text("After the fault")
+    await browser.until_text("Details")
     assert await browser.run("document.querySelectorAll('svg').length") == 1
     assert await browser.run("document.documentElement.scrollWidth") <= 360
     if AXE.exists():
