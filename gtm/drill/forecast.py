@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from http import HTTPStatus
 
 import msgspec
-from immutables import Map
 from msgspec.structs import asdict, replace
 
 from gtm.drill.clients.probed_services import probed_services
@@ -21,6 +20,7 @@ from gtm.drill.evidence.moves import (
 )
 from gtm.drill.recovery.admission import world_after_run
 from gtm.health.fleet import view_fleet
+from gtm.model._map import Map
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import (
     BackendFault,

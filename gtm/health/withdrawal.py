@@ -8,11 +8,11 @@ reachable, never because the voters fell silent.
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, gateways_with_listener, reachable
 from gtm.health.quorum import VoteTally, WitnessRoster, counted_witnesses, electorate, tally
+from gtm.model._map import Map
 from gtm.model.ids import Side
 from gtm.model.ledger import LedgerWrite, Withdrawal
 from gtm.model.plan import Liveness

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar, cast
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model._revocations import Revocations
 from gtm.model.calendar import Calendar
 from gtm.model.document import (

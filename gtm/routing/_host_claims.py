@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 import msgspec
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.hosts.ownership import (
     Claim,

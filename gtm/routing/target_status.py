@@ -2,9 +2,9 @@
 """Describes the health of each address of a service's targets, for `gtm explain` and the dashboard."""
 
 import msgspec
-from immutables import Map
 
 from gtm.health.target_quorum import DnsDestination, target_voters
+from gtm.model._map import Map
 from gtm.model.world import World
 from gtm.routing.inputs.service import ServiceInputs
 

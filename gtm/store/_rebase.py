@@ -7,10 +7,10 @@ A process that kept its own later plan time would write it to the store, and end
 from collections.abc import Callable
 from typing import TypeVar
 
-from immutables import Map
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.impairment import Impairment
 from gtm.model.ledger import ClusterLedger, HostOwner, ServiceLedger
 from gtm.model.override import ClearedOverrides, Override

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 import msgspec
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.calendar import Calendar
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError

@@ -4,8 +4,7 @@
 Unchanged maps keep their object identity in the new state, so planners can compare them with `is`.
 """
 
-from immutables import Map, MapMutation
-
+from gtm.model._map import Map, MapMutation
 from gtm.model.calendar import Calendar
 from gtm.model.errors import RecordError
 from gtm.model.ids import DocumentKey, Position, ServiceKey

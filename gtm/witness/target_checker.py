@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 import msgspec
 import structlog
-from immutables import Map
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.checks.allow_list import why_outside_allow_list
@@ -26,6 +25,7 @@ from gtm.checks.target import CheckTarget
 from gtm.health.ingress_checks import _ingress_addresses, _IngressAddress
 from gtm.health.quorum import clusters_probed_by
 from gtm.health.target_checks import WantedCheck, wanted_checks
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import ClusterName, ServiceKey

@@ -10,8 +10,8 @@ from ipaddress import IPv4Network, IPv6Network, collapse_addresses
 
 from envoy.config.listener.v3.listener_components_pb2 import FilterChain
 from envoy.config.listener.v3.listener_pb2 import Listener
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import Document, GlobalService, ServiceEntry, Sidecar
 from gtm.model.ids import ClusterName
 from gtm.model.syntax._humanize import join_names

@@ -22,10 +22,10 @@ from pathlib import Path
 from statistics import median
 from string import Template
 
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.federation.ca.operations import bundle_json, init_trust_domain
+from gtm.model._map import Map
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.report import LocalityHealth

@@ -21,7 +21,6 @@ from pathlib import Path
 
 import dns.message
 import dns.query
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.dns.answer_table.table import AnswerTable
@@ -30,6 +29,7 @@ from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
+from gtm.model._map import Map
 from gtm.model.document import ClientMap, GlobalService
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.world import World

@@ -7,8 +7,7 @@ Deterministic for a seed; everything is fresh and healthy unless said otherwise.
 import random
 from dataclasses import dataclass
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import (
     CapacityPart,
     Cluster,

@@ -10,8 +10,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import Cluster
 from gtm.model.locality import Coordinates, Locality, great_circle_km
 from gtm.model.plan import Route, SourceKind

@@ -4,8 +4,8 @@
 import numpy as np
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, GlobalService, Routing
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.report import LoadReport, ServiceLoad

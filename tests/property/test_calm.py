@@ -7,8 +7,8 @@ from itertools import pairwise
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, GlobalService
 from gtm.model.ids import Position
 from gtm.model.world import World

@@ -6,7 +6,6 @@ from ipaddress import ip_address
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.answer_table.table import AnswerTable
@@ -19,6 +18,7 @@ from gtm.dns.publish.object_changes import propose_changes
 from gtm.dns.supervisor.last_known import LastKnownRecords
 from gtm.dns.table import compile_table
 from gtm.dns.transfer.journal import ZoneJournals
+from gtm.model._map import Map
 from gtm.model.document import DnsPublicationSpec
 from gtm.model.override import Action, Override
 from gtm.model.single_active import ActiveRecord

@@ -3,10 +3,10 @@
 
 from hypothesis import event, given
 from hypothesis import strategies as st
-from immutables import Map
 
 from gtm.manager.planning._idle import _carry_forward
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.ids import Position
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan

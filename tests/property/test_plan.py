@@ -5,9 +5,9 @@ from typing import Any
 
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 from msgspec import UNSET
 
+from gtm.model._map import Map
 from gtm.model.document import (
     AllDownFallback,
     CapacityPart,

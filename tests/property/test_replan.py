@@ -5,8 +5,8 @@ from typing import Any
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import GlobalService, GlobalServiceSpec, ServicePortPart
 from gtm.model.document_base import Metadata
 from gtm.model.ids import Position, ServiceKey

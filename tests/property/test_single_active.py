@@ -11,7 +11,6 @@ from cryptography.x509 import load_der_x509_certificate
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.dns.answer_table.service_inputs import service_dns
@@ -20,6 +19,7 @@ from gtm.dns.publish.desired import desired_records
 from gtm.dns.table import compile_table
 from gtm.manager.outputs.dns import compile_zones
 from gtm.manager.outputs.external_dns import publication_inputs
+from gtm.model._map import Map
 from gtm.model.document import DnsPublication, DnsZone, Routing, ServicePortPart, WorkloadIdentity
 from gtm.model.document.health_check import HealthCheck as ServiceHealthCheck
 from gtm.model.document.target import ServiceTargetPart

@@ -3,8 +3,7 @@
 
 from collections import Counter, deque
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, Routing
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.report import LoadReport, ServiceLoad

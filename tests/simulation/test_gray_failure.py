@@ -5,11 +5,11 @@ from itertools import pairwise
 
 import pytest
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
-from immutables import Map
 
 from gtm.control.diagnostics.service_health import impairment_problems
 from gtm.control.views.alerts import active_alerts
 from gtm.health.shift_timing import may_be_due
+from gtm.model._map import Map
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.override import Action
 from gtm.model.signals import Signal, merge_latency

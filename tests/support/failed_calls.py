@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 
 import grpc
 import pytest
-from immutables import Map
 
 from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.model._map import Map
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing._calls import describe_calls

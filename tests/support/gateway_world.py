@@ -4,11 +4,11 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from immutables import Map
 from msgspec import UNSET
 
 from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
+from gtm.model._map import Map
 from gtm.model._revocations import Revocations
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.ids import Position, ServiceKey

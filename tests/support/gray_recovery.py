@@ -3,9 +3,8 @@
 
 import random
 
-from immutables import Map
-
 from gtm.lab.topology import RAMP_EVERY_S, RAMP_STEP
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.routing.explain import explain_service

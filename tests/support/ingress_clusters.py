@@ -5,10 +5,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import msgspec
-from immutables import Map
 
 from gtm.kubernetes.objects import ObjectChange
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import DnsZone, Document, GlobalService
 from gtm.model.hosts.ownership import FEATURE
 from gtm.model.ids import Position, ServiceKey

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fleet states with a recovery plan whose web tier is scaled to zero at the standby."""
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import RecoveryPlan
 from gtm.model.hook import HookInventory, HookResult, HookState, InstalledHook
 from gtm.model.ids import DocumentKey, ServiceKey

@@ -5,10 +5,10 @@ import sys
 from functools import partial
 
 import pytest
-from immutables import Map
 
 from gtm.manager.outputs.xds import build_assignment
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.ids import ServiceKey
 from gtm.xds.assignment.receiver import PartialAssignment
 from gtm.xds.gateway.localize import (

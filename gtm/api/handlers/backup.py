@@ -13,7 +13,6 @@ from functools import partial
 
 import msgspec
 from aiohttp import web
-from immutables import Map
 
 from gtm.api.handlers.changes import DryRunRequest, actor_of
 from gtm.api.http.responses import json_response, read_body
@@ -25,6 +24,7 @@ from gtm.control.writes.file_ownership import check_file_owned
 from gtm.control.writes.plan_change import ResourceChangePreview, prepare
 from gtm.health.overrides import is_unexpired
 from gtm.incidents.etcd_auth import AUTH_DISABLED
+from gtm.model._map import Map
 from gtm.model._revocations import Revocations
 from gtm.model.document import Document
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, RecordError, StaleWrite, StoreUnavailable

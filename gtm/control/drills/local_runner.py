@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 import structlog
-from immutables import Map
 
 from gtm.control._peers import drill_repository
 from gtm.control.drills.clients import allowed_networks_of, plan_drill_clients, secrets_dir_of
@@ -29,6 +28,7 @@ from gtm.drill.report.traffic import RequestRate
 from gtm.drill.runner import Runner
 from gtm.incidents import figures
 from gtm.incidents.wording import alert_text
+from gtm.model._map import Map
 from gtm.model.document import DrillPlanSpec
 from gtm.model.plan import Route
 from gtm.model.world import World

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from immutables import Map
 
 from gtm.control.views._dates import date_of, service_with_dates, with_dates
 from gtm.control.views._host_rows import cached_record_types, host_row
@@ -17,6 +16,7 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import alert_text
+from gtm.model._map import Map
 from gtm.model.calendar import Calendar
 from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import ServiceKey

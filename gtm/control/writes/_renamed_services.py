@@ -6,9 +6,8 @@ Overrides and waits for failback name the old service, so traffic would return t
 
 from collections.abc import Collection, Iterator, Sequence
 
-from immutables import Map
-
 from gtm.health.overrides import is_unexpired
+from gtm.model._map import Map
 from gtm.model.document import Document
 from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import DocumentKey, ServiceKey

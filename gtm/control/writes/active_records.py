@@ -7,11 +7,10 @@ A change of resources never moves the active cluster. It records the cluster tha
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from immutables import Map
-
 from gtm.control.writes.leader_mode import mode_change_findings, unsupported_checks
 from gtm.control.writes.version_gate import processes_without
 from gtm.health.target_checks import service_checks
+from gtm.model._map import Map
 from gtm.model.document import Document, GlobalService
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.multicluster_service import Export

@@ -3,8 +3,7 @@
 
 from collections.abc import Iterator
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on

@@ -7,13 +7,12 @@ Apply, rollback, restore and `gtm analyze` all use these rules.
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from immutables import Map
-
 from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.findings import findings_of
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
 from gtm.control.writes.version_gate import check_running_processes
 from gtm.dns.zones.size_limits import check_zone_sizes
+from gtm.model._map import Map
 from gtm.model.document import DnsPublication, Document, GlobalService
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey

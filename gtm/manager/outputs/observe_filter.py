@@ -7,10 +7,10 @@ The API shows the unfiltered cycle, so an observed service still has a plan, sha
 from dataclasses import replace
 
 import msgspec
-from immutables import Map
 
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.planning.loop import PlanOutput
+from gtm.model._map import Map
 from gtm.model.document import Document, GlobalService
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.report import ServiceReport

@@ -7,9 +7,8 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
-from immutables import Map
-
 from gtm.manager.planning._host_writes import HostWrites, propose_host_writes
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite

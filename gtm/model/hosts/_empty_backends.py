@@ -8,9 +8,9 @@ healthy. Nothing is ignored while a report lists no backends, as those of older 
 
 from collections import Counter
 
-from immutables import Map
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.ids import ClusterName
 from gtm.model.report import BackendHealth, Exposure, ServiceReport, least_healthy
 

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 
-from immutables import Map
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.document import Document
 from gtm.model.hosts._empty_backends import backends_of, ignore_empty_backends, prefer_pods, region_of

@@ -3,9 +3,8 @@
 
 from collections.abc import Iterator
 
-from immutables import Map
-
 from gtm.health.fleet import view_fleet
+from gtm.model._map import Map
 from gtm.model.document import Document, GlobalService
 from gtm.model.geography.residency import allowed_regions_by_locality
 from gtm.model.world import World

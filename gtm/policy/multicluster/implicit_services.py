@@ -13,9 +13,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from zlib import crc32
 
-from immutables import Map
 from pydantic import ValidationError
 
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.document import Document, GlobalService, Routing
 from gtm.model.hosts.host_services import HostServices, group_by_host

@@ -3,9 +3,8 @@
 
 from datetime import UTC, datetime
 
-from immutables import Map
-
 from gtm.health.rotation_status import AccessPath
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.ids import ServiceKey

@@ -6,10 +6,10 @@ Each rejection includes a forecast. A caller that forces an override must record
 
 from collections.abc import Sequence
 
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health._link_checks import failed_links
+from gtm.model._map import Map
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import ImpairmentState

@@ -17,8 +17,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.ledger import ClusterLedger
 from gtm.model.plan import SourceKind
 from gtm.model.report import MAX_REQUEST_RATE, LoadReport

@@ -10,7 +10,6 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health.fleet import ClusterView, view_for_agentless_targets
@@ -23,6 +22,7 @@ from gtm.health.overrides import (
 )
 from gtm.health.rotation_status import AccessPath, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations, FleetTargetVoters, ServiceVotes, target_voters
+from gtm.model._map import Map
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ClusterName, EndpointCount, PlanTime, ServiceKey, Side
 from gtm.model.ledger import ServiceLedger

@@ -8,13 +8,13 @@ the lost cluster, and the forecast says so.
 import dataclasses
 from collections.abc import Collection, Iterator, Mapping
 
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.health.ingress_checks import tcp_only_warning
 from gtm.health.quorum import counted_witnesses, electorate, tally, witnesses_isolated_by
 from gtm.health.target_checks import undetected_live_loss_reason
 from gtm.health.target_quorum import target_voters
+from gtm.model._map import Map
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.vote import AddressVote, TargetVotes

@@ -9,9 +9,9 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import TypeVar
 
-from immutables import Map
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, LedgerWrite, ServiceLedger, Withdrawal
 from gtm.model.override import Action, Override

@@ -3,8 +3,7 @@
 
 from dataclasses import dataclass
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import Document
 from gtm.model.ids import ClusterName, DocumentKey
 from gtm.model.report import ClusterProfile

@@ -6,8 +6,7 @@ It applies them with the code that patches the gateways' resources, and reports 
 
 from collections.abc import Iterable, Mapping
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import Document, EnvoyFilter
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World

@@ -8,8 +8,7 @@ module decides which gateway port callers use. gtm.policy.multicluster.service_e
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.multicluster_service import (

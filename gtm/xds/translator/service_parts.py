@@ -4,8 +4,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.ids import ClusterName
 from gtm.model.report import ServiceReport
 from gtm.model.security import ServiceSecurity

@@ -8,9 +8,8 @@ a health change costs nothing here. Nothing in the catalog depends on the callin
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from immutables import Map
-
 from gtm.federation.bundles.record import strip_fetch_metadata
+from gtm.model._map import Map
 from gtm.model._revocations import revocation_counts
 from gtm.model.changes import changed_keys
 from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity

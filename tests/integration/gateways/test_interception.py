@@ -15,8 +15,8 @@ import aiohttp
 import msgspec
 import pytest
 import pytest_asyncio
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT
 from gtm.model.report import ClusterProfile
 from gtm.xds.snapshot import build_snapshot

@@ -6,9 +6,9 @@ import time
 from dataclasses import replace
 
 import pytest
-from immutables import Map
 
 from gtm.incidents.compute import compute_incidents
+from gtm.model._map import Map
 from gtm.model.report import ClusterProfile
 from gtm.model.vote import WitnessHeartbeat
 from gtm.xds import _link_checks

@@ -5,13 +5,13 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import pytest
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput
 from gtm.manager.outputs.local_answers import NO_FAILURES
 from gtm.manager.outputs.publication_source import FleetPublisher
 from gtm.manager.planning.cycle import Cycle
+from gtm.model._map import Map
 from gtm.model.ids import Position
 from gtm.model.lineage import Lineage
 from gtm.model.world import World

@@ -6,13 +6,13 @@ from contextlib import asynccontextmanager
 from itertools import pairwise
 
 import pytest
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.dns.publish.lease import PublisherIdentity
 from gtm.dns.publish.provider import ChangeRejected
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput, open_target
 from gtm.manager.planning.cycle import Cycle
+from gtm.model._map import Map
 from gtm.model.document import GlobalService, Witness
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey

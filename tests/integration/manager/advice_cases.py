@@ -5,9 +5,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, partial
 
-from immutables import Map
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey

@@ -9,7 +9,6 @@ from typing import Any, get_args
 import msgspec
 import pytest
 from aiohttp import web
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application, health_application
@@ -20,6 +19,7 @@ from gtm.api.schemas.fleet import ClusterRow, GatewayRow, OverrideRow, ServiceRo
 from gtm.api.schemas.responses import Fault
 from gtm.control.views import fleet
 from gtm.federation.identity.svid_files import Identity
+from gtm.model._map import Map
 from gtm.model.override import Action, Override
 from gtm.model.plan import RoutingPlan
 from gtm.model.report import GatewayStatus

@@ -5,13 +5,13 @@ import time
 
 import msgspec
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.api.handlers.backup import plan_restore, take_backup
 from gtm.control.views.fleet import override_views
 from gtm.control.writes.transactions import Actor
 from gtm.health.overrides import resolve_overrides
+from gtm.model._map import Map
 from gtm.model.calendar import Calendar
 from gtm.model.override import Action, Override
 from gtm.model.world import World

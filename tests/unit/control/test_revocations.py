@@ -2,11 +2,11 @@
 """Which changes withdraw a partner's grant, and what an operator is told about open connections."""
 
 import pytest
-from immutables import Map
 
 from gtm.api.handlers.backup import plan_restore, take_backup
 from gtm.control.writes._revocations import access_warnings
 from gtm.manager.tasks._partner_grants import grant_writes
+from gtm.model._map import Map
 from gtm.model._revocations import FLEET, Revocations, current_record
 from gtm.model.document import Federation
 from gtm.model.world import World

@@ -3,7 +3,6 @@
 
 import msgspec
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.api.routes import ROUTES
@@ -20,6 +19,7 @@ from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.control.timeline.storage import EVENTS, HEAD, TimelineReader
 from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
+from gtm.model._map import Map
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.ledger import ClusterLedger, OutOfRotation, ServiceLedger, Withdrawal

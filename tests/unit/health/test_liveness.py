@@ -2,7 +2,6 @@
 """Silence and plan time are measured by the planner's own clock, and only while it really watches."""
 
 import pytest
-from immutables import Map
 
 from gtm.health.deprecated.plan_time import agreed_wall_time, caught_up_plan_time
 from gtm.health.liveness import (
@@ -11,6 +10,7 @@ from gtm.health.liveness import (
     PlanTimeAdvancer,
     liveness,
 )
+from gtm.model._map import Map
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal

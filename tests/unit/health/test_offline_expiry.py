@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A drill that nobody can renew ends, though plan time stands still."""
 
-from immutables import Map
-
 from gtm.health.offline_expiry import OfflineExpiry
+from gtm.model._map import Map
 from gtm.model.override import Action, Override
 from gtm.model.world import World
 

@@ -2,11 +2,11 @@
 """Who is counted, whose vote is valid, and what makes a quorum."""
 
 import pytest
-from immutables import Map
 
 from gtm.health.fleet import view_fleet
 from gtm.health.quorum import VoteTally, clusters_probed_by, counted_witnesses, electorate, probers, tally
 from gtm.health.withdrawal import cluster_ledger_writes
+from gtm.model._map import Map
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal

@@ -2,11 +2,11 @@
 """The truth table, row by row, and the overrides upon it."""
 
 import pytest
-from immutables import Map
 
 from gtm.health.fleet import view_fleet
 from gtm.health.overrides import NO_OVERRIDES, ActiveOverrides, resolve_overrides
 from gtm.health.rotation_status import AccessPath, InRotationStatus, evaluate_rotation
+from gtm.model._map import Map
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.override import Action, Override
 from gtm.model.reason import Reason

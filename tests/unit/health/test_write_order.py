@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 from collections import Counter
 
-from immutables import Map
-
 from gtm.health.write_order import is_first_writer, live_planners
+from gtm.model._map import Map
 from gtm.model.document import Witness, WitnessSpec
 from gtm.model.document_base import Metadata
 from gtm.model.vote import WitnessHeartbeat

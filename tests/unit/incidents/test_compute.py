@@ -5,7 +5,6 @@ import io
 
 import msgspec
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 from rich.console import Console
 
@@ -21,6 +20,7 @@ from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
 from gtm.incidents.wording import FILE_REJECTED, alert_text, describe_traffic_split
+from gtm.model._map import Map
 from gtm.model.document import HTTPRoute, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 from aiohttp.test_utils import make_mocked_request
-from immutables import Map
 from rich.console import Console
 
 from gtm.api.handlers.federations import FederationReads
@@ -18,6 +17,7 @@ from gtm.cli.commands.identity.federation import _print_bundles
 from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.model._map import Map
 from gtm.model.document import Federation
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.reason import Because, Reason

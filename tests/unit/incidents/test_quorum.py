@@ -4,10 +4,10 @@
 import re
 
 import pytest
-from immutables import Map
 
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
+from gtm.model._map import Map
 from gtm.model.lineage import Lineage, Takeover
 from gtm.model.outage import ClusterChecks, MemberHealth
 from gtm.model.override import Action, Override

@@ -2,9 +2,9 @@
 """A recovery is reported only while it keeps traffic away."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support.fleet_records import WEB, report

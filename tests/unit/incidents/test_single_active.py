@@ -2,13 +2,13 @@
 """A single-active group has one incident for each problem, and none for a standby that responds."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.service_health import unhealthy_target_problems
 from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
+from gtm.model._map import Map
 from gtm.model.lineage import Takeover
 from gtm.model.outage import ClusterChecks, GateState
 from gtm.model.override import Action

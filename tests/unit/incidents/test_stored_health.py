@@ -2,10 +2,10 @@
 """Stored health counts as current only while etcd is reachable."""
 
 import pytest
-from immutables import Map
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.views.fleet import alarms, gateway_views
+from gtm.model._map import Map
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.ledger import ServiceLedger
 from gtm.model.report import GatewayStatus

@@ -2,13 +2,13 @@
 """Hosts that clusters' own ingress controllers serve: from agents' records to what DNS answers."""
 
 import msgspec
-from immutables import Map
 
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.table import compile_table
 from gtm.manager.outputs.dns import compile_zones
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.world import World

@@ -4,13 +4,13 @@
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from immutables import Map
 from pydantic import ValidationError
 
 from gtm.api.handlers.backup import plan_restore, take_backup
 from gtm.control.writes.plan_change import prepare
 from gtm.incidents.resources import routing_findings
 from gtm.manager.planning.cycle import Cycle
+from gtm.model._map import Map
 from gtm.model.hosts.status import unserved_hosts
 from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ServiceKey

@@ -6,8 +6,8 @@ import re
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import DnsPublication
 from gtm.model.document_base import LABEL
 from gtm.model.hosts.host_services import HostServices, group_by_host, host_service_name

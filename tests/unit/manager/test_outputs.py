@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from immutables import Map
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
@@ -20,6 +19,7 @@ from gtm.manager.outputs.xds import (
     build_assignment,
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import DnsZone, Document, Routing
 from gtm.model.ids import DocumentKey, Position
 from gtm.model.world import World

@@ -8,7 +8,6 @@ from collections import Counter
 from contextlib import asynccontextmanager
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from rich.console import Console
@@ -22,6 +21,7 @@ from gtm.manager.outputs.xds import (
     build_assignment,
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import Cluster
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World

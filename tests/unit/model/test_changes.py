@@ -4,8 +4,8 @@
 import weakref
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.changes import changed_keys
 
 ONE, TWO = [1], [2]

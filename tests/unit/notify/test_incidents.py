@@ -4,11 +4,11 @@
 import json
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.model._map import Map
 from gtm.model.ids import Position
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.drill.records import LOCK, DrillLock, State, report_key, state_key
+from gtm.model._map import Map
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentEvidence, ImpairmentState
 from gtm.model.ledger import OutOfRotation, ServiceLedger

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The golden files' fleet (eu, us and ap serve shop/web) with subsets v1 and v2, and a rollout on it."""
 
-from immutables import Map
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.plan import Source, SourceKind

@@ -3,8 +3,8 @@
 
 import msgspec
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
 from gtm.model.override import Action, Override

@@ -4,8 +4,8 @@
 import random
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import ClientMap, GlobalService, RegionTable
 from gtm.model.geography.areas import AREAS, UNLOCATED
 from gtm.model.geography.cloud_regions import REGIONS_BY_PROVIDER, coordinates_of_region

@@ -2,13 +2,13 @@
 """A service with `boundTo` is lost with its cluster and stays through a drain, but hides no other loss."""
 
 import pytest
-from immutables import Map
 from pydantic import ValidationError
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.writes.plan_change import prepare_text
 from gtm.incidents.rotation import rotation_incidents
+from gtm.model._map import Map
 from gtm.model.document import GlobalService, Routing
 from gtm.model.override import Action, Override
 from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER

@@ -3,11 +3,11 @@
 
 import msgspec
 import pytest
-from immutables import Map
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.incidents.compute import compute_incidents
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.override import Action, Override

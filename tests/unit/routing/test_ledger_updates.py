@@ -2,8 +2,8 @@
 """Absences, returns, ramps and their end: what is proposed, and what takes effect only once recorded."""
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import DelayedFailback, Routing
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, ServiceLedger, Withdrawal

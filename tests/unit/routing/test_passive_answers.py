@@ -2,8 +2,8 @@
 """What DNS answers while the active cluster of a single-active service is forced down."""
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.override import Action
 from gtm.model.single_active import ActiveRecord, GateReport
 from gtm.routing.compute import compute_plan

@@ -4,7 +4,6 @@
 import dataclasses
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 from pydantic import ValidationError
 
@@ -15,6 +14,7 @@ from gtm.dns.publish import diff
 from gtm.dns.publish.desired import desired_records
 from gtm.manager.outputs.external_dns import publication_inputs
 from gtm.manager.tasks.single_active import update_records
+from gtm.model._map import Map
 from gtm.model.document import DnsPublication, GlobalService, Rollout
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.ids import ServiceKey

@@ -7,7 +7,6 @@ from ipaddress import ip_address
 
 import dns.message
 import pytest
-from immutables import Map
 
 from gtm.dns.answer import answer
 from gtm.dns.geo.client_map import compile_client_map, places_of
@@ -15,6 +14,7 @@ from gtm.dns.geo.location_table import LocationRules, LocationTable, ReadRequest
 from gtm.dns.geo.maxmind import read_geography
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
+from gtm.model._map import Map
 from gtm.model.document import ClientMap, RegionTable
 from gtm.model.geography.cloud_regions import REGIONS_BY_PROVIDER
 from gtm.model.locality import Coordinates, great_circle_km

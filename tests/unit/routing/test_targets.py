@@ -2,9 +2,9 @@
 """Plans for services with targets: quorum, strategies, overrides, failback and external gateways."""
 
 import pytest
-from immutables import Map
 
 from gtm.health.target_checks import wanted_checks
+from gtm.model._map import Map
 from gtm.model.document import ClientMap
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override

@@ -2,12 +2,12 @@
 """Failed checks of a link or an ingress listener never remove a caller's last destination."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.services import down_incidents
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, Withdrawal
 from gtm.model.override import Action

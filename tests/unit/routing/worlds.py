@@ -3,9 +3,8 @@
 
 from typing import Any
 
-from immutables import Map
-
 from gtm.health.fleet import view_fleet
+from gtm.model._map import Map
 from gtm.model.document import Cluster, ClusterSpec, Routing
 from gtm.model.document_base import LocalityPart, Metadata
 from gtm.model.ids import Position

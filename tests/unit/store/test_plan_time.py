@@ -2,11 +2,11 @@
 """Remaining times, dates and leases after an outage or a change of the store's history."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.control.writes.transactions import Actor
 from gtm.health.offline_expiry import OfflineExpiry
+from gtm.model._map import Map
 from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ServiceLedger

@@ -2,9 +2,9 @@
 """The previews of changes name the services that lose TCP sessions."""
 
 import pytest
-from immutables import Map
 
 from gtm.control.writes.plan_change import deletion_warnings
+from gtm.model._map import Map
 from gtm.model.ids import DocumentKey
 from gtm.model.report import GatewayStatus
 from tests.property.test_shared_listeners import fleet, prepare, read_input, records_of, world_of

@@ -3,8 +3,8 @@
 
 import pytest
 from envoy.config.route.v3.route_components_pb2 import VirtualHost
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.security import ServiceSecurity
 from gtm.model.syntax.module_url import parse_module_url
 from gtm.model.world import World

@@ -2,11 +2,11 @@
 """Documents against what clusters report: what is an error, and that nothing unknown is one."""
 
 import pytest
-from immutables import Map
 
 from gtm.api.handlers.analyze import FindingRow, analysis_of
 from gtm.control.diagnostics import reported_state
 from gtm.control.writes.plan_change import with_changes_applied
+from gtm.model._map import Map
 from gtm.model.ids import ServiceKey
 from gtm.model.report import GatewayStatus, LocalityHealth, Nack, ServicePort, ServiceReport
 from gtm.model.world import World

@@ -2,11 +2,11 @@
 """What `gtm doctor` finds in fleets that lack one thing, and that it finds nothing in one that lacks none."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks
 from gtm.federation.bundle import bundle_from_pem, render_bundle
+from gtm.model._map import Map
 from gtm.model.document import DnsZone
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage

@@ -5,11 +5,11 @@ import time
 from datetime import timedelta
 
 import pytest
-from immutables import Map
 
 from gtm.control.diagnostics._trust_roots import root_outlook
 from gtm.control.diagnostics.doctor import DoctorInput, bundles, identities
 from gtm.federation.bundle import bundle_from_pem, render_bundle
+from gtm.model._map import Map
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from tests.support.company_pki import new_ca

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """What Prometheus is told of clusters."""
 
-from immutables import Map
 from prometheus_client import CollectorRegistry, generate_latest
 
 from gtm.control.views.alerts import FleetMetrics, active_alerts
+from gtm.model._map import Map
 from gtm.model.ids import Position
 from gtm.model.plan import ClusterVerdict, Liveness, RoutingPlan
 from gtm.model.report import GatewayStatus, Nack

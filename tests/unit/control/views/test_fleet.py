@@ -3,13 +3,13 @@
 
 import msgspec
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.cli.commands.resources.documents import nacks_of
 from gtm.control.views import fleet
 from gtm.incidents.control_plane import UNSERVED_S
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import Cluster, GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss

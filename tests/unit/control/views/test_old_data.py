@@ -2,12 +2,12 @@
 """Every view leaves a silent cluster's numbers out of its totals, and all views agree on a figure."""
 
 import pytest
-from immutables import Map
 
 from gtm.control.views.flows import flows
 from gtm.control.views.service_metrics import ServiceMetrics
 from gtm.control.views.share_history import ShareSamples
 from gtm.control.views.traffic import TrafficTable
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.report import LoadReport, ServiceLoad

@@ -2,11 +2,11 @@
 """The values, the bound and the cost of the metrics by service."""
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from gtm.control.views.service_metrics import ServiceMetrics
+from gtm.model._map import Map
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.plan import Route, RoutingPlan, ServiceCluster, ServicePlan, Source, SourceKind, Target

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The last hour of shares: what is kept, for how long, and that it never grows."""
 
-from immutables import Map
-
 from gtm.control.views.share_history import MAX_SAMPLES, ShareSamples
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World

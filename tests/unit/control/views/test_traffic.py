@@ -3,7 +3,6 @@
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
-from immutables import Map
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
@@ -11,6 +10,7 @@ from gtm.api.app import api_application
 from gtm.api.auth.middleware import OwnerAuthenticator
 from gtm.control.views.address_checks import MAX_CHANGES, CheckTable
 from gtm.control.views.traffic import GRAPHED_SERVICES, TrafficTable
+from gtm.model._map import Map
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.signals import Signal
 from gtm.model.vote import WitnessHeartbeat

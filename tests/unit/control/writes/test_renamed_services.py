@@ -2,10 +2,10 @@
 """A change that moves a host to another service must not end an override or a wait for failback."""
 
 import pytest
-from immutables import Map
 
 from gtm.control.writes.plan_change import prepare
 from gtm.control.writes.transactions import Actor, guard_documents
+from gtm.model._map import Map
 from gtm.model.errors import GuardRefused
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import OutOfRotation, ServiceLedger

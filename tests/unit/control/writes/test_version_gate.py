@@ -2,9 +2,9 @@
 """The short form of regional routing is accepted, but not while a process of an older release runs."""
 
 import pytest
-from immutables import Map
 
 from gtm.control.writes.plan_change import prepare_text
+from gtm.model._map import Map
 from gtm.model.geography.areas import FEATURE
 from gtm.model.vote import WitnessHeartbeat
 from gtm.policy.load import load_documents

@@ -6,13 +6,13 @@ from ipaddress import ip_network
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from immutables import Map
 
 from gtm.dns.geo.client_map import compile_client_map
 from gtm.dns.zone import ZoneError, parse_zone
 from gtm.dns.zones import zonefile
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.manager.outputs.dns import compile_zones
+from gtm.model._map import Map
 from gtm.model.document.dns import client_map
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.ip_prefix import parse_prefix

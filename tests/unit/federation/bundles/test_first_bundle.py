@@ -4,10 +4,10 @@
 from types import SimpleNamespace
 
 import pytest
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.manager.tasks import bundle_refresh
+from gtm.model._map import Map
 from gtm.model.document import Federation
 from gtm.model.world import World
 

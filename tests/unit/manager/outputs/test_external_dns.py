@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from immutables import Map
 from prometheus_client import CollectorRegistry
 
 from gtm.api.handlers.publications import PublicationView
 from gtm.dns.publish.report import PublishFault
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput
 from gtm.manager.planning.cycle import Cycle
+from gtm.model._map import Map
 from gtm.model.document import DnsPublication
 from gtm.model.errors import ConfigError
 from gtm.model.world import World

@@ -4,7 +4,6 @@
 from types import SimpleNamespace
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
@@ -19,6 +18,7 @@ from gtm.manager.outputs.local_answers import (
     narrow_plan,
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override

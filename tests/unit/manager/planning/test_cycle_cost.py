@@ -5,10 +5,10 @@ from functools import partial
 from itertools import permutations
 
 import pytest
-from immutables import Map
 from msgspec.structs import replace
 
 from gtm.manager.planning.cycle import Cycle, affects_data_planes, is_small_step, next_cycle
+from gtm.model._map import Map
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.ledger import ServiceLedger
 from gtm.model.multicluster_service import Export, ExportedPort

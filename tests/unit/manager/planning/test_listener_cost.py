@@ -5,11 +5,11 @@ from functools import partial
 from types import SimpleNamespace
 
 import msgspec
-from immutables import Map
 
 from gtm.control.views.decision_log import decisions_between
 from gtm.manager.outputs.observe_filter import ObserveFilter
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.plan import RoutingPlan

@@ -2,10 +2,10 @@
 """An exported Service becomes an implicit GlobalService unless an explicit one exists."""
 
 import msgspec
-from immutables import Map
 
 from gtm.control.views.fleet import document_views
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.multicluster_service import Export, ExportedPort

@@ -4,11 +4,11 @@
 from typing import Any
 
 import pytest
-from immutables import Map
 
 from gtm.drill.forecast import forecast
 from gtm.drill.safety_checks import check_drill
 from gtm.drill.scenarios.parser import read_drill_scenario
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.override import Action, ClearedOverrides, Override
 from gtm.model.world import World

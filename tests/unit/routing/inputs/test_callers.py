@@ -2,13 +2,13 @@
 """Which clusters are sources of requests, and what that means for drains and drills."""
 
 import pytest
-from immutables import Map
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.control.drills.admission import assess_drill
 from gtm.drill.scenarios.without_site import drill_without
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, HostOwner, Withdrawal

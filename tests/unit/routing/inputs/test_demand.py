@@ -5,9 +5,9 @@ import math
 from typing import Any
 
 import pytest
-from immutables import Map
 from pydantic import ValidationError
 
+from gtm.model._map import Map
 from gtm.model.document import (
     CapacityPart,
     ClientLocalityPart,

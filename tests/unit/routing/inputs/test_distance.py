@@ -5,10 +5,10 @@ import math
 from typing import Any
 
 import pytest
-from immutables import Map
 from pydantic import ValidationError
 
 from gtm.health.fleet import view_fleet
+from gtm.model._map import Map
 from gtm.model.document import (
     ChangeBudgetPart,
     GlobalService,

@@ -5,8 +5,8 @@ import math
 from typing import Any
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, GlobalService, LimitPart, Routing
 from gtm.model.ledger import OutOfRotation
 from gtm.model.override import Action

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from immutables import Map
 from msgspec.structs import replace
 from pydantic import ValidationError
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, ClusterLimitsPart, GlobalService, Routing
 from gtm.model.document_base import Metadata
 from gtm.model.ids import ServiceKey

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Services of one group leave a cluster together, come back to it together, and never end up nowhere."""
 
-from immutables import Map
-
+from gtm.model._map import Map
 from gtm.model.document import DelayedFailback, GlobalService, Routing
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action

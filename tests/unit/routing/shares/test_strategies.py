@@ -4,8 +4,8 @@
 from typing import Any, Literal
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import AllDownFallback, ClientLocalityPart, ClientMap, ClientMapSpec, Routing
 from gtm.model.document_base import CoordinatesPart, LocalityPart, Metadata
 from gtm.model.ledger import ClusterLedger, OutOfRotation, Withdrawal

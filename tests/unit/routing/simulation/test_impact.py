@@ -4,8 +4,8 @@
 from typing import Any
 
 import pytest
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import CapacityPart, RegionTable, Routing
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World

@@ -8,8 +8,8 @@ import pytest
 from envoy.extensions.filters.network.http_connection_manager.v3 import (
     http_connection_manager_pb2 as hcm_pb2,
 )
-from immutables import Map
 
+from gtm.model._map import Map
 from gtm.model.document import GlobalService
 from gtm.policy.envoy_filter.validate import OPERATIONS
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE

@@ -4,10 +4,9 @@
 import json
 from dataclasses import replace
 
-from immutables import Map
-
 from gtm.federation.bundle import Bundle
 from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
+from gtm.model._map import Map
 from gtm.model.document import Federation
 from gtm.model.vote import WitnessHeartbeat
 from gtm.policy.analysis.federation import check_federations

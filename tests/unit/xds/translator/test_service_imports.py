@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The service imports that each cluster receives for other clusters' exports."""
 
-from immutables import Map
-
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model._map import Map
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.multicluster_service import Export, ExportedPort, GatewayAddressesOnPort
 from gtm.model.report import ClusterProfile, LocalityHealth, ServicePort, ServiceReport
