@@ -19,7 +19,7 @@ ClaimName = str
 
 
 class RequestAttribute(Enum):
-    """The request attribute that a check tests. A check's `key` is the header name or the claim path.
+    """The request attribute that an `AttributeMatch` tests. HEADER and CLAIM use its `header_or_claim_path`.
 
     PATH excludes the query. NEW_PATH is the path after a route's regex rewrite. WORKLOAD is the verified
     caller's SPIFFE ID, and GATEWAY is the ID of the gateway that evaluates the check.

@@ -102,7 +102,8 @@ def words(annotation: object, metadata: Sequence[object] = ()) -> str:
     if isinstance(annotation, EnumType):
         return " or ".join(f"`{value}`" for value in annotation.__members__.values())
     if origin in {Union, types.UnionType}:
-        return " or ".join(words(argument) for argument in arguments if argument is not type(None))
+        alternatives = (words(argument) for argument in arguments if argument is not type(None))
+        return " or ".join(dict.fromkeys(alternatives))
     if origin is tuple:
         return f"list of {words(arguments[0])}"
     if origin is dict:

@@ -287,6 +287,7 @@ class ActionPart(Part):
     name: str = Field(min_length=1, max_length=200)
     """Description of the action."""
     provider: Annotated[DrillFault, Field(discriminator="fault")]
+    """The fault. `fault` selects its kind, and with that its other fields."""
     pauses: PausesPart = PausesPart()
 
 
@@ -309,6 +310,7 @@ class ProbePart(Part):
     misses: int = Field(default=1, ge=1, le=100)
     """Number of consecutive failures that abort the drill."""
     provider: Annotated[HttpProvider | ServiceProvider, Field(discriminator="type")]
+    """An `http` request from the drill's runner, or a `gtm` check of a service."""
 
     @model_validator(mode="after")
     def _check_tolerance(self) -> Self:
@@ -320,7 +322,7 @@ class ProbePart(Part):
 
 
 class HypothesisPart(Part):
-    """The steady state. It always requires a heartbeat from every agent and no active alerts."""
+    """The steady state. Besides the probes, it requires a heartbeat from every agent and no related incident."""
 
     title: str = ""
     """Description of the steady state."""
