@@ -6,7 +6,7 @@ from contextlib import aclosing
 import msgspec
 from msgspec.structs import replace
 
-from gtm.model.document import Routing
+from gtm.model.document import GlobalService, Routing
 from gtm.model.ids import ServiceKey
 from gtm.model.report import FailingEndpoint, ServiceReport
 from gtm.model.single_active import ActiveRecord, GateReport
@@ -35,6 +35,14 @@ def fleet(active="eu", mode="manual", *, group="data", **record_fields):
             gate = GateReport(change_id="first" if active else "", is_open=name == active)
             records[keys.service_report(name, key)] = replace(report(name), gate=gate)
     return restore_world(worlds.world(healthy=dict.fromkeys(CLUSTERS, 10)), records)
+
+
+def tcp_fleet(mode, active="eu", routing=None, **spec):
+    """Like `fleet`, but shop/db has a TCP port and no group, as `singleActive: leader` requires."""
+    spec = {"hosts": ["db.example.com"], "ports": [{"name": "db", "port": 5432, "protocol": "TCP"}]} | spec
+    spec["routing"] = {"strategy": "failover", "order": CLUSTERS, "singleActive": mode} | (routing or {})
+    document = GlobalService.model_validate({"metadata": {"namespace": "shop", "name": "db"}, "spec": spec})
+    return restore_world(fleet(active, group=None), {keys.document(document.key): document})
 
 
 def with_reports(world, cluster, services=(DB, QUEUE), **fields):
