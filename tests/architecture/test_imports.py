@@ -32,7 +32,7 @@ print("\\n".join(seen))
 """
 
 
-def test_importing_any_module_opens_nothing() -> None:
+def test_importing_a_module_opens_no_socket_thread_process_or_writable_file() -> None:
     names = [source.module for source in modules() if not source.module.endswith("__main__")]
     command = [sys.executable, "-W", "error::ResourceWarning", "-c", WATCHED, *names]
     done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=50, check=False)

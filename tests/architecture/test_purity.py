@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pure core takes values and gives values: it imports no clock, no network, no randomness."""
+"""The pure core imports no module for time, networking or randomness."""
 
 import ast
 from collections.abc import Iterator

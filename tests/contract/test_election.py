@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The promises of gtm.store.leader_election on every store: one holder, and another when it leaves or
-dies."""
+"""Leader election on every store: there is one leader, which is replaced when it resigns or dies."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -62,7 +61,7 @@ async def test_who_leaves_hands_over_at_once(store: Store) -> None:
     assert await two.step()
 
 
-async def test_who_stops_renewing_is_no_longer_sure_before_another_one_takes_over(store: Store) -> None:
+async def test_a_leader_that_stops_renewing_steps_down_before_another_takes_over(store: Store) -> None:
     one, two = candidate(store, "one", lease_s=1), candidate(store, "two")
     await until_answered(one.step)  # takes the lease
     await until_answered(one.step)  # renews it

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A cluster without etcd and managers serves on while everything in it is replaced."""
+"""A cluster that is cut off from etcd and the managers keeps serving while its processes are replaced."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = pytest.mark.integration
 
 
 async def test_no_request_fails_while_a_cluster_is_cut_off_and_nothing_is_lost_afterwards() -> None:
-    """The quick form of `make endurance`: with enough requests that each restarted gateway is ejected."""
+    """A short `make endurance`, with enough requests that each restarted gateway is ejected."""
     steps: list[str] = []
     outcome = await run(3, per_second=120, say=steps.append)
     assert not outcome.faults, "\n".join([*steps, *outcome.faults])

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every kind of fault as a drill in the lab: it happens, requests are answered, all is as it was.
+"""A lab drill for each kind of fault: the fault takes effect, requests succeed, and the fleet recovers.
 
-Faults that don't mask each other share a drill: each drill takes as long as its hold.
+Faults that do not mask each other share a drill, because each drill lasts for its whole hold time.
 """
 
 import asyncio
@@ -178,7 +178,7 @@ async def test_who_is_killed_at_any_moment_leaves_nothing_broken(
 
 @pytest.mark.skipif(bool(clock_skew_unsupported_reason()), reason=clock_skew_unsupported_reason() or "never")
 @pytest.mark.parametrize("wrong", [{"agent": "ap"}, {"manager": "manager-1", "dns": "dns-1"}], ids=len)
-async def test_a_wrong_clock_moves_nothing_and_is_named(
+async def test_clock_skew_is_reported_by_status_and_doctor_while_requests_succeed(
     lab: World, tmp_path: Path, wrong: dict[str, str]
 ) -> None:
     async def are_named() -> bool:
@@ -198,7 +198,7 @@ async def test_a_wrong_clock_moves_nothing_and_is_named(
 
 
 @pytest.mark.parametrize("anchors", ["older", "expired"])
-async def test_wrong_trust_anchors_are_told_and_the_good_ones_stay(
+async def test_an_invalid_trust_bundle_raises_an_alert_and_the_last_good_one_stays(
     lab: World, tmp_path: Path, anchors: str
 ) -> None:
     await lab.settled()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Operator intent through the command line: drains that wait, guards that refuse, overrides that end."""
+"""Overrides through the CLI: waiting for a drain, rejection by safety checks, and expiry."""
 
 import asyncio
 import ssl
@@ -37,7 +37,7 @@ async def test_a_drain_waits_until_traffic_is_gone_and_undrain_brings_it_back(la
     await eventually(lambda: home(lab, "ap"), "ap is back at full share")
 
 
-async def test_waiting_shows_clients_that_ignore_dns_and_how_they_are_served(lab: World) -> None:
+async def test_drain_wait_reports_clients_that_ignore_dns_and_their_requests_succeed(lab: World) -> None:
     await lab.settled()
     words = ("drain", "ap", "--reason", "stale", "--for", "5m", "--step", "100%", "--wait")
     asking = asyncio.create_task(ask_for_ever(lab, "ap"))

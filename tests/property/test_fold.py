@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Folding changes one by one, again, or as a listing of the end state: always the same world."""
+"""Folding events one by one, twice, or as a listing of the final keys gives the same state."""
 
 from dataclasses import dataclass
 
@@ -85,7 +85,7 @@ def _fold(world: World, batches: list[tuple[tuple[StoreKeyChange, ...], int]]) -
 
 
 @given(_steps())
-def test_folding_a_history_equals_folding_the_listing_of_its_end(steps: list[Step]) -> None:
+def test_replaying_events_gives_the_same_state_as_listing_the_final_keys(steps: list[Step]) -> None:
     batches = _batches(steps)
     world = _fold(World(), batches)
     assert world == fold_listing(World(), _listing(batches))
@@ -106,7 +106,7 @@ def test_a_relist_in_the_middle_equals_the_history_it_replaces(steps: list[Step]
 
 
 @given(_steps(), st.data())
-def test_what_is_delivered_again_changes_nothing(steps: list[Step], data: st.DataObject) -> None:
+def test_duplicate_events_do_not_change_the_state(steps: list[Step], data: st.DataObject) -> None:
     batches = _batches(steps)
     world = _fold(World(), batches)
     again = data.draw(st.lists(st.sampled_from(batches), max_size=10))
@@ -115,7 +115,7 @@ def test_what_is_delivered_again_changes_nothing(steps: list[Step], data: st.Dat
 
 
 @given(_steps(), st.data())
-def test_a_value_that_cannot_be_read_leaves_the_last_good_one(steps: list[Step], data: st.DataObject) -> None:
+def test_an_undecodable_value_keeps_the_last_good_record(steps: list[Step], data: st.DataObject) -> None:
     batches = _batches(steps)
     world = _fold(World(), batches)
     readable = {k: v for k, v in world.revisions.items() if not k.startswith(("trust/", "overrides/_"))}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Phases under any order of targets, deliveries, lost gateways and late acknowledgements."""
+"""Phased updates under any order of targets, deliveries, lost gateways and late ACKs."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -67,7 +67,7 @@ def apply(run: Run, kind: str, value: object) -> None:
 
 @settings(max_examples=tries(400), deadline=None)
 @given(first=targets(), story=st.lists(events, max_size=40))
-def test_routes_never_dangle_and_everything_ends_at_the_target(
+def test_routes_never_dangle_and_the_gateway_converges_on_the_target(
     first: XdsSnapshot, story: list[tuple[str, object]]
 ) -> None:
     run = Run(wanted=first)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What holds for the plan of any world: exact shares, only to what is eligible, in any order of input."""
+"""Invariants of every plan: exact shares, only eligible targets, and independence of the input order."""
 
 from typing import Any
 
@@ -281,7 +281,7 @@ def test_shares_sum_to_100_or_there_is_no_target_and_a_reason(world: World) -> N
 
 @MANY
 @given(worlds())
-def test_every_exporting_cluster_stands_in_exactly_one_list(world: World) -> None:
+def test_every_exporting_cluster_is_in_exactly_one_list(world: World) -> None:
     plan = compute_plan(world)[0].services["shop/web"]
     for route in plan.routes:
         listed = [each.cluster for each in (*route.targets, *route.fallbacks, *route.excluded)]
@@ -335,7 +335,7 @@ def test_without_panic_or_force_no_share_goes_to_a_cluster_without_fit_endpoints
 
 @MANY
 @given(worlds(), st.randoms(use_true_random=False))
-def test_the_order_of_the_input_changes_nothing(world: World, random: Any) -> None:
+def test_input_order_does_not_affect_the_plan(world: World, random: Any) -> None:
     def shuffled(records: Map[Any, Any]) -> Map[Any, Any]:
         items = list(records.items())
         random.shuffle(items)
@@ -357,7 +357,7 @@ def test_the_order_of_the_input_changes_nothing(world: World, random: Any) -> No
 
 @MANY
 @given(worlds(at=wild), overrides(wild))
-def test_no_world_makes_planning_raise(world: World, override: Override) -> None:
+def test_planning_never_raises_for_any_state(world: World, override: Override) -> None:
     plan, _ = compute_plan(world)
     settled = settle_ledgers(world)
     check_override(world, override)
@@ -369,7 +369,7 @@ def test_no_world_makes_planning_raise(world: World, override: Override) -> None
 
 @MANY
 @given(worlds())
-def test_facts_reach_a_fixed_point(world: World) -> None:
+def test_ledger_writes_reach_a_fixed_point(world: World) -> None:
     assert compute_plan(settle_ledgers(world))[1] == ()
 
 

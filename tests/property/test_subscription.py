@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The stream state machine against simple-minded clients: whatever is said in whatever order, a client ends
-up with exactly what it asked for, is told nothing twice, and never has a route to a cluster it lacks.
+"""The xDS stream state machine against simple model clients, with messages in any order.
+
+A client ends up with exactly the resources that it subscribed to, receives no update twice, and never has a
+route to a missing cluster.
 """
 
 from collections import deque
@@ -204,7 +206,7 @@ def _fleet(clusters: dict[str, str], to: str) -> dict[str, dict[str, str]]:
 
 @settings(max_examples=tries(300), deadline=None)
 @given(variants, fleets, happenings)
-def test_a_gateway_never_routes_into_the_void_and_never_stays_warming(
+def test_a_gateway_never_routes_to_a_missing_cluster_and_always_finishes_warming(
     variant: Variant, first: tuple[dict[str, str], str], steps: list[tuple[str, object]]
 ) -> None:
     talk = Dialogue(variant, _fleet(*first))

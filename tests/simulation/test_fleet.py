@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What fleets of 2, 3 and 10 clusters do when things break: who goes, who stays, and how soon."""
+"""Failures in fleets of 2, 3 and 10 clusters: which clusters leave rotation, and how soon."""
 
 from collections.abc import Callable
 
@@ -62,7 +62,7 @@ def test_in_peace_everything_is_in_and_nothing_is_recorded(build: Callable[[], S
 
 
 @FLEETS
-def test_a_cluster_that_dies_is_out_of_both_planes_in_time(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_dead_cluster_leaves_dns_and_east_west_routing_in_time(build: Callable[[], ScriptedFleet]) -> None:
     fleet = build()
     victim = list(fleet.world.clusters())[-1]
     fleet.kill_site(victim)
@@ -72,7 +72,9 @@ def test_a_cluster_that_dies_is_out_of_both_planes_in_time(build: Callable[[], S
 
 
 @pytest.mark.parametrize("build", [three, ten])
-def test_a_cluster_that_hosts_a_manager_dies_as_soon(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_dead_cluster_that_hosts_a_manager_leaves_rotation_in_time(
+    build: Callable[[], ScriptedFleet],
+) -> None:
     fleet = build()
     victim = fleet.processes["m1"].site
     fleet.kill_site(victim)
@@ -80,7 +82,7 @@ def test_a_cluster_that_hosts_a_manager_dies_as_soon(build: Callable[[], Scripte
 
 
 @pytest.mark.parametrize("region", ["eu", "us", "ap"])
-def test_a_region_of_several_clusters_dies(region: str) -> None:
+def test_all_clusters_of_a_dead_region_leave_rotation_in_time(region: str) -> None:
     fleet = ten()
     victims = [name for name, doc in fleet.world.clusters().items() if doc.spec.locality.region == region]
     fleet.kill_site(*victims)
@@ -89,7 +91,7 @@ def test_a_region_of_several_clusters_dies(region: str) -> None:
 
 
 @FLEETS
-def test_when_all_heartbeats_vanish_at_once_nothing_moves(build: Callable[[], ScriptedFleet]) -> None:
+def test_deleting_all_heartbeats_at_once_moves_no_traffic(build: Callable[[], ScriptedFleet]) -> None:
     fleet = build()
     before = fleet.shares()
     fleet.store.commit({keys.heartbeat(name): None for name in fleet.processes})
@@ -100,7 +102,7 @@ def test_when_all_heartbeats_vanish_at_once_nothing_moves(build: Callable[[], Sc
     assert all(liveness(fleet, name) is Liveness.FRESH for name in fleet.world.clusters())
 
 
-def test_when_all_heartbeats_vanish_for_good_nothing_moves() -> None:
+def test_losing_all_agent_heartbeats_permanently_moves_no_traffic() -> None:
     fleet = three()
     before = fleet.shares()
     for cluster in fleet.world.clusters():
@@ -111,7 +113,7 @@ def test_when_all_heartbeats_vanish_for_good_nothing_moves() -> None:
 
 
 @FLEETS
-def test_while_etcd_is_down_nothing_moves_and_the_clock_stands(build: Callable[[], ScriptedFleet]) -> None:
+def test_an_etcd_outage_freezes_routing_and_plan_time(build: Callable[[], ScriptedFleet]) -> None:
     fleet = build()
     before, clock = fleet.shares(), fleet.world.clock
     fleet.change(etcd_up=False)
@@ -122,10 +124,11 @@ def test_while_etcd_is_down_nothing_moves_and_the_clock_stands(build: Callable[[
     assert fleet.shares() == before
 
 
-def test_etcds_region_isolated_from_the_rest_moves_nothing_that_works() -> None:
-    """No cluster is taken from anybody who can reach it. Callers in the isolated region that can't reach the
-    others stop asking them, which needs no quorum (gtm.health.rotation_status) and costs nobody a working
-    link."""
+def test_isolating_etcds_region_removes_no_cluster_from_callers_that_can_reach_it() -> None:
+    """Callers in the isolated region stop using the clusters that they cannot reach.
+
+    That needs no quorum (see gtm.health.rotation_status), and takes no working link out of use.
+    """
     fleet = ten(etcd_site="eu0")
     names = list(fleet.world.clusters())
     inside, outside = (
@@ -218,7 +221,7 @@ def test_an_etcd_restored_older_revives_no_dead_cluster(build: Callable[[], Scri
 
 
 @FLEETS
-def test_an_agent_that_crashes_is_held(build: Callable[[], ScriptedFleet]) -> None:
+def test_an_agent_crash_keeps_the_shares_and_lowers_the_ttl(build: Callable[[], ScriptedFleet]) -> None:
     fleet = build()
     before = fleet.shares()
     fleet.stop("us" if "us" in fleet.processes else "us0")
@@ -238,7 +241,7 @@ def test_two_agents_that_crash_one_after_the_other_are_held() -> None:
     assert fleet.shares() == before
 
 
-def test_with_all_managers_dead_dns_nodes_still_see_a_cluster_die() -> None:
+def test_dns_nodes_remove_a_dead_cluster_while_all_managers_are_down() -> None:
     fleet = ten()
     fleet.stop("m1", "m2")
     fleet.run(60)
@@ -246,7 +249,7 @@ def test_with_all_managers_dead_dns_nodes_still_see_a_cluster_die() -> None:
     fleet.run(OUT_WITHIN_S, until=lambda: gone(fleet, "us1"))
 
 
-def test_a_dead_gateway_leaves_alone() -> None:
+def test_a_dead_gateway_leaves_rotation_without_its_cluster() -> None:
     fleet = three()
     before = fleet.shares()
     fleet.change(dead_gateways={"us-gw-1"})
@@ -256,7 +259,7 @@ def test_a_dead_gateway_leaves_alone() -> None:
     fleet.run(20, until=lambda: fleet.plan.clusters["us"].public_gateways == ("us-gw-1", "us-gw-2"))
 
 
-def test_one_link_cut_concerns_only_its_source() -> None:
+def test_a_cut_link_reroutes_only_its_source_cluster() -> None:
     fleet = three()
     dns = fleet.shares()
     fleet.change(cut_links={("eu", "us", "ingress")})
@@ -277,7 +280,9 @@ def test_two_of_five_sources_cut_leave_the_other_three() -> None:
 
 
 @pytest.mark.parametrize("build", [three, ten])
-def test_all_private_links_cut_leaves_east_west_but_stays_in_dns(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_cluster_with_all_private_links_cut_leaves_east_west_routing_but_stays_in_dns(
+    build: Callable[[], ScriptedFleet],
+) -> None:
     fleet = build()
     victim, dns = list(fleet.world.clusters())[-1], fleet.shares()
     fleet.change(cut_links={(process.site, victim, "ingress") for process in fleet.processes.values()})
@@ -296,7 +301,7 @@ def test_two_clusters_that_die_within_a_minute_are_both_out() -> None:
     fleet.run(OUT_WITHIN_S + 15, until=lambda: gone(fleet, "us0", "ap1"))
 
 
-def test_a_cluster_without_two_more_regions_as_witnesses_stays() -> None:
+def test_a_dead_cluster_stays_in_rotation_without_witnesses_in_two_other_regions() -> None:
     fleet = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("eu", "eu")})
     before = fleet.shares()
     fleet.kill_site("us")
@@ -310,7 +315,7 @@ def test_in_one_region_two_more_sites_suffice() -> None:
     fleet.run(OUT_WITHIN_S, until=lambda: gone(fleet, "c"))
 
 
-def test_a_cluster_that_returns_ramps_up_and_ends_where_it_was() -> None:
+def test_a_recovered_cluster_ramps_up_to_its_previous_share() -> None:
     fleet = three()
     before = fleet.shares()
     fleet.kill_site("us")
@@ -354,7 +359,7 @@ def test_a_ramp_stands_still_while_its_cluster_is_silent() -> None:
     assert fleet.shares()["us"] == 33
 
 
-def test_a_bad_probe_on_nine_of_ten_clusters_panics() -> None:
+def test_failed_health_checks_in_nine_of_ten_clusters_trigger_panic_mode() -> None:
     fleet = ten()
     bad = list(fleet.world.clusters())[1:]
     for name in bad:

@@ -43,7 +43,7 @@ def is_served(report: ServiceReport, healthy: int) -> bool:
     return report.healthy == healthy and served.ingress == served.public == (GATEWAY,)
 
 
-async def test_a_readiness_flip_reaches_the_gateway_and_the_store(eu: Stage) -> None:
+async def test_an_endpoint_health_change_reaches_the_gateway_and_the_store(eu: Stage) -> None:
     async with eu.manager() as manager, eu.agent(), eu.envoy():
         await eu.until(lambda: is_served(manager.report(), 2), "served and healthy")
         await eu.answered_by("b0", "b1")
@@ -146,7 +146,7 @@ async def test_gateways_are_in_step_only_with_the_assignment_that_their_agent_ho
         await eu.until(lambda: states() == ["SYNCED", "PENDING"], "in step with its own alone")
 
 
-async def test_a_restarted_agent_moves_nothing(eu: Stage) -> None:
+async def test_an_agent_restart_never_reports_healthy_endpoints_as_down(eu: Stage) -> None:
     seen: list[ServiceReport] = []
     async with eu.manager() as manager, eu.envoy():
         async with eu.agent():

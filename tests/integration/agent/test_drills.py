@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults that an agent brings about for a drill: only on a manager's signed order, only what it allows, never
-for longer than the order holds."""
+"""An agent injects only the faults that it allows, and only while a manager's signed order is valid."""
 
 import time
 from collections.abc import AsyncIterator
@@ -63,7 +62,7 @@ async def answer(store: Store, name: str) -> FaultOrderResult:
     return found[name]
 
 
-async def test_only_a_managers_order_is_obeyed_and_ends_with_it(eu: Stage) -> None:
+async def test_a_fault_needs_an_order_signed_by_a_manager_and_ends_with_the_order(eu: Stage) -> None:
     async with eu.manager() as manager, eu.agent(), eu.envoy():
         await eu.answered_by("b0", "b1")
         store, signer = manager.store, eu.pki.manager().current()

@@ -48,7 +48,7 @@ async def holds(etcd: EtcdCluster, wanted: dict[str, bytes]) -> bool:
     return found == wanted
 
 
-async def test_a_killed_etcd_gets_the_latest_value_of_each_report() -> None:
+async def test_a_restarted_etcd_gets_the_latest_value_of_each_report() -> None:
     async with EtcdCluster() as etcd, publishing(etcd) as (publisher, tenure):
         wanted = {f"{PREFIX}services/shop/s{number}": b"0" for number in range(120)}
         for key, value in wanted.items():

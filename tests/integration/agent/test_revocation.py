@@ -95,7 +95,7 @@ class Callers:
         await self.open(*names)
 
 
-async def test_withdrawn_access_closes_only_the_streams_that_it_names(tmp_path):
+async def test_revoking_access_closes_only_the_revoked_callers_streams(tmp_path):
     def prepare(fleet):
         fleet.envoy_arguments = ("--drain-time-s", "1")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files of ingress gateways as clusters have them: whose requests they take, by any host and by address."""
+"""Typical ingress gateway manifests: which requests they match, by any host and by address."""
 
 from collections.abc import AsyncIterator
 
@@ -356,7 +356,7 @@ async def test_headers_that_a_route_makes_of_others_are_judged_as_endpoints_get_
         assert not [name for name in sent if name.startswith("x-gtm-new-")]
 
 
-async def test_no_path_that_an_expression_makes_gets_past_a_policy(
+async def test_a_regex_rewrite_cannot_bypass_an_authorization_policy(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     wanted = {

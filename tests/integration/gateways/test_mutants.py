@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is applied without an error can be stored, analysed and built, and a real gateway takes it."""
+"""Every resource that passes validation can be stored, analysed and built, and a real gateway accepts it."""
 
 import json
 import random
@@ -79,7 +79,7 @@ def _short(value: object) -> str:
 
 
 @pytest.fixture
-async def taster(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taster]:
+async def validating_gateway(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taster]:
     # Mutated values become host names that Envoy looks up. Keep those queries on loopback.
     cares = {
         "@type": "type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig",
@@ -101,31 +101,33 @@ async def taster(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taster]:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_gateways_take_whatever_is_applied(taster: Taster, seed: str) -> None:
+async def test_gateways_accept_every_mutated_resource_that_passes_validation(
+    validating_gateway: Taster, seed: str
+) -> None:
     assert stored(SEEDS[seed])
     # Gateways alone judge keys, and agents exchange an issuer that is refused.
     found = [each for each in mutants(SEEDS[seed]) if ".jwks =" not in each[0]]
     for told, specs in [("sound", SEEDS[seed]), *random.Random(0).sample(found, tries(len(found)))]:
         try:
             if (documents := stored(specs)) is not None:
-                taster.offer(documents)
-                assert await taster.verdict() == []
+                validating_gateway.offer(documents)
+                assert await validating_gateway.verdict() == []
         except Exception as error:
             error.add_note(told)
             raise
 
 
-async def test_gateways_take_what_is_just_within_bounds(taster: Taster) -> None:
+async def test_gateways_accept_values_at_the_validation_limits(validating_gateway: Taster) -> None:
     for case in AT_THE_BOUNDS:
         documents = stored(changed(*case))
         assert documents, case
-        taster.offer(documents)
-        assert await taster.verdict() == [], case
+        validating_gateway.offer(documents)
+        assert await validating_gateway.verdict() == [], case
 
 
-async def test_a_refusal_that_is_cut_within_a_character_is_heard(taster: Taster) -> None:
-    taster.offer(stored(changed("limits", {"prefix": "/a"}, {"exact": "😀" * 8192})) or [])
-    assert (await taster.verdict())[0].startswith("regex '😀")
+async def test_a_nack_truncated_inside_a_utf8_character_is_still_reported(validating_gateway: Taster) -> None:
+    validating_gateway.offer(stored(changed("limits", {"prefix": "/a"}, {"exact": "😀" * 8192})) or [])
+    assert (await validating_gateway.verdict())[0].startswith("regex '😀")
 
 
 @pytest.mark.parametrize(("seed", "old", "new", "reason"), REFUSED, ids=_short)

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What callers may speak: WebSocket, HTTP/2, HTTP/3, gRPC, bodies of any size. Through real gateways.
+"""WebSocket, HTTP/2, HTTP/3, gRPC and bodies of any size, through real gateways.
 
-eu's callers and clients are served by us, so that all of it crosses an egress or public side and an ingress.
+Cluster us serves eu's callers and clients, so each request crosses an egress or public listener and an
+ingress listener.
 """
 
 import asyncio
@@ -226,7 +227,7 @@ def cut_off(site: Site) -> Iterator[None]:
 
 
 @pytest.mark.skipif(partition_unsupported_reason() != "", reason=partition_unsupported_reason())
-async def test_a_stream_ends_with_the_link_to_its_cluster(mesh: Mesh, eu: Site) -> None:
+async def test_a_grpc_stream_fails_before_its_deadline_when_the_link_is_cut(mesh: Mesh, eu: Site) -> None:
     options = [("grpc.default_authority", "echo.shop.global")]
     async with grpc.aio.insecure_channel(f"{eu.address}:{eu.ports['egress']}", options=options) as channel:
         for word in (b"", b"b"):
@@ -279,7 +280,7 @@ async def test_without_any_endpoint_a_call_is_refused_as_grpc_does(mesh: Mesh, e
     await eventually(lambda: us.served().ingress != frozenset(), "served again")
 
 
-async def test_a_drained_cluster_lets_go_of_long_connections_and_serves_who_comes_late(
+async def test_a_drained_cluster_closes_long_lived_connections_and_still_serves_new_ones(
     mesh: Mesh, eu: Site, session: aiohttp.ClientSession
 ) -> None:
     us = mesh.sites["us"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who gets in: authorisation and tokens at real public sides and ingresses, by what they answer."""
+"""Authorization and JWT validation at real public and ingress listeners, checked by their responses."""
 
 import base64
 import json
@@ -342,7 +342,7 @@ spec:
 """
 
 
-async def test_a_token_that_a_route_takes_off_counts_nowhere_whichever_cluster_serves(
+async def test_policies_ignore_a_token_that_a_route_removes_in_local_and_remote_clusters(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu, issuer = mesh.sites["eu"], Issuer("https://issuer.test")

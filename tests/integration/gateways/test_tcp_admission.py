@@ -143,7 +143,9 @@ async def gateways(tmp_path_factory, pki):
 
 @pytest.mark.parametrize(("action", "source"), ONLY_FRIEND)
 @pytest.mark.parametrize("owner", ["dialled port", "destination"])
-async def test_a_route_needs_the_consent_of_both_ports(gateways, owner, action, source):
+async def test_a_tcp_route_enforces_the_policies_of_the_dialled_and_destination_ports(
+    gateways, owner, action, source
+):
     owners = ("db", "broker") if owner == "destination" else ("old", "old-broker")
     await gateways.apply(
         tcp_route("old", "db"),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What callers of real gateways see: own cluster first, failover, exact splits, retries, loops."""
+"""Traffic through real gateways: local preference, failover, exact splits, retries and loops."""
 
 import asyncio
 from collections import Counter
@@ -66,7 +66,7 @@ async def test_a_weighted_split_is_exact(mesh: Mesh, session: aiohttp.ClientSess
     assert max(backends) - min(backends) <= 10, backends
 
 
-async def test_the_authority_is_kept_end_to_end_and_callers_are_named(
+async def test_the_authority_is_preserved_and_caller_headers_name_the_real_source(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     mesh.route("shop/web", route("eu", {"us": 100}), route("us", {"us": 100}))
@@ -82,7 +82,7 @@ async def test_the_authority_is_kept_end_to_end_and_callers_are_named(
         assert "evil" not in sent["x-forwarded-client-cert"]
 
 
-async def test_public_side_serves_the_hosts_and_forwards_when_its_own_cluster_is_empty(
+async def test_the_public_listener_serves_public_hosts_and_forwards_without_local_endpoints(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -100,7 +100,9 @@ async def test_public_side_serves_the_hosts_and_forwards_when_its_own_cluster_is
     eu.backends["shop/web"] = kept
 
 
-async def test_loops_unknown_hosts_and_readiness(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_loop_gets_508_an_unknown_host_404_and_the_readiness_path_200(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = mesh.sites["eu"]
     assert (await ask(session, eu, headers={"x-gtm-source": "us", "x-gtm-hops": "x" * 15}))[0] == 200
     assert (await ask(session, eu, headers={"x-gtm-hops": "x" * 16}))[0] == 508

@@ -293,7 +293,7 @@ async def test_forged_headers_never_reach_an_endpoint(lab: Lab) -> None:
         assert [finding.severity for finding in findings] == ["error"]
 
 
-async def test_a_gateway_without_the_feature_cannot_be_made_to_vouch(lab: Lab) -> None:
+async def test_a_gateway_without_workload_identity_cannot_relay_a_forged_caller(lab: Lab) -> None:
     """us has the configuration that an older manager builds. It forwards x-gtm-caller untouched."""
     await lab.apply(lab.settings(), access(ONLY_ORDERS))
     lab.mesh.sites["us"].publish(replace(lab.mesh.fleet, policies=()))
@@ -302,7 +302,7 @@ async def test_a_gateway_without_the_feature_cannot_be_made_to_vouch(lab: Lab) -
     assert (await lab.call("us", headers=FORGED | {"x-gtm-source": f"us;{ORDERS}"}, side="public"))[0] == 403
 
 
-async def test_a_gateway_vouches_only_for_its_own_trust_domain(lab: Lab) -> None:
+async def test_a_gateway_can_assert_callers_only_from_its_own_trust_domain(lab: Lab) -> None:
     callers = f"['spiffe://{PARTNER}/gtm/gateway/lab', 'spiffe://{PARTNER}{OTHER}']"
     inbound = f"[{{callers: {callers}, namespaces: [shop]}}]"
     spec = f"trustDomain: {PARTNER}, bundle: '{{\"keys\": []}}', inbound: {inbound}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Managers and DNS nodes whole, with a real etcd that comes and goes: nothing that serves stops serving."""
+"""Whole managers and DNS nodes keep serving while a real etcd stops and starts."""
 
 import asyncio
 import json
@@ -352,7 +352,7 @@ async def test_an_agent_waits_for_a_manager_that_lags_behind_what_it_holds(stage
 
 
 @pytest.mark.own_etcd
-async def test_agents_leave_a_manager_that_alone_has_lost_etcd(stage: Stage) -> None:
+async def test_agents_switch_managers_when_only_theirs_loses_etcd(stage: Stage) -> None:
     async with TcpProxy(stage.etcd.endpoints[0]) as link:
         cut_off = stage.node("m1", dns=None, etcd={"endpoints": [link.endpoint], "request_timeout": "1s"})
         other = stage.node("m2", dns=None)
@@ -368,7 +368,7 @@ async def test_agents_leave_a_manager_that_alone_has_lost_etcd(stage: Stage) -> 
                 assert line.client.status.manager_address == other.xds
 
 
-async def test_the_agent_of_a_removed_cluster_is_served_no_longer(stage: Stage) -> None:
+async def test_the_agent_of_a_removed_cluster_gets_no_more_assignments(stage: Stage) -> None:
     node = stage.node("m1", dns=None)
     async with running(node) as app, agent(stage, "us", [node]) as line, agent(stage, "eu", [node]) as other:
         await line.first()

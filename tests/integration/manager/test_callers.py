@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who may use a manager's API without being one of its processes: people, tokens, browsers."""
+"""Authentication and authorization of people, tokens and browsers at a manager's API."""
 
 import asyncio
 import os
@@ -34,7 +34,7 @@ DRAIN = {"cluster": "eu", "action": "drain", "reason": "kernel", "step": 1, "for
 
 
 @dataclass
-class Door:
+class SecuredManager:
     """A manager with an access file, and tokens by role."""
 
     stage: Stage
@@ -44,7 +44,7 @@ class Door:
     tokens: dict[str, str]
 
     def client(self, role: str) -> ApiClient:
-        """Comes with that role's token and knows the control plane's anchors alone."""
+        """An API client with the role's token and the control plane's trust bundle, but no certificate."""
         path = self.anchors / f"{role}.token"
         path.write_text(self.tokens[role] + "\n")
         return ApiClient([self.node.api], self.anchors, path)
@@ -72,8 +72,8 @@ class Door:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def open_door(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Door]:
-    """One manager for all tests here."""
+async def shared_manager(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[SecuredManager]:
+    """One manager, shared by all tests in this module."""
     folder = tmp_path_factory.mktemp("callers")
     async with open_stage(folder) as stage:
         anchors, access = folder / "anchors", folder / "access.yaml"
@@ -81,36 +81,38 @@ async def open_door(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[D
         shutil.copy(stage.pki.manager().bundle_path, anchors / "bundle.pem")
         api = {"listen": f"127.0.0.1:{free_port()}", "access_file": str(access), "requests_per_s": 500}
         access.write_text("{}")
-        door = Door(stage, stage.node("m1", dns=None, api=api), access, anchors, {})
-        async with running(door.node):
-            yield door
+        secured_manager = SecuredManager(stage, stage.node("m1", dns=None, api=api), access, anchors, {})
+        async with running(secured_manager.node):
+            yield secured_manager
 
 
 @pytest_asyncio.fixture(loop_scope="module")
-async def door(open_door: Door) -> Door:
-    """The manager has taken in what tests before have changed, and knows fresh tokens."""
+async def secured_manager(shared_manager: SecuredManager) -> SecuredManager:
+    """The shared manager with fresh tokens, once it has applied the changes of earlier tests."""
     made = {role: new_token() for role in ("viewer", "operator", "admin", "late")}
     yesterday = str((datetime.now(UTC) - timedelta(days=1)).date())
-    open_door.tokens = {role: token for role, (token, _) in made.items()}
+    shared_manager.tokens = {role: token for role, (token, _) in made.items()}
     tokens = {
         f"{role}-bot": {"role": "admin" if role == "late" else role, "sha256": digest}
         | ({"expires": yesterday} if role == "late" else {})
         for role, (_, digest) in made.items()
     }
-    open_door.grant({"people": {"ann": "operator"}, "tokens": tokens})
-    await open_door.stage.settled(open_door.node)
-    return open_door
+    shared_manager.grant({"people": {"ann": "operator"}, "tokens": tokens})
+    await shared_manager.stage.settled(shared_manager.node)
+    return shared_manager
 
 
-async def test_a_role_allows_what_it_says_and_the_rest_names_the_role_that_would(door: Door) -> None:
+async def test_a_request_beyond_the_callers_role_is_rejected_and_names_the_required_role(
+    secured_manager: SecuredManager,
+) -> None:
     cluster = '{"apiVersion":"gtm.internal/v1alpha1","kind":"Cluster","metadata":{"name":"ap"},'
     cluster += '"spec":{"locality":{"region":"ap"},"trustDomain":"ap.test","state":"joining"}}'
-    async with door.client("viewer") as viewer:
+    async with secured_manager.client("viewer") as viewer:
         assert (await viewer.get("session"))["role"] == "viewer"
         assert (await viewer.post("documents", {"text": cluster, "dry_run": True}))["changes"]
         with pytest.raises(ConfigError, match=r"viewer-bot .* needs the role operator"):
             await viewer.post("overrides", DRAIN)
-    async with door.client("operator") as operator:
+    async with secured_manager.client("operator") as operator:
         drained = (await operator.post("overrides", DRAIN))["id"]
 
         async def listed() -> bool:
@@ -127,11 +129,11 @@ async def test_a_role_allows_what_it_says_and_the_rest_names_the_role_that_would
             await operator.delete("documents", {"documents": [["cluster", "", "eu"]], "reason": "r"})
         with pytest.raises(ConfigError, match=r"pending deletions needs the role admin"):
             await operator.post("confirm", {"reason": "r"})
-    async with door.client("admin") as admin:
+    async with secured_manager.client("admin") as admin:
         assert (await admin.post("documents", {"text": cluster, "reason": "joins"}))["written"]
     records = [
         msgspec.json.decode(entry.value)
-        for entry in (await door.stage.store.list("audit/")).entries
+        for entry in (await secured_manager.stage.store.list("audit/")).entries
         if not entry.key.endswith("_head")
     ][-2:]
     assert [(record["who"], record["proof"], record["why"]) for record in records] == [
@@ -141,7 +143,9 @@ async def test_a_role_allows_what_it_says_and_the_rest_names_the_role_that_would
     assert records[0]["override"] == drained
 
 
-async def test_every_route_needs_the_role_that_the_openapi_document_names(door: Door) -> None:
+async def test_every_route_needs_the_role_that_the_openapi_document_names(
+    secured_manager: SecuredManager,
+) -> None:
     document = msgspec.json.decode(files("gtm.api").joinpath("openapi.json").read_bytes())
     forms, needed = document["components"]["schemas"], set()
     for path, methods in document["paths"].items():
@@ -154,8 +158,8 @@ async def test_every_route_needs_the_role_that_the_openapi_document_names(door: 
             content = operation.get("requestBody", {"content": {}})["content"]
             body = _least(content["application/json"]["schema"], forms) if content else None
             asker = {"viewer": "viewer", "operator": "viewer", "admin": "operator"}[role]
-            headers = {"Authorization": f"Bearer {door.tokens[asker]}"}
-            status, value, _ = await door.ask(method, re.sub(r"{\w+}", "x", path), headers, body)
+            headers = {"Authorization": f"Bearer {secured_manager.tokens[asker]}"}
+            status, value, _ = await secured_manager.ask(method, re.sub(r"{\w+}", "x", path), headers, body)
             assert (status == 403) == (role != "viewer"), (method, path, value)
     assert needed == {"viewer", "operator", "admin"}
 
@@ -170,11 +174,14 @@ def _least(form: dict[str, Any], forms: dict[str, Any]) -> object:
     return {"string": "x", "integer": 1, "number": 1, "array": []}[form["type"]]
 
 
-async def test_of_two_proofs_in_one_request_none_counts(door: Door) -> None:
+async def test_of_two_proofs_in_one_request_none_counts(secured_manager: SecuredManager) -> None:
     reader, writer = await asyncio.open_connection(
-        *door.node.api.split(":"), ssl=bundle_client_context(door.anchors / "bundle.pem", "manager")
+        *secured_manager.node.api.split(":"),
+        ssl=bundle_client_context(secured_manager.anchors / "bundle.pem", "manager"),
     )
-    tokens = "".join(f"Authorization: Bearer {door.tokens[role]}\r\n" for role in ("viewer", "admin"))
+    tokens = "".join(
+        f"Authorization: Bearer {secured_manager.tokens[role]}\r\n" for role in ("viewer", "admin")
+    )
     writer.write(f"GET /api/v1/session HTTP/1.1\r\nHost: gtm\r\n{tokens}Connection: close\r\n\r\n".encode())
     async with asyncio.timeout(90):
         answer = await reader.read()
@@ -183,35 +190,37 @@ async def test_of_two_proofs_in_one_request_none_counts(door: Door) -> None:
     assert b"Authorization: appears 2 times" in answer
 
 
-async def test_tokens_end_by_date_and_by_removal_and_a_broken_file_changes_nothing(door: Door) -> None:
-    async with door.client("late") as late:
+async def test_expired_and_removed_tokens_are_rejected_and_an_invalid_access_file_is_ignored(
+    secured_manager: SecuredManager,
+) -> None:
+    async with secured_manager.client("late") as late:
         with pytest.raises(ConfigError, match="authentication failed: the token is unknown or has expired"):
             await late.get("status")
-    async with door.client("viewer") as viewer, door.client("admin") as admin:
+    async with secured_manager.client("viewer") as viewer, secured_manager.client("admin") as admin:
         await viewer.get("status")
-        content = msgspec.json.decode(door.access.read_bytes())
-        door.grant({**content, "tokens": {"admin-bot": content["tokens"]["admin-bot"]}})
+        content = msgspec.json.decode(secured_manager.access.read_bytes())
+        secured_manager.grant({**content, "tokens": {"admin-bot": content["tokens"]["admin-bot"]}})
         with pytest.raises(ConfigError, match="authentication failed"):
             await viewer.get("status")
-        door.access.write_text("tokens: [")
+        secured_manager.access.write_text("tokens: [")
         status = await admin.get("status")
         assert any("the last good access file stays in effect" in alarm for alarm in status["alarms"])
     for headers in ({}, {"Authorization": "Basic b3A6b3A="}, {"Authorization": "Bearer a.b.c"}):
-        status_code, value, response = await door.ask("GET", "/api/v1/status", headers)
+        status_code, value, response = await secured_manager.ask("GET", "/api/v1/status", headers)
         assert (status_code, value["error"]["code"]) == (401, "unauthenticated")
         assert response.headers["WWW-Authenticate"].startswith("Bearer")
-        assert (await door.ask("GET", "/metrics", headers))[0] == 401
-        assert (await door.ask("GET", "/healthz", headers))[0] == 200
+        assert (await secured_manager.ask("GET", "/metrics", headers))[0] == 401
+        assert (await secured_manager.ask("GET", "/healthz", headers))[0] == 200
 
 
 async def test_people_come_with_certificates_and_the_command_line_says_what_is_missing(
-    door: Door, tmp_path: Path
+    secured_manager: SecuredManager, tmp_path: Path
 ) -> None:
-    authority = door.stage.pki.root / "authorities" / CONTROL
+    authority = secured_manager.stage.pki.root / "authorities" / CONTROL
     for name in ("ann", "bob"):
         issue_identity(authority, "person", name, tmp_path / name)
-    gtm = Command(tmp_path, GTM_API=door.node.api)
-    async with ApiClient([door.node.api], tmp_path / "ann") as ann:
+    gtm = Command(tmp_path, GTM_API=secured_manager.node.api)
+    async with ApiClient([secured_manager.node.api], tmp_path / "ann") as ann:
         assert (await ann.get("session"))["proof"] == "certificate"
         assert (await ann.post("overrides", DRAIN))["id"]
     refused = await gtm("drain", "eu", "--reason", "r", "--identity", str(tmp_path / "bob"))
@@ -221,47 +230,53 @@ async def test_people_come_with_certificates_and_the_command_line_says_what_is_m
     made = await gtm("token", "new", "ci", "--role", "viewer", "--out", str(tmp_path / "ci.token"))
     assert (tmp_path / "ci.token").stat().st_mode & 0o777 == 0o600
     assert (tmp_path / "ci.token").read_text().strip() not in made.out
-    door.access.write_text(f"tokens:\n{made.out}")
-    environment = {"GTM_TOKEN_FILE": str(tmp_path / "ci.token"), "GTM_IDENTITY": str(door.anchors)}
+    secured_manager.access.write_text(f"tokens:\n{made.out}")
+    environment = {"GTM_TOKEN_FILE": str(tmp_path / "ci.token"), "GTM_IDENTITY": str(secured_manager.anchors)}
     shown = await gtm("whoami", "-o", "json", environment=environment)
     assert shown.json() == {"name": "ci", "role": "viewer", "proof": "token"}
 
 
-async def test_an_event_stream_ends_when_its_token_expires(door: Door) -> None:
+async def test_an_event_stream_ends_when_its_token_expires(secured_manager: SecuredManager) -> None:
     token, digest = new_token()
     entry = {"role": "viewer", "sha256": digest}
-    door.grant({"tokens": {"ci": entry}})
+    secured_manager.grant({"tokens": {"ci": entry}})
     bearer = {"Authorization": f"Bearer {token}"}
-    context = bundle_client_context(door.anchors / "bundle.pem", "manager")
+    context = bundle_client_context(secured_manager.anchors / "bundle.pem", "manager")
     async with (
         aiohttp.ClientSession() as session,
-        session.get(f"https://{door.node.api}/api/v1/events", headers=bearer, ssl=context) as stream,
+        session.get(
+            f"https://{secured_manager.node.api}/api/v1/events", headers=bearer, ssl=context
+        ) as stream,
     ):
         assert (await stream.content.readline()).startswith(b"data:")
-        door.grant({"tokens": {"ci": {**entry, "expires": datetime.now(UTC).isoformat()}}})
-        assert (await door.ask("GET", "/api/v1/session", bearer))[0] == 401
+        secured_manager.grant({"tokens": {"ci": {**entry, "expires": datetime.now(UTC).isoformat()}}})
+        assert (await secured_manager.ask("GET", "/api/v1/session", bearer))[0] == 401
         await until(stream.content.is_eof)
 
 
-async def test_a_long_session_outlives_its_first_certificate(door: Door, tmp_path: Path) -> None:
-    authority, folder = door.stage.pki.root / "authorities" / CONTROL, tmp_path / "ann"
+async def test_a_long_session_outlives_its_first_certificate(
+    secured_manager: SecuredManager, tmp_path: Path
+) -> None:
+    authority, folder = secured_manager.stage.pki.root / "authorities" / CONTROL, tmp_path / "ann"
     brief = issue_identity(authority, "person", "ann", folder, ttl_s=6)
-    async with ApiClient([door.node.api], folder) as ann:
+    async with ApiClient([secured_manager.node.api], folder) as ann:
         await ann.get("session")
         issue_identity(authority, "person", "ann", folder)
         await until(lambda: datetime.now(UTC) > brief.not_after)
         assert (await ann.get("session"))["role"] == "operator"
 
 
-async def test_no_page_of_another_site_changes_anything(door: Door) -> None:
-    bearer = {"Authorization": f"Bearer {door.tokens['admin']}"}
-    code, session, response = await door.ask("POST", "/api/v1/session", bearer)
+async def test_cross_site_writes_and_writes_without_a_csrf_token_are_forbidden(
+    secured_manager: SecuredManager,
+) -> None:
+    bearer = {"Authorization": f"Bearer {secured_manager.tokens['admin']}"}
+    code, session, response = await secured_manager.ask("POST", "/api/v1/session", bearer)
     assert code == 200
     flags = response.headers["Set-Cookie"]
     assert all(flag in flags for flag in ("__Host-gtm=", "HttpOnly", "Secure", "SameSite=Strict", "Path=/"))
     cookie = {"Cookie": flags.partition(";")[0]}
-    own = {"Origin": f"https://{door.node.api}", "Sec-Fetch-Site": "same-origin"}
-    code, known, _ = await door.ask("GET", "/api/v1/session", cookie)
+    own = {"Origin": f"https://{secured_manager.node.api}", "Sec-Fetch-Site": "same-origin"}
+    code, known, _ = await secured_manager.ask("GET", "/api/v1/session", cookie)
     assert (code, known["csrf"]) == (200, session["csrf"])
     marked = {**cookie, "X-GTM-CSRF": session["csrf"]}
     for headers in (
@@ -274,14 +289,16 @@ async def test_no_page_of_another_site_changes_anything(door: Door) -> None:
         {**marked, "Sec-Fetch-Site": "same-site"},
         {**bearer, "Origin": "https://evil.example.com"},
     ):
-        code, value, _ = await door.ask("POST", "/api/v1/overrides", headers, DRAIN)
+        code, value, _ = await secured_manager.ask("POST", "/api/v1/overrides", headers, DRAIN)
         assert (code, value["error"]["code"]) == (403, "forbidden"), headers
-    assert (await door.ask("POST", "/api/v1/overrides", {**marked, **own}, DRAIN))[0] == 200
+    assert (await secured_manager.ask("POST", "/api/v1/overrides", {**marked, **own}, DRAIN))[0] == 200
 
 
-async def test_a_caller_who_asks_too_often_waits_and_others_dont(door: Door) -> None:
-    context = bundle_client_context(door.anchors / "bundle.pem", "manager")
-    url, wrong = f"https://{door.node.api}/api/v1/session", {"Authorization": "Bearer gtm_guess"}
+async def test_repeated_failed_logins_are_rate_limited_without_affecting_valid_tokens(
+    secured_manager: SecuredManager,
+) -> None:
+    context = bundle_client_context(secured_manager.anchors / "bundle.pem", "manager")
+    url, wrong = f"https://{secured_manager.node.api}/api/v1/session", {"Authorization": "Bearer gtm_guess"}
     seen = set()
     async with aiohttp.ClientSession(headers=wrong) as session:
         while 429 not in seen and len(seen) < 3:
@@ -290,5 +307,5 @@ async def test_a_caller_who_asks_too_often_waits_and_others_dont(door: Door) -> 
                 value = await response.json()
     assert seen == {401, 429}
     assert (value["error"]["code"], response.headers["Retry-After"]) == ("too-many", "1")
-    async with door.client("viewer") as viewer:
+    async with secured_manager.client("viewer") as viewer:
         await viewer.get("status")

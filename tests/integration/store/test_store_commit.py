@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes to a real etcd whose answers get lost, that is full, or refuses: written once, or said so."""
+"""A write is applied once or reports an error when etcd loses the response, is full or rejects it."""
 
 import asyncio
 from itertools import count
@@ -76,7 +76,7 @@ async def test_a_rivals_write_under_a_lost_answer_is_not_taken_for_ones_own() ->
         await rival.close()
 
 
-async def test_a_full_etcd_is_named_with_its_remedy_and_still_read() -> None:
+async def test_a_full_etcd_fails_writes_with_nospace_and_still_serves_reads() -> None:
     async with EtcdCluster(arguments=["--quota-backend-bytes=262144"]) as etcd:
         store = _store(*etcd.endpoints)
 

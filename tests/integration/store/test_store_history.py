@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real etcd that loses history: restored snapshots and wiped disks. A new epoch, and nothing moves."""
+"""When a real etcd is restored from a snapshot or wiped, a new epoch starts and routing is unchanged."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -45,7 +45,7 @@ async def _following(
 
 
 @pytest.mark.parametrize("token", [SAME_ID, "another"])
-async def test_a_restored_snapshot_begins_an_epoch_and_moves_nothing(token: str) -> None:
+async def test_a_snapshot_restore_starts_a_new_epoch_and_keeps_the_known_resources(token: str) -> None:
     async with EtcdCluster() as etcd, _following(etcd) as (store, _, seen):
         await store.commit([], [_put("eu"), Put("clusters/eu/services/shop/web", codec.encode(report(1)))])
         await seen.until(lambda world: "eu" in world.clusters())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three members: leaders die, members freeze, the majority goes. Nothing committed is lost or seen twice."""
+"""Three etcd members lose or repeat no commit when leaders die, members freeze or the quorum is lost."""
 
 import asyncio
 from contextlib import aclosing
@@ -53,7 +53,7 @@ class _Writer:
         return await Backoff(0.05, 0.1).call(partial(self._store.list, "n"), retry_on=StoreUnavailable)
 
 
-async def test_leader_kills_while_writing_lose_and_repeat_nothing() -> None:
+async def test_killing_the_etcd_leader_during_writes_loses_and_repeats_no_event() -> None:
     async with EtcdCluster(3) as etcd:
         writer_store, reader = _store(*etcd.endpoints), _store(*reversed(etcd.endpoints))
         writer, done = _Writer(writer_store), asyncio.Event()
@@ -92,7 +92,7 @@ async def _follower_first(etcd: EtcdCluster) -> tuple[EtcdMember, tuple[str, ...
     return follower, (follower.endpoint, *(m.endpoint for m in etcd.members if m is not follower))
 
 
-async def test_a_frozen_member_costs_one_time_out_and_loses_nothing() -> None:
+async def test_writes_and_watches_continue_without_loss_when_a_member_freezes() -> None:
     async with EtcdCluster(3) as etcd:
         frozen, endpoints = await _follower_first(etcd)
         store = EtcdStore(EtcdClientConfig(endpoints, request_timeout_s=20), CollectorRegistry())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Following a real etcd through cuts, kills, freezes and compactions: every event once, in order."""
+"""A watch delivers each event once and in order, across disconnects, kills, freezes and compactions."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -55,7 +55,7 @@ async def test_a_disconnect_in_the_middle_of_history_loses_and_repeats_nothing()
         await cut.close()
 
 
-async def test_cuts_while_events_arrive_lose_and_repeat_nothing() -> None:
+async def test_disconnects_during_a_watch_lose_and_repeat_no_event() -> None:
     async with EtcdCluster() as etcd, TcpProxy(etcd.endpoints[0]) as proxy:
         direct, cut = _store(etcd.endpoints[0]), _store(proxy.endpoint)
         async with asyncio.timeout(40), aclosing(cut.follow()) as items:
@@ -107,7 +107,7 @@ async def test_a_frozen_etcd_is_noticed_and_nothing_is_lost() -> None:
         await stalled.close()
 
 
-async def test_a_compaction_past_the_followers_revision_means_a_new_listing() -> None:
+async def test_a_compaction_past_the_watched_revision_triggers_a_relist() -> None:
     async with EtcdCluster() as etcd, TcpProxy(etcd.endpoints[0]) as proxy:
         direct, cut = _store(etcd.endpoints[0]), _store(proxy.endpoint)
         async with asyncio.timeout(40), aclosing(cut.follow()) as items:

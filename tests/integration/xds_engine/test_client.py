@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The agent's line to the managers, against real servers."""
+"""The agent's assignment client, against real xDS servers."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -206,7 +206,7 @@ async def test_a_refused_client_keeps_asking() -> None:
             await holder.until(at(1))
 
 
-async def test_a_marker_that_does_not_match_is_never_taken_over() -> None:
+async def test_an_assignment_that_does_not_match_its_marker_is_never_applied() -> None:
     async with running() as manager:
         good = assignment(1, a="1")
         manager.board.publish(VIEW, good)

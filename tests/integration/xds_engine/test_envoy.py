@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The server against a real Envoy, in both variants."""
+"""The xDS server against a real Envoy, with state-of-the-world and delta xDS."""
 
 import asyncio
 from collections import Counter
@@ -123,7 +123,9 @@ async def test_point_31_a_changed_cluster_is_not_stuck_warming(tmp_path: Path, d
 
 
 @both
-async def test_a_refusal_is_shown_and_cleared(tmp_path: Path, delta: bool) -> None:
+async def test_a_nack_is_reported_until_a_valid_configuration_is_accepted(
+    tmp_path: Path, delta: bool
+) -> None:
     async with (
         running() as harness,
         backend("one") as one,

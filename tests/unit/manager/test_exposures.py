@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Hosts that clusters' own ingress controllers serve: from agents' records to what DNS answers."""
+"""Hosts behind clusters' own ingress controllers, from the agents' records to the DNS answers."""
 
 import msgspec
 
@@ -68,7 +68,7 @@ def test_a_wildcard_answers_for_names_that_are_not_there() -> None:
     assert not answered(given, "apps.example.com")
 
 
-def test_a_cluster_s_word_alone_claims_no_name() -> None:
+def test_a_reported_host_is_not_served_without_cluster_hosts_or_a_global_service() -> None:
     closed = zone(clusterHosts=None)
     assert not answered(world(closed))
     assert any("set clusterHosts" in line for line in table(next_cycle(Cycle(), world(closed))).findings)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Settings: what is merged, what is told, and that nothing secret is."""
+"""Loading settings: merging of sources, error messages, and keeping secrets out of the result."""
 
 from pathlib import Path
 
@@ -264,7 +264,7 @@ def test_files_behind_the_settings_can_be_checked(tmp_path: Path) -> None:
     assert "mode 0644 is too permissive" in too_open
 
 
-def test_no_secret_is_ever_part_of_a_tree(tmp_path: Path) -> None:
+def test_loaded_settings_never_contain_the_password_from_a_password_file(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("hunter2")
     etcd = "etcd: {endpoints: [127.0.0.1:2379], username: gtm, password_file: password}"
     text = MANAGER.replace("etcd: {endpoints: [127.0.0.1:2379]}", etcd)

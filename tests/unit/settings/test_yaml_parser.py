@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Text is read by YAML 1.2's rules, with lines, and hostile text is refused in bounded work."""
+"""The parser follows YAML 1.2, keeps line numbers, and rejects malicious input with bounded work."""
 
 import json
 
@@ -79,7 +79,7 @@ LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n" + "".join(
         ("---\na: 1\n" * (MAX_DOCUMENTS + 1), "more than 10000 documents"),
     ],
 )
-def test_hostile_text_is_refused_with_a_reason(text: str, reason: str) -> None:
+def test_malicious_yaml_is_rejected_with_a_reason_and_a_hint(text: str, reason: str) -> None:
     _, faults = parse_yaml_or_json(text)
     assert reason in faults[0].reason
     assert faults[0].fix_hint

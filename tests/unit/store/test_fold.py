@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rules of folding: what is held, what lets it go, what is kept when history is lost."""
+"""Folding store events: when records are kept as last known good, released, or survive lost history."""
 
 from collections.abc import Mapping
 
@@ -87,7 +87,7 @@ def test_the_last_report_of_a_service_takes_its_entry_along() -> None:
     assert not _delete(world, "clusters/c0/services/shop/web").services
 
 
-def test_time_never_goes_back() -> None:
+def test_plan_time_and_the_epoch_never_decrease() -> None:
     world = _put(World(), {"clock": 100.0, "epoch": Epoch(number=3, cluster_id=OLD)})
     world = _put(world, {"clock": 50.0, "epoch": Epoch(number=2, cluster_id=NEW)})
     assert (world.clock, world.position.epoch, world.epoch_cluster_id) == (100.0, 3, OLD)
@@ -194,7 +194,7 @@ def _everything() -> dict[str, StoreRecord]:
     return {key: record for key, record in examples().items() if key not in skipped}
 
 
-def test_a_wiped_store_moves_nothing_but_heartbeats() -> None:
+def test_a_wiped_store_keeps_all_state_except_heartbeats_and_signals() -> None:
     world = _started(_everything())
     wiped = _listing({keys.EPOCH: Epoch(number=2, cluster_id=NEW)}, revision=2, cluster_id=NEW)
     after = fold_listing(world, wiped)

@@ -125,7 +125,7 @@ def test_each_peer_is_proved_by_its_own_identity_and_strangers_get_no_plaintext(
     assert list(context.common_tls_context.validation_context.verify_certificate_hash) == ["00" * 32]
 
 
-def test_trust_is_bound_domain_by_domain(fleet: Fleet) -> None:
+def test_each_trust_domain_is_validated_with_its_own_bundle(fleet: Fleet) -> None:
     found = snapshot(fleet).of(SECRET)
     assert set(found) == {"trust:eu", "trust:us", "trust:ap", "trust:ingress", "trust:gateways"}
     assert domains_of(found["trust:us"].body) == [cluster_trust_domain("us")]
@@ -138,7 +138,9 @@ def test_trust_is_bound_domain_by_domain(fleet: Fleet) -> None:
     ]
 
 
-def test_a_peer_without_bundle_is_left_out_everywhere(fleet: Fleet, bundles: dict[str, Bundle]) -> None:
+def test_a_peer_without_a_trust_bundle_is_excluded_from_all_routes(
+    fleet: Fleet, bundles: dict[str, Bundle]
+) -> None:
     gone = cluster_trust_domain("us")
     poorer = replace(fleet, bundles={d: b for d, b in bundles.items() if d != gone})
     built = assemble_assignment(prepare_translation(poorer.world(), poorer.plan()), "eu")
@@ -159,7 +161,7 @@ def test_a_revoked_bundle_has_no_cas_and_replaces_an_older_one(
     assert cluster_trust_domain("us") not in domains_of(found.of(SECRET)["trust:ingress"].body)
 
 
-def test_without_any_bundle_there_is_no_ingress_and_never_an_empty_validator(fleet: Fleet) -> None:
+def test_without_trust_bundles_there_is_no_ingress_listener_and_no_empty_validator(fleet: Fleet) -> None:
     built = assemble_assignment(
         prepare_translation((bare := replace(fleet, bundles={})).world(), bare.plan()), "eu"
     )
@@ -212,7 +214,7 @@ def test_a_document_that_fails_closed_has_no_panic(fleet: Fleet) -> None:
     assert panic == {WEB: 1, "shop/cart|egress": 0, "shop/web|local": 1, "shop/cart|local": 0}
 
 
-def test_equal_worlds_give_equal_bytes_and_clusters_are_the_same_everywhere(fleet: Fleet) -> None:
+def test_equal_state_gives_identical_snapshots_and_the_same_envoy_cluster_in_every_site(fleet: Fleet) -> None:
     backwards = replace(
         fleet,
         domains=dict(reversed(list(fleet.domains.items()))),

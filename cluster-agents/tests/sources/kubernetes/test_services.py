@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What follows from Kubernetes' objects, given as the API sends them."""
+"""The inventory derives services and endpoints from Kubernetes objects in the API's format."""
 
 import msgspec
 import pytest
@@ -331,8 +331,10 @@ OBJECTS = st.lists(
 
 
 @given(OBJECTS)
-def test_the_way_there_does_not_matter(steps: list[tuple[str, list[tuple[str, bool]]]]) -> None:
-    """An inventory that saw every step says what one says that saw only the end."""
+def test_incremental_updates_give_the_same_inventory_as_loading_the_final_state(
+    steps: list[tuple[str, list[tuple[str, bool]]]],
+) -> None:
+    """Intermediate EndpointSlices and a reverted port annotation leave no trace."""
     lived = inventory(service())
     last: dict[str, EndpointSlice] = {}
     for name, endpoints in steps:

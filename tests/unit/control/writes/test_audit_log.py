@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The hash chain: every way to tamper with it shows."""
+"""The audit log's hash chain detects tampering."""
 
 import pytest
 
@@ -42,7 +42,7 @@ def test_records_removed_by_age_leave_a_whole_rest() -> None:
 
 
 @pytest.mark.parametrize("number", [1, 3, 5])
-def test_an_altered_record_shows(number: int) -> None:
+def test_an_altered_record_is_detected(number: int) -> None:
     stored = _log(5)
     key = f"audit/{number:012d}"
     stored[key] = stored[key].replace(b"ann", b"bob")
@@ -58,7 +58,7 @@ def test_a_missing_record_shows() -> None:
     assert _check(stored) == ["audit/000000000005: is missing"]
 
 
-def test_a_missing_end_shows() -> None:
+def test_a_missing_head_record_is_detected() -> None:
     stored = _log(3)
     del stored[HEAD]
     assert _check(stored) == [f"{HEAD}: is missing, so the end of the log can't be checked"]

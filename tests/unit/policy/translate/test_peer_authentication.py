@@ -119,7 +119,7 @@ def istio(peers: Sequence[tuple[str, bool, str, dict[int, str]]], port: int) -> 
 
 @settings(max_examples=tries(800), deadline=None)
 @given(peers=st.lists(PEERS, max_size=6))
-def test_the_mode_is_istios_and_only_a_document_that_names_services_opens(
+def test_the_mode_matches_istio_and_only_a_policy_with_a_selector_allows_plaintext(
     peers: list[tuple[str, bool, str, dict[int, str]]],
 ) -> None:
     documents = [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The agent's merge: own endpoints and keys go in, shares stay as they were."""
+"""The agent adds its local endpoints and keys to an assignment without changing the shares."""
 
 from dataclasses import replace
 
@@ -144,8 +144,10 @@ def test_the_marker_stays_behind_and_keys_never_show(fleet: Fleet) -> None:
 
 @pytest.mark.parametrize("own", [1, 37, 99])
 @given(counts=st.lists(st.tuples(st.integers(0, 5), st.integers(0, 3)), max_size=4))
-def test_shares_between_clusters_never_change(own: int, counts: list[tuple[int, int]]) -> None:
-    """Whatever endpoints there are, the own cluster's fit zones get exactly its share of the weight."""
+def test_local_endpoints_never_change_the_shares_between_clusters(
+    own: int, counts: list[tuple[int, int]]
+) -> None:
+    """For any endpoints, the usable local zones together get exactly the local cluster's weight."""
     peer = WeightedLocality(
         100 - own, peer_cluster_locality("us", "us", "", (GatewayAddress("10.0.2.1", 15443),))
     )

@@ -58,7 +58,9 @@ def test_each_cluster_is_given_what_the_document_says_and_no_more(
     assert THEIRS.encode() not in own, "a partner is never believed where the own fleet arrives"
 
 
-def test_a_bundle_without_its_document_is_believed_nowhere(fleet: Fleet, bundles: dict[str, Bundle]) -> None:
+def test_a_partner_is_not_trusted_without_a_federation_resource_or_with_an_empty_bundle(
+    fleet: Fleet, bundles: dict[str, Bundle]
+) -> None:
     without = federated(fleet, bundles)
     found = build_snapshot(without.world(), without.plan(), "eu")
     assert not [name for name in found.of(SECRET) if "partner" in name]
