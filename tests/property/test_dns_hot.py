@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The hot path against its oracle, exact shares, bounded memory, client maps against a naive search."""
+"""The response cache matches the reference implementation, keeps shares exact and bounds its memory.
+
+Client map lookups are compared with a naive search.
+"""
 
 import gc
 import struct
@@ -46,13 +49,13 @@ def hot_path(answers: object = TABLE, start: int = 0, secrets: ResponderSettings
 
 
 def through(hot: ResponseCache, query: bytes, host: str) -> bytes | None:
-    """As the socket loop does it: the cache first."""
+    """Answer from the cache if possible, as the socket loop does."""
     entry = hot.cache_of(host).get(query[2:])
     return hot.next_response(entry, query[:2]) if entry is not None else hot.answer(query, host)
 
 
 def meaning(wire: bytes | None) -> object:
-    """A response without the order of records within a set."""
+    """Return a form of the response that ignores the order within each RRset."""
     if wire is None:
         return None
     message = dns.message.from_wire(wire)
@@ -66,14 +69,16 @@ def meaning(wire: bytes | None) -> object:
 
 
 @given(st.lists(queries(), min_size=1, max_size=4), st.sampled_from(HOSTS), st.integers(0, 20))
-def test_every_reply_is_one_the_oracle_gives(asked: list[bytes], host: str, start: int) -> None:
+def test_every_response_matches_the_reference_implementation(
+    asked: list[bytes], host: str, start: int
+) -> None:
     agrees(hot_path(start=start), [*asked, *asked], host)
 
 
 def agrees(
     hot: ResponseCache, asked: list[bytes], host: str, transport: str = "udp", answers: AnswerTable = TABLE
 ) -> None:
-    """Whether each reply is the oracle's for some draw."""
+    """Assert that each response matches the reference implementation for some draw."""
     for query in asked:
         expected = [
             meaning(
@@ -94,7 +99,7 @@ GOOD = {host: make_cookie(CLIENT_COOKIE, ip_address(host).packed, NOW - 60, COOK
 
 @st.composite
 def with_options(draw: st.DrawFn) -> bytes:
-    """Queries of the shapes that resolvers send, and of those that try to look like them."""
+    """Generate typical resolver queries, and malformed queries that resemble them."""
     name = draw(st.sampled_from(
         ["web.shop", "WEB.Shop", "www", "big", "nope", "x.wild", "alias", "x\\000y", "child", "down.shop"]
     ))  # fmt: skip
@@ -126,7 +131,7 @@ def with_options(draw: st.DrawFn) -> bytes:
     st.sampled_from([SECRETS, STRICT, ResponderSettings()]),
     st.sampled_from(["udp", "tcp"]),
 )
-def test_replies_with_options_are_the_oracles(
+def test_responses_to_edns_options_match_the_reference_implementation(
     asked: list[bytes], host: str, start: int, secrets: ResponderSettings, transport: str
 ) -> None:
     agrees(hot_path(start=start, secrets=secrets), [*asked, *asked], host, transport)
@@ -144,7 +149,7 @@ SIGNED = compile_table(signed([parse_zone(ZONE, "example.com")], PAIRS), plan(),
     st.sampled_from([STALE, DEAF, SIGNED]),
     st.sampled_from(["udp", "tcp"]),
 )
-def test_extended_errors_and_ignored_subnets_are_the_oracles(
+def test_stale_signed_and_subnet_ignoring_tables_match_the_reference_implementation(
     asked: list[bytes], host: str, secrets: ResponderSettings, answers: AnswerTable, transport: str
 ) -> None:
     agrees(hot_path(answers, secrets=secrets), [*asked, *asked], host, transport, answers)
@@ -161,7 +166,7 @@ LABELS = st.text(alphabet="abwxyWEB*-", min_size=1, max_size=8)
     st.booleans(),
     st.sampled_from([TABLE, SIGNED]),
 )
-def test_negatives_agree_with_the_oracle(
+def test_negative_responses_match_the_reference_implementation(
     labels: list[str], below: str, rtype: str, edns: int, dnssec: bool, answers: AnswerTable
 ) -> None:
     name = ".".join([*labels, ""]) + below + "Example.com"
@@ -190,7 +195,7 @@ def test_interleaving_is_exact_and_even(weights: list[tuple[int, int]]) -> None:
 
 @settings(max_examples=tries(20))
 @given(st.integers(1, 20), st.integers(0, 20), st.integers(0, 200))
-def test_shares_are_exact_in_any_cycle_whatever_the_spelling(eu: int, us: int, start: int) -> None:
+def test_shares_are_exact_in_every_cycle_regardless_of_name_case(eu: int, us: int, start: int) -> None:
     answers = table(plan(web=service(route("east", eu=eu, us=us), route("west", us=1))))
     hot = hot_path(answers, start)
     spellings = ["web.shop.example.com", "WEB.shop.example.com", "web.shop.EXAMPLE.com"]
@@ -205,7 +210,7 @@ def test_shares_are_exact_in_any_cycle_whatever_the_spelling(eu: int, us: int, s
     assert seen[False] == eu * 2
 
 
-def test_counters_go_on_over_a_swap_that_leaves_the_name_as_it_was() -> None:
+def test_rotation_and_counters_survive_a_table_swap_that_does_not_change_the_name() -> None:
     hot = hot_path()
     query = dns.message.make_query("web.shop.example.com", "A").to_wire()
     seen: Counter[str] = Counter()
@@ -238,8 +243,8 @@ def test_floods_of_names_and_options_do_not_grow_memory() -> None:
     assert not hot.cache_of(HOSTS[0])
 
 
-def test_a_set_of_thousands_is_kept_in_a_few_orders() -> None:
-    """Each order of 64 KiB that is kept takes as much memory, in every worker."""
+def test_a_large_rrset_is_cached_in_at_most_64_rotations() -> None:
+    """Each cached rotation takes up to 64 KiB in every worker."""
     lines = "".join(f"many A 10.0.{i // 250}.{i % 250}\n" for i in range(3000))
     answers = compile_table(
         [parse_zone(f"@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n{lines}", "e.test")]
@@ -251,7 +256,7 @@ def test_a_set_of_thousands_is_kept_in_a_few_orders() -> None:
 
 
 @pytest.mark.faults
-def test_a_flood_of_spellings_of_one_query_stays_within_its_bound() -> None:
+def test_a_flood_of_edns_variants_does_not_exceed_the_cache_limit() -> None:
     hot = hot_path()
     steered = dns.message.make_query("web.shop.example.com", "A", id=1, use_edns=-1).to_wire()
     for number in range(CACHE_LIMIT + 5000):
@@ -283,7 +288,7 @@ def client_maps(draw: st.DrawFn) -> ClientMapSpec:
 
 
 @given(client_maps(), st.integers(0x0A000000, 0x0A00FFFF))
-def test_longest_prefix_and_scope_against_a_naive_search(spec: ClientMapSpec, number: int) -> None:
+def test_longest_prefix_and_scope_match_a_naive_search(spec: ClientMapSpec, number: int) -> None:
     compiled = compile_client_map(spec)
     networks = [(ip_network(cidr), part.name) for part in spec.localities for cidr in part.cidrs]
 
@@ -301,7 +306,7 @@ def test_longest_prefix_and_scope_against_a_naive_search(spec: ClientMapSpec, nu
     assert unpack_intervals(32, pack_intervals(compiled.v4)) == compiled.v4
 
 
-def test_who_proves_no_address_gets_no_more_than_the_cap_without_options_too() -> None:
+def test_the_nocookie_size_also_limits_queries_without_edns_options() -> None:
     zone = parse_zone(ZONE + "mid TXT " + " ".join(['"' + "a" * 200 + '"'] * 3), "example.com")
     answers = compile_table([zone])
     query = dns.message.make_query("mid.example.com", "TXT", use_edns=0, payload=1232).to_wire()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The compiled loop gives what Python alone gives, octet for octet and count for count, or leaves it.
+"""The compiled loop produces the same bytes and counters as Python, or passes the query to Python.
 
-Two servers with the same counters are asked the same: one in Python, one with the compiled loop before it.
+Two servers get the same queries: one runs only Python, and the other tries the compiled loop first.
 """
 
 import dataclasses
@@ -145,7 +145,7 @@ def cookies(chance: random.Random, host: str) -> bytes:
 
 
 def some_query(chance: random.Random, host: str) -> bytes:
-    """A query as resolvers send it, now and then with what none would."""
+    """Return a typical resolver query, or occasionally a malformed query."""
     name = (
         chance.choice(NAMES)
         + "."
@@ -212,7 +212,7 @@ class Pair:
 
 @settings(max_examples=tries(60))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), st.integers(0, 20))
-def test_responses_and_counts_are_those_of_python_alone(
+def test_responses_and_counters_match_python(
     seed: int, table: AnswerTable, secrets: ResponderSettings, start: int
 ) -> None:
     chance = random.Random(seed)
@@ -233,7 +233,7 @@ def build_like(table: AnswerTable, octets: bytes) -> AnswerTable:
     return AnswerTable(table._body, octets, table.serial, not_ready=False)
 
 
-def test_what_is_asked_most_is_answered_compiled() -> None:
+def test_the_compiled_loop_answers_most_common_queries() -> None:
     pair = Pair(TABLES[0], SECRETS[0], 0)
     chance = random.Random(1)
     names = ("one", "mx", "srv", "web.shop", "many", "none", "b.ent", "thirds", "steeredalias", "text")
@@ -251,7 +251,7 @@ def test_what_is_asked_most_is_answered_compiled() -> None:
 
 
 @pytest.mark.parametrize("table", [TABLES[0], TABLES[4]], ids=["unsigned", "signed"])
-def test_cname_targets_are_answered_as_by_python_alone(table: AnswerTable) -> None:
+def test_cname_target_responses_match_python(table: AnswerTable) -> None:
     pair = Pair(table, SECRETS[0], 1)
     subnet = struct.pack("!HHHBBBBB", 8, 7, 1, 24, 0, 10, 1, 0)
     for name in ("cdn", "MiXed", "mixed", "a.b.apps"):
@@ -264,7 +264,7 @@ def test_cname_targets_are_answered_as_by_python_alone(table: AnswerTable) -> No
     assert pair.compiled > 150
 
 
-def test_weighted_targets_are_answered_as_by_python_alone() -> None:
+def test_weighted_target_responses_match_python() -> None:
     pair = Pair(TABLES[0], SECRETS[0], 1)
     query = dns.message.make_query("weights.example.com", "A").to_wire()
     for _ in range(64):
@@ -301,8 +301,8 @@ def test_compiled_signed_answers_follow_new_signatures_and_keys(transport: str) 
 
 @settings(max_examples=tries(25))
 @given(st.integers(0, 1 << 32))
-def test_random_zones_are_answered_as_by_python_alone(seed: int) -> None:
-    """Zones within zones, wildcards, delegations, aliases; each question twice, in two spellings."""
+def test_responses_from_random_zones_match_python(seed: int) -> None:
+    """The zones have nested zones, wildcards, delegations and aliases. Names are sent in both cases."""
     chance = random.Random(seed)
     drafts = [random_zone(chance, "a.test.", ("b.a.test.",)), random_zone(chance, "b.a.test.")]
     plain = [parse_zone(draft.text(), draft.origin) for draft in drafts]
@@ -322,7 +322,7 @@ def test_random_zones_are_answered_as_by_python_alone(seed: int) -> None:
 
 @settings(max_examples=tries(30))
 @given(client_maps(), st.lists(st.integers(0x0A000000, 0x0A00FFFF), min_size=1, max_size=20))
-def test_localities_and_scopes_are_those_of_python(spec: ClientMapSpec, numbers: list[int]) -> None:
+def test_localities_and_scopes_match_python(spec: ClientMapSpec, numbers: list[int]) -> None:
     compare_localities(spec, numbers)
 
 
@@ -353,7 +353,7 @@ def compare_localities(spec, numbers):
     pair.agree_on_counts()
 
 
-def test_a_table_of_another_shape_is_refused_whole() -> None:
+def test_a_table_in_an_unknown_format_is_rejected_and_corrupt_tables_cause_no_crash() -> None:
     octets = TABLES[0].encoded_body
     larger = TABLES[0].encoded_body[:1].replace(b"\x96", b"\x97") + octets[1:] + b"\0"  # one field more
     pair = Pair(TABLES[0], SECRETS[0], 0)
@@ -376,10 +376,8 @@ def test_a_table_of_another_shape_is_refused_whole() -> None:
 
 
 @pytest.mark.parametrize(("before", "behind"), [("", ""), ("h", ""), ("a-host-", ""), ("", "-of-a-pool")])
-def test_names_that_differ_in_a_few_octets_have_hashes_of_their_own(
-    tmp_path: Path, before: str, behind: str
-) -> None:
-    """Of 100,000 names one or two share 32 bits by chance; where many do, each is searched for long."""
+def test_similar_names_rarely_have_the_same_hash(tmp_path: Path, before: str, behind: str) -> None:
+    """One or two of 100,000 names share a 32-bit hash by chance. Many collisions would slow lookups."""
     program = tmp_path / "probes"
     DNS_LOOP.compile(program, [Path(native_fuzz.__file__).parent / "native_probes.c"], FLAGS)
     done = subprocess.run([program, before, behind], capture_output=True, text=True, check=True)

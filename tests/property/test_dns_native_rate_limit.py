@@ -81,7 +81,7 @@ def query_for(name: str, qtype: int = 1, flags: int = 0, cookie: bytes = b"") ->
 
 @settings(max_examples=tries(40))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), LIMITS)
-def test_limited_responses_and_counts_are_those_of_python_alone(
+def test_rate_limited_responses_and_counters_match_python(
     seed: int, table: AnswerTable, secrets: ResponderSettings, limits: ResponseRateLimits
 ) -> None:
     chance, second = random.Random(seed), 1000

@@ -115,7 +115,7 @@ def framed(query: bytes) -> bytes:
 
 @settings(max_examples=tries(20))
 @given(st.integers(0, 1 << 32), st.sampled_from(TABLES), st.sampled_from(SECRETS), st.sampled_from(HOSTS))
-def test_streams_and_counts_are_those_of_python_alone(
+def test_tcp_streams_and_counters_match_python(
     seed: int, table: AnswerTable, secrets: ResponderSettings, host: str
 ) -> None:
     chance = random.Random(seed)

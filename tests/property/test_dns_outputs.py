@@ -221,7 +221,7 @@ STEPS = [
 @example("failOpen", "failover", ["resolver fails", "takeover", "check fra", "check nyc", "poll"])
 @example("failOpen", "failover", ["resolver nxdomain", "check fra", "check nyc", "restart"])
 @example("noData", "failover", ["toggle fra", "toggle nyc"])
-def test_outputs_keep_a_working_address_and_agree_in_the_end(all_down, strategy, steps):
+def test_outputs_keep_a_working_address_and_converge(all_down, strategy, steps):
     deployment = Deployment(all_down, strategy)
     for step in steps:
         before = deployment.addresses
@@ -262,7 +262,7 @@ def test_a_healthy_standby_replaces_a_primary_that_cannot_be_resolved():
 
 
 @pytest.mark.parametrize("all_down", ALL_DOWN)
-def test_a_failed_address_leaves_while_an_unknown_one_stays(all_down):
+def test_an_unhealthy_address_is_removed_while_an_unresolved_target_keeps_its_address(all_down):
     deployment = Deployment(all_down, "weighted")
     deployment.run("resolver fails", "edit fra blue", "toggle nyc", "check fra")
     deployment.assert_serves(FRA)
@@ -280,7 +280,7 @@ UNRESOLVE = ("resolver fails", "edit fra blue", "edit nyc blue", "check fra", "c
 @example("failOpen", ("weighted", ""), ["edit fra blue", "nyc"])
 @example("failOpen", ("failover", ""), [*UNRESOLVE, "takeover", "poll", "fra"])
 @example("failOpen", ("failover", "fra"), [*UNRESOLVE, "takeover", "poll", "nyc"])
-def test_no_output_leads_to_a_forced_down_or_passive_cluster(all_down, routing, steps):
+def test_no_output_routes_to_a_forced_down_or_passive_cluster(all_down, routing, steps):
     deployment = Deployment(all_down, *routing)
     command = "activate" if deployment.active else "force"
     for step in steps:

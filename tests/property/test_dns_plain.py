@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Answers without a lookup agree with the oracle, in zones that bend, nest and steer."""
+"""The fast paths for static and negative answers match the reference implementation."""
 
 import struct
 from ipaddress import ip_address
@@ -49,7 +49,7 @@ NAMES = st.sampled_from(
     st.sampled_from([0, 0x0100, 0x0110, 0x0020, 0x8000, 0x0800]),
     st.sampled_from(["udp", "tcp"]),
 )
-def test_quick_answers_are_the_oracles(
+def test_fast_path_responses_match_the_reference_implementation(
     table: object, name: str, zone: str, qtype: int, opt: tuple[int, int] | None, flags: int, transport: str
 ) -> None:
     wire = name_from_text(f"{name}.{zone}").lower()
@@ -65,7 +65,7 @@ def test_quick_answers_are_the_oracles(
         assert absent is None or meaning(absent[0]) == meaning(expected)
 
 
-def test_quick_answers_are_given_for_what_is_asked_most() -> None:
+def test_the_static_fast_path_answers_common_queries() -> None:
     for name, qtype in (("ns1", 1), ("mail", 28), ("caa", 257)):
         wire = name_from_text(f"{name}.example.com.")
         query = struct.pack("!HHHHHH", 7, 0x0100, 1, 0, 0, 0) + wire + struct.pack("!HH", qtype, 1)

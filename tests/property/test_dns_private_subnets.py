@@ -106,6 +106,6 @@ def test_a_private_subnet_that_the_geoip_file_puts_in_the_default_locality_stays
     assert localities.is_located_by_resolver(ip_address("192.168.2.0"))
 
 
-def test_the_subnets_that_stand_for_a_locality_do_not_depend_on_the_resolver():
+def test_the_sample_subnets_of_a_locality_do_not_depend_on_the_resolver():
     subnets = subnets_by_locality(TABLE.localities, 200)["west"]
     assert {frozenset(ask(EAST, str(subnet))[0]) for subnet in subnets} == {frozenset(ask(WEST)[0])}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Any bytes in: a response or silence, never an exception; and what comes out is well-formed."""
+"""No input causes an unexpected exception, and every response is well-formed."""
 
 from ipaddress import ip_address
 
@@ -70,12 +70,16 @@ def check(query: bytes, wire: bytes | None, transport: str) -> None:
 
 @given(st.binary(max_size=300), CLIENTS, st.sampled_from(["udp", "tcp"]), st.integers(0, 1000))
 @example(b"\0" * 12, ip_address("192.0.2.1"), "udp", 0)
-def test_random_bytes(query: bytes, client: object, transport: str, draw: int) -> None:
+def test_random_bytes_get_a_well_formed_response_or_none(
+    query: bytes, client: object, transport: str, draw: int
+) -> None:
     check(query, answer(query, client, TABLE, transport=transport, draw=draw), transport)  # type: ignore[arg-type]
 
 
 @given(queries(), CLIENTS, st.sampled_from(["udp", "tcp"]), st.integers(0, 1000))
-def test_mutated_queries(query: bytes, client: object, transport: str, draw: int) -> None:
+def test_mutated_queries_get_a_well_formed_response_or_none(
+    query: bytes, client: object, transport: str, draw: int
+) -> None:
     secrets = ResponderSettings(nsid=b"n", signer=SIGNER)
     for answers in (TABLE, SIGNED, TABLE.with_servfail()):
         wire = answer(query, client, answers, transport=transport, draw=draw, secrets=secrets)  # type: ignore[arg-type]
@@ -83,7 +87,7 @@ def test_mutated_queries(query: bytes, client: object, transport: str, draw: int
 
 
 @given(st.binary(max_size=400))
-def test_a_client_never_trips_over_a_response(wire: bytes) -> None:
+def test_parsing_a_random_response_raises_only_query_failed(wire: bytes) -> None:
     try:
         parse_reply(wire)
     except QueryFailed:
@@ -91,7 +95,7 @@ def test_a_client_never_trips_over_a_response(wire: bytes) -> None:
 
 
 @given(st.text(alphabet='ab.\\"();$@ \t\n0129AINSOCNMETX#*', max_size=120))
-def test_zone_text_is_a_zone_or_a_zone_error(text: str) -> None:
+def test_random_zone_text_parses_or_raises_zone_error(text: str) -> None:
     try:
         parse_zone(ZONE + text, "example.com")
     except ZoneError as error:
@@ -102,7 +106,7 @@ def test_zone_text_is_a_zone_or_a_zone_error(text: str) -> None:
 
 
 @given(st.data())
-def test_damaged_tables_are_refused(data: st.DataObject) -> None:
+def test_corrupt_tables_are_rejected(data: st.DataObject) -> None:
     whole = TABLE.to_bytes()
     damaged = bytearray(whole)
     damaged[data.draw(st.integers(0, len(whole) - 1))] ^= data.draw(st.integers(1, 255))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever changes in a zone, a secondary that follows step by step holds what one that takes all holds."""
+"""After any sequence of zone changes, IXFR and AXFR give a secondary the same records."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -18,7 +18,7 @@ STATES = st.lists(st.tuples(st.integers(0, 3), LINES, WEIGHTS), min_size=1, max_
 
 @settings(max_examples=tries(60), deadline=None)
 @given(states=STATES, asks=st.lists(st.booleans(), min_size=8, max_size=8))
-def test_steps_lead_where_everything_leads(
+def test_incremental_and_full_transfers_give_the_same_zone(
     states: list[tuple[int, list[str], dict[str, int]]], asks: list[bool]
 ) -> None:
     journal, copy, has = ZoneJournals(), fresh(), None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zone files of any content: a zone or a list of faults, nothing else; what loads answers anything."""
+"""Any zone file either loads or fails with a list of errors, and a loaded zone answers every query."""
 
 from ipaddress import ip_address
 
@@ -35,10 +35,8 @@ QUERIES = [
 
 @settings(deadline=None)
 @given(LINES, LINES)
-def test_any_zone_file_is_a_zone_or_faults_and_answers_everything(
-    lines: list[str], included: list[str]
-) -> None:
-    """Included text is fuzzed as well; a table of it survives its binary form."""
+def test_any_zone_file_is_rejected_or_answers_every_query(lines: list[str], included: list[str]) -> None:
+    """The included file is fuzzed too, and the table round-trips through its binary form."""
     text = HEAD + "\n".join(lines) + "\n$INCLUDE more\n"
     try:
         zone = parse_zone(text, "e.test", include=lambda _: "\n".join(included))

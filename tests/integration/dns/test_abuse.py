@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real workers under abuse: floods, malformed datagrams, rate limits, secrets that roll over."""
+"""Real workers with floods, malformed datagrams, rate limits and cookie secret rollovers."""
 
 import asyncio
 import contextlib
@@ -68,7 +68,7 @@ def rss_bytes(pid: int) -> int:
 
 
 def send_all(port: int, queries: list[bytes]) -> int:
-    """Send them with at most 100 outstanding; how many were answered."""
+    """Send the queries with at most 100 outstanding, and return the number of responses."""
     answered = outstanding = 0
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.connect(("127.0.0.1", port))
@@ -108,8 +108,8 @@ def flood(seed: int, count: int) -> list[bytes]:
 
 
 @pytest.mark.faults
-async def test_random_names_grow_no_worker(tmp_path: Path) -> None:
-    """200,000 names, cookies and subnets that nobody sends twice: resident memory stays where it was."""
+async def test_a_flood_of_random_names_does_not_exhaust_worker_memory(tmp_path: Path) -> None:
+    """200,000 queries with unique names, cookies or subnets add less than 48 MiB of resident memory."""
     async with serving(tmp_path, ServerOptions()) as (port, pool, _):
         await asyncio.to_thread(send_all, port, flood(0, 2000))
         pid = pool.pids()[0]
@@ -125,7 +125,7 @@ async def test_random_names_grow_no_worker(tmp_path: Path) -> None:
         assert addresses(await ask(port, "web.shop.example.com")) == ["203.0.113.11"]
 
 
-async def test_malformed_datagrams_stop_nobody(tmp_path: Path) -> None:
+async def test_malformed_datagrams_do_not_crash_a_worker(tmp_path: Path) -> None:
     chance = random.Random(7)
     good = dns.message.make_query("www.example.com", "A", use_edns=0).to_wire()
     async with serving(tmp_path, ServerOptions()) as (port, pool, registry):
@@ -155,8 +155,8 @@ def from_port_0(port: int, query: bytes) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason=not_applicable("only root may send from port 0"))
-async def test_nothing_goes_to_port_0_rfc1035(tmp_path: Path) -> None:
-    """RFC 768: a source port of 0 says that no reply is wanted; the server goes on, limited or not."""
+async def test_a_query_from_port_0_is_dropped_rfc1035(tmp_path: Path) -> None:
+    """RFC 768: source port 0 means that no response is wanted. Tested with and without rate limits."""
     query = dns.message.make_query("www.example.com", "A").to_wire()
     for number, options in enumerate(
         (ServerOptions(), ServerOptions(rates=ResponseRateLimits(answers_per_s=1000)))
@@ -194,7 +194,7 @@ async def test_workers_share_a_secret_and_keep_it_over_restarts_rfc9018_5(tmp_pa
 
 
 async def test_secret_files_roll_over_while_running_rfc9018_5(tmp_path: Path) -> None:
-    """RFC 9018 section 5: the new secret is accepted, then used, then the old one goes."""
+    """RFC 9018 section 5: the new secret is accepted, then used, and then the old secret is dropped."""
     file = tmp_path / "cookies.txt"
     file.write_text(OLD + "\n")
     options = ServerOptions(cookies=CookieOptions(strict=True, secret_files=(str(file),)))
@@ -219,7 +219,7 @@ async def test_secret_files_roll_over_while_running_rfc9018_5(tmp_path: Path) ->
         assert (await cookie_for(port, new))[0] == dns.rcode.NOERROR
 
 
-async def test_unreadable_secrets_end_the_start_with_the_reason(tmp_path: Path) -> None:
+async def test_a_missing_secret_file_fails_startup_with_the_reason(tmp_path: Path) -> None:
     options = ServerOptions(cookies=CookieOptions(secret_files=(str(tmp_path / "none"),)))
     with pytest.raises(ConfigError, match="none: No such file"):
         async with serving(tmp_path / "state", options):
@@ -227,8 +227,8 @@ async def test_unreadable_secrets_end_the_start_with_the_reason(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("loop", ["auto", "off"])
-async def test_floods_are_limited_and_honest_clients_come_by_tcp(tmp_path: Path, loop: str) -> None:
-    """ISC RRL: no amplifier; RFC 7766 section 5: TC leads true clients to TCP."""
+async def test_a_udp_flood_is_rate_limited_while_tcp_is_answered(tmp_path: Path, loop: str) -> None:
+    """ISC RRL limits amplification. RFC 7766 section 5: TC makes legitimate clients retry over TCP."""
     limits = ServerOptions(rates=ResponseRateLimits(answers_per_s=50, slip=2), nsid="n1", compiled_loop=loop)
     async with serving(tmp_path, limits) as (port, pool, registry):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -260,7 +260,7 @@ async def test_floods_are_limited_and_honest_clients_come_by_tcp(tmp_path: Path,
         assert b"n1" in nsid.to_wire()
 
 
-async def test_other_options_replace_workers_that_were_left_running(tmp_path: Path) -> None:
+async def test_changed_options_replace_workers_that_were_left_running(tmp_path: Path) -> None:
     port, registry = free_port(), CollectorRegistry()
     first = WorkerPool([("127.0.0.1", port)], 1, tmp_path, registry, options=ServerOptions(nsid="before"))
     await first.start()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Note C10: targets of ALIAS records elsewhere are looked up by the node; what was found last stands."""
+"""The node resolves external ALIAS targets, and keeps their last known good addresses."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -30,14 +30,14 @@ ELSEWHERE = "$TTL 1\n@ SOA ns admin 1 7200 600 604800 5\n@ NS ns\nns A 192.0.2.1
 
 @asynccontextmanager
 async def elsewhere(folder: Path) -> AsyncIterator[tuple[tuple[str, int], WorkerPool]]:
-    """Stands for a resolver: a server of the zone that the target lies in."""
+    """Serve the target's zone, in place of a resolver."""
     address = ("127.0.0.1", free_port())
     async with WorkerPool([address], 1, folder, CollectorRegistry()) as pool:
         yield address, pool
 
 
-async def test_the_last_good_addresses_stand(tmp_path: Path) -> None:
-    """RFC 2308 section 7: a failure is no denial; RFC 1035 section 3.2.1: TTLs count."""
+async def test_an_alias_keeps_its_last_good_addresses_when_the_lookup_fails(tmp_path: Path) -> None:
+    """RFC 2308 section 7: a failure is not a negative answer. RFC 1035 section 3.2.1: the TTL applies."""
     silent = ("127.0.0.1", 1)
     async with elsewhere(tmp_path) as (address, pool):
         await pool.publish(
@@ -65,8 +65,8 @@ async def test_the_last_good_addresses_stand(tmp_path: Path) -> None:
             await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_dns_serve_takes_resolvers(tmp_path: Path) -> None:
-    """RFC 1034 section 3.6.2: an apex can have no CNAME; its addresses follow a name elsewhere."""
+async def test_dns_serve_resolves_an_apex_alias_with_the_configured_resolvers(tmp_path: Path) -> None:
+    """RFC 1034 section 3.6.2: an apex cannot have a CNAME, so ALIAS copies the target's addresses."""
     port = free_port()
     (tmp_path / "shop.zone").write_text(
         "$TTL 60\n@ SOA ns admin 1 7200 600 604800 5\n@ NS ns\nns A 192.0.2.1\n@ ALIAS www.elsewhere.test.\n"

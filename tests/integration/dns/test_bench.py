@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The load generator against a real worker, a silent port and plans out of bounds."""
+"""The load generator with a real worker, an unresponsive port and invalid options."""
 
 import asyncio
 import socket
@@ -31,7 +31,9 @@ async def server(tmp_path: Path) -> AsyncIterator[tuple[str, int]]:
 
 @pytest.mark.parametrize("transport", ["udp", "tcp"])
 @pytest.mark.parametrize("subnets", [0, 100])
-async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: int) -> None:
+async def test_a_run_reports_consistent_counts_and_percentiles(
+    server: tuple[str, int], transport: str, subnets: int
+) -> None:
     plan = DnsBenchOptions(
         server=server, questions=QUESTIONS, transport=transport, duration_s=0.5, subnet_count=subnets
     )
@@ -49,7 +51,7 @@ async def test_a_run_adds_up(server: tuple[str, int], transport: str, subnets: i
     assert found.p50_s < found.max_s
 
 
-async def test_the_rate_is_kept(server: tuple[str, int]) -> None:
+async def test_queries_are_sent_at_the_configured_rate(server: tuple[str, int]) -> None:
     plan = DnsBenchOptions(
         server=server, questions=QUESTIONS, duration_s=1.0, max_rate_per_s=200, max_outstanding=256
     )
@@ -57,7 +59,7 @@ async def test_the_rate_is_kept(server: tuple[str, int]) -> None:
     assert found.sent == int(found.elapsed_s * 200) + 1 <= 201
 
 
-async def test_silence_is_counted_as_lost() -> None:
+async def test_unanswered_queries_are_counted_as_lost() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
         plan = DnsBenchOptions(
@@ -73,12 +75,12 @@ async def test_silence_is_counted_as_lost() -> None:
     assert found.p50_s is None
 
 
-def test_no_server_over_tcp_is_an_error() -> None:
+def test_a_refused_tcp_connection_is_an_error() -> None:
     with pytest.raises(QueryFailed, match="refused"):
         run_bench(DnsBenchOptions(server=("127.0.0.1", free_port()), questions=QUESTIONS, transport="tcp"))
 
 
-def test_a_plan_out_of_bounds_is_refused_with_every_fault() -> None:
+def test_invalid_options_are_rejected_with_every_error() -> None:
     plan = DnsBenchOptions(
         server=("127.0.0.1", 1), questions=(), duration_s=1e6, client_count=0, transport="sctp"
     )

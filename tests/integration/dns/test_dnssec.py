@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signed zones as resolvers and their tools judge them, through a whole rollover.
+"""Unbound, delv and ldns validate signed zones, also during a key rollover.
 
-The clock moves by the keys' times: they are all set back by what is to pass. Validators keep their own.
+The validators use the real clock, so the tests simulate time by moving the keys' timestamps back.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ ASKED = [
 
 @dataclass
 class World:
-    """One server with a parent zone and two below it, one of them signed; the keys; what runs `gtm`."""
+    """A server with a parent zone, a signed and an unsigned child zone, their keys and the `gtm` command."""
 
     port: int
     folder: Path
@@ -86,7 +86,7 @@ class World:
         return found
 
     async def reload(self) -> None:
-        """Until the server shows the keys that are right by now, and the parent's DS."""
+        """Reload the server, and wait until it serves the current DNSKEY and DS records."""
         os.kill(os.getpid(), signal.SIGHUP)
         wanted = {zone: key_sets([pair.key for pair in self.pairs(zone)], time.time()) for zone in ZONES}
         async with asyncio.timeout(60):
@@ -111,14 +111,14 @@ class World:
         return (self.folder / "corp").read_text()
 
     async def vouch(self) -> None:
-        """The parent takes the DS records that it is told."""
+        """Add the child's DS records to the parent zone."""
         records = [line for line in (await self.run("ds", "shop.corp")).splitlines() if " DS " in line]
         assert records
         (self.folder / "corp").write_text(PARENT + "".join(f"{line}\n" for line in records))
         await self.reload()
 
     async def pass_time(self, seconds: int) -> None:
-        """All keys' times are that much longer ago."""
+        """Move the timestamps of all keys back by `seconds`."""
         for zone in ("corp", "shop.corp"):
             write_keys(
                 self.keys,
@@ -168,7 +168,7 @@ async def all_validate(world: World, resolver: Unbound) -> None:
 
 
 def tools_validate(world: World) -> None:
-    """BIND's and NLnet Labs' own tools, from the parent's key on."""
+    """Validate with delv and drill, using the parent's key as the trust anchor."""
     key = world.pairs("corp")[0].key
     record = next(world.keys.glob("Kcorp*.key")).read_text().splitlines()[-1]
     anchor, drill_anchor = world.folder / "anchor", world.folder / "drill.key"
@@ -249,8 +249,8 @@ def advance(world: World) -> Sequence[str]:
 
 
 @pytest.mark.skipif(not installed("ldns-verify-zone"), reason="needs ldnsutils (.ci/setup servers)")
-async def test_an_export_is_a_whole_signed_zone(world: World) -> None:
-    """For secondaries that can't sign; judged by NLnet Labs' tool, record by record and along the chain."""
+async def test_a_signed_export_passes_ldns_verify_zone(world: World) -> None:
+    """The export is for secondaries that cannot sign. ldns checks every signature and the NSEC chain."""
     words = ("export", "shop.corp", "--zone", f"shop.corp={world.folder / 'shop.corp'}")
     ran = await world.gtm("dns", *words, "--dnssec-keys", str(world.keys))
     file = world.folder / "exported"
@@ -261,7 +261,7 @@ async def test_an_export_is_a_whole_signed_zone(world: World) -> None:
     assert "Bogus" in run("ldns-verify-zone", str(damaged))
 
 
-async def test_a_check_from_outside_sees_what_a_resolver_would(world: World) -> None:
+async def test_dns_check_reports_a_missing_or_mismatched_ds_record(world: World) -> None:
     server = f"127.0.0.1:{world.port}"
     words = ("dns", "check", "--server", server, "--origin", "shop.corp", "-o", "json")
     parent = ("--parent", server)

@@ -17,7 +17,7 @@ def _lines(work) -> int:
     return lines_run(work)
 
 
-def test_the_routes_of_clusters_cost_nothing() -> None:
+def test_cluster_routes_add_no_compile_work() -> None:
     zones, small, places = world(names=1, localities=2, clusters=2)
     ((name, service),) = small.services.items()
 

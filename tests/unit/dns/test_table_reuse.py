@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A change of health reuses the zones and the client map that it does not concern."""
+"""A health change reuses the encoded client map and the unaffected zones."""
 
 from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.zone import parse_zone

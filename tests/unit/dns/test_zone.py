@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zone files and documents; dnspython reads the same text as the oracle."""
+"""Parsing of zone files and DnsZone resources, with dnspython as the reference."""
 
 from pathlib import Path
 
@@ -44,7 +44,7 @@ svcb    SVCB 2 target port=8443 alpn=h2
 
 
 @pytest.mark.parametrize(("text", "origin"), [(RICH, "example.test"), (ZONE, "example.com")])
-def test_every_record_is_as_dnspython_reads_it(text: str, origin: str) -> None:
+def test_parsed_records_match_dnspython(text: str, origin: str) -> None:
     ours = parse_zone(text, origin)
     theirs = dns.zone.from_text(text, origin, relativize=False)
     expected = {
@@ -60,7 +60,7 @@ def test_every_record_is_as_dnspython_reads_it(text: str, origin: str) -> None:
     assert found == expected
 
 
-def test_every_fault_is_listed_with_its_line() -> None:
+def test_every_error_is_listed_with_its_line() -> None:
     text = """\
 @ SOA ns admin 1 2 3 4
 www A 192.0.2.300
@@ -130,13 +130,13 @@ h A (
         ("$WHAT 1", "is not a directive"),
     ],
 )
-def test_faults(line: str, reason: str) -> None:
+def test_an_invalid_line_is_rejected_with_its_reason(line: str, reason: str) -> None:
     with pytest.raises(ZoneError) as caught:
         parse_zone(f"$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n{line}\n", "example.com")
     assert reason in str(caught.value)
 
 
-def test_duplicates_go_and_ttls_are_one_rfc2181() -> None:
+def test_duplicates_are_removed_and_the_lowest_ttl_wins_rfc2181() -> None:
     zone = parse_zone(
         "@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns 60 A 192.0.2.1\nns 30 A 192.0.2.2\nNS 90 A 192.0.2.1\n",
         "e.test",
@@ -146,7 +146,7 @@ def test_duplicates_go_and_ttls_are_one_rfc2181() -> None:
     assert len(records.rdatas) == 2
 
 
-def test_names_in_data_are_the_same_in_any_case_rfc4343_3() -> None:
+def test_records_that_differ_only_in_name_case_are_duplicates_rfc4343_3() -> None:
     """NSD, Knot and BIND keep one of two such records; the first one is kept as it is written."""
     zone = parse_zone(BASE + "x NS A.e.test.\nx NS a\nx NS b\nm MX 65 A\nm MX 97 a\nm MX 97 A\n", "e.test")
     assert zone.records[name_from_text("x.e.test.")][dns.rdatatype.NS].rdatas == (
@@ -163,7 +163,7 @@ def test_a_soa_may_use_all_of_its_32_bits_rfc1035_3_3_13() -> None:
     assert sets[dns.rdatatype.NS].ttl == 0x7FFFFFFF
 
 
-def test_the_class_may_be_generic_rfc3597_5() -> None:
+def test_class1_is_accepted_for_in_rfc3597_5() -> None:
     zone = parse_zone(BASE + "x CLASS1 30 A 192.0.2.1\ny 30 class1 A 192.0.2.1\n", "e.test")
     assert name_from_text("x.e.test.") in zone.records
     assert name_from_text("y.e.test.") in zone.records
@@ -181,7 +181,7 @@ DOCUMENT = {
 }
 
 
-def test_zone_from_document() -> None:
+def test_a_dnszone_resource_becomes_a_zone_with_soa_ns_and_records() -> None:
     zone = zone_from_document(DnsZone.model_validate(DOCUMENT))
     apex = zone.records[zone.key]
     assert zone.serial_derived
@@ -190,7 +190,7 @@ def test_zone_from_document() -> None:
     assert apex[dns.rdatatype.SOA].rdatas[0].endswith((15).to_bytes(4, "big"))
 
 
-def test_document_faults_name_the_record() -> None:
+def test_errors_in_a_dnszone_resource_name_the_record() -> None:
     records = [
         {"name": "a", "type": "A", "values": ["1.2.3.4.5"]},
         {"name": "b", "type": "WHAT", "values": ["x"]},
@@ -204,12 +204,12 @@ def test_document_faults_name_the_record() -> None:
 
 
 @pytest.mark.parametrize("text", ["a.b.", "\\000x.b.", "a\\.b.c.", "\\255.", ".", "*.x."])
-def test_names_survive_their_text_form(text: str) -> None:
+def test_names_round_trip_through_text(text: str) -> None:
     assert name_from_text(name_to_text(name_from_text(text))) == name_from_text(text)
 
 
 @pytest.mark.parametrize("text", ["", "a..b.", "a\\", "a\\30.", "\\256.", "ü.", "rel"])
-def test_bad_names_are_refused(text: str) -> None:
+def test_invalid_names_are_rejected(text: str) -> None:
     with pytest.raises(InvalidNameError):
         name_from_text(text)
 
@@ -234,7 +234,7 @@ BASE = "$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n"
         ("x HTTPS 0 y alpn=h2", "AliasMode record has parameters"),
     ],
 )
-def test_warnings(lines: str, reason: str) -> None:
+def test_questionable_records_load_with_a_warning(lines: str, reason: str) -> None:
     found = "\n".join(parse_zone(f"{BASE}{lines}\n", "e.test").warnings)
     assert reason in found, found
 
@@ -243,7 +243,7 @@ def test_a_clean_zone_has_no_warnings() -> None:
     assert parse_zone(BASE + "x NS ns\ny DNAME z.other.test.\nz CNAME ns\n", "e.test").warnings == ()
 
 
-def test_generate_counts_in_any_base() -> None:
+def test_generate_expands_steps_offsets_widths_and_bases() -> None:
     zone = parse_zone(
         BASE
         + '$GENERATE 8-12/2 h$ 30 IN A 192.0.2.$\n$GENERATE 10-11 ${1,3,d}.${0,4,x}.${0,5,n} TXT "$$ $"\n',
@@ -267,7 +267,7 @@ def test_generate_counts_in_any_base() -> None:
         ("0,0,n", "0"),
     ],
 )
-def test_generated_nibbles_are_as_wide_as_binds(modifier: str, expected: str) -> None:
+def test_generate_pads_nibbles_like_bind(modifier: str, expected: str) -> None:
     """The width counts the dots; an even one ends with a dot, so that the name is absolute."""
     zone = parse_zone(BASE + f"$GENERATE 0-0 x TXT ${{{modifier}}}\n", "e.test")
     assert zone.records[name_from_text("x.e.test.")][dns.rdatatype.TXT].rdatas[0][1:] == expected.encode()
@@ -280,7 +280,7 @@ def test_a_ttl_with_the_highest_bit_is_0_rfc2181_8() -> None:
     assert "line 5: x.e.test. A: TTL 2147483648 is above 2147483647" in zone.warnings[0]
 
 
-def test_a_zone_file_may_hold_any_octets_as_bind_and_nsd_read_them(tmp_path: Path) -> None:
+def test_zone_files_accept_non_ascii_bytes_in_comments_and_txt_but_not_in_names(tmp_path: Path) -> None:
     """Old files have comments, and texts, in Latin-1; new ones may begin with a byte order mark."""
     (tmp_path / "more").write_bytes(b'b TXT "\xfc"\n')
     text = b'; f\xfcr\na TXT "f\xfcr" "\xc3\xbc"\n$INCLUDE more\n'
@@ -294,7 +294,7 @@ def test_a_zone_file_may_hold_any_octets_as_bind_and_nsd_read_them(tmp_path: Pat
     assert "line 5: \\xfc: has a character outside ASCII" in str(caught.value)
 
 
-def test_include_keeps_origin_and_owner_and_stays_in_the_folder(tmp_path: Path) -> None:
+def test_include_restores_origin_and_owner_and_cannot_leave_the_directory(tmp_path: Path) -> None:
     folder = tmp_path / "zones"
     folder.mkdir()
     (folder / "more").write_text("a A 192.0.2.7\n$ORIGIN deep.sub.e.test.\nb A 192.0.2.8\nx WHAT\n")
@@ -322,19 +322,19 @@ def test_include_keeps_origin_and_owner_and_stays_in_the_folder(tmp_path: Path) 
         assert reason in str(caught.value)
 
 
-def test_without_ttl_the_last_stated_counts_then_the_minimum_rfc1035_5_1() -> None:
+def test_a_missing_ttl_defaults_to_the_previous_ttl_then_the_soa_minimum_rfc1035_5_1() -> None:
     zone = parse_zone("@ SOA ns admin 1 2 3 4 77\n@ NS ns\nns 9 A 192.0.2.1\nx A 192.0.2.1\n", "e.test")
     assert zone.records[name_from_text("e.test.")][dns.rdatatype.NS].ttl == 77
     assert zone.records[name_from_text("x.e.test.")][dns.rdatatype.A].ttl == 9
 
 
-def test_only_line_feeds_part_lines() -> None:
+def test_only_a_line_feed_ends_a_line() -> None:
     zone = parse_zone(BASE + "x TXT a ; \u2028y A 192.0.2.1\x0by A 192.0.2.1\r\n", "e.test")
     assert name_from_text("y.e.test.") not in zone.records
 
 
-def test_files_that_include_each_other_many_times_end() -> None:
-    """Eight files deep with eight inclusions each would be millions."""
+def test_recursive_includes_stop_after_1000_files() -> None:
+    """Eight levels with eight includes each would read millions of files."""
     read = 0
 
     def include(_: str) -> str:

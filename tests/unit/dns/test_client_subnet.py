@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Client subnet (RFC 7871), row by row."""
+"""Responses to the EDNS Client Subnet option (RFC 7871)."""
 
 import struct
 from dataclasses import replace
@@ -32,14 +32,14 @@ def asked(
     return reply, found[0]
 
 
-def test_echoed_bit_for_bit_only_if_asked() -> None:
-    """RFC 7871 section 7.2.1: only if asked; FAMILY, SOURCE PREFIX-LENGTH and ADDRESS as they came."""
+def test_the_subnet_is_echoed_unchanged_and_only_if_the_query_has_one() -> None:
+    """RFC 7871 section 7.2.1: FAMILY, SOURCE PREFIX-LENGTH and ADDRESS match the query."""
     _, subnet = asked(STEERED, "10.1.2.0", 23)
     assert (subnet.family, subnet.srclen, subnet.address) == (1, 23, "10.1.2.0")
     assert not ask(TABLE, STEERED, use_edns=0).options
 
 
-def test_scope_in_a_query() -> None:
+def test_a_nonzero_scope_in_a_query_is_rejected() -> None:
     """RFC 7871 section 6: SCOPE PREFIX-LENGTH is 0 in queries."""
     assert subnet_from_wire(struct.pack("!HBB", 1, 24, 24) + b"\1\2\3") == (
         "client subnet: the scope in a query isn't 0"
@@ -58,7 +58,7 @@ def test_scope_in_a_query() -> None:
         struct.pack("!HBB", 3, 8, 0) + b"\1",
     ],
 )
-def test_format_errors(data: bytes) -> None:
+def test_a_malformed_subnet_gets_formerr(data: bytes) -> None:
     """RFC 7871 section 7.1.2: a malformed option is FORMERR."""
     reply = ask(TABLE, STEERED, use_edns=0, options=[dns.edns.GenericOption(dns.edns.OptionType.ECS, data)])
     assert reply.rcode() == dns.rcode.FORMERR
@@ -67,7 +67,7 @@ def test_format_errors(data: bytes) -> None:
 
 @pytest.mark.parametrize("name", ["www.example.com", "alias.example.com", "example.com"])
 def test_static_answers_have_scope_0(name: str) -> None:
-    """RFC 7871 section 7.2.1: what is the same for everybody has scope 0."""
+    """RFC 7871 section 7.2.1: an answer that is the same for all clients has scope 0."""
     _, subnet = asked(name, "10.1.2.0", 24)
     assert subnet.scopelen == 0
 
@@ -90,7 +90,7 @@ def test_scope_is_the_widest_prefix_of_one_locality(address: str, length: int, s
 
 
 def test_the_subnet_picks_the_locality() -> None:
-    """RFC 7871 section 7.2.1: the subnet counts, not who asks for it."""
+    """RFC 7871 section 7.2.1: the subnet takes precedence over the resolver's address."""
     reply, _ = asked(STEERED, "10.1.2.0", 24)
     assert addresses(reply)[0].startswith("203.0.113.")
     assert {addresses(asked(STEERED, "192.0.2.0", 24, draw=draw)[0])[0] for draw in range(5)} == {
@@ -107,7 +107,7 @@ def test_scopes_never_overlap() -> None:
     assert all(not left.overlaps(right) for left, right in pairwise(ordered))
 
 
-def test_source_0_opts_out() -> None:
+def test_source_prefix_0_gets_scope_0_and_the_resolvers_locality() -> None:
     """RFC 7871 section 7.1.2: a source length of 0 opts out."""
     reply, subnet = asked(STEERED, "0.0.0.0", 0, client="10.1.1.1")
     assert subnet.scopelen == 0
@@ -127,19 +127,19 @@ def test_source_0_opts_out() -> None:
     ],
 )
 def test_negatives_and_referrals_have_scope_0(name: str, rtype: str) -> None:
-    """RFC 7871 section 7.4: negative answers and referrals hold for everybody."""
+    """RFC 7871 section 7.4: negative answers and referrals apply to all clients."""
     _, subnet = asked(name, "10.1.2.0", 24, rtype)
     assert subnet.scopelen == 0
 
 
-def test_without_subnet_the_resolver_counts() -> None:
-    """RFC 7871 section 7.2.1: without the option there is none in the response."""
+def test_without_a_subnet_the_resolvers_address_picks_the_locality() -> None:
+    """RFC 7871 section 7.2.1."""
     seen = {addresses(ask(TABLE, STEERED, client="10.1.1.1", draw=draw))[0] for draw in range(5)}
     assert "203.0.113.1" in seen
     assert addresses(ask(TABLE, STEERED, client="198.51.100.1"))[0] == "203.0.113.11"
 
 
-def test_every_server_answers_the_same() -> None:
+def test_separately_compiled_tables_give_the_same_answer() -> None:
     """RFC 7871 section 7.2.1: all servers of a zone behave the same; they compile equal tables."""
     other = compile_table([parse_zone(ZONE, "EXAMPLE.com.")], plan(), CLIENT_MAP)
     assert addresses(ask(other, STEERED, draw=3)) == addresses(ask(TABLE, STEERED, draw=3))
@@ -152,14 +152,14 @@ def test_truncated_replies_carry_the_subnet() -> None:
     assert subnet.scopelen == 0
 
 
-def test_the_retry_over_tcp_has_the_scope_of_the_answer() -> None:
-    """RFC 7871 section 7.2.1: what a cache keeps is the answer over TCP, with the scope it would have had."""
+def test_tcp_and_udp_answers_have_the_same_scope() -> None:
+    """RFC 7871 section 7.2.1: after truncation, a resolver caches the TCP answer with its scope."""
     _, over_tcp = asked(STEERED, "10.1.2.0", 24, transport="tcp")
     _, over_udp = asked(STEERED, "10.1.2.0", 24)
     assert over_tcp.scopelen == over_udp.scopelen == 10
 
 
-def test_scope_stays_over_failover() -> None:
+def test_a_failover_does_not_change_the_scope() -> None:
     """RFC 7871 section 7.3.1: caches key on the scope, so health must not move it."""
     routing = plan(web=service(route("east", us=100), route("west", us=100)))
     failed_over = compile_table([parse_zone(ZONE, "example.com")], routing, CLIENT_MAP)
@@ -170,8 +170,8 @@ def test_scope_stays_over_failover() -> None:
     assert found.scopelen == 10
 
 
-def test_a_zone_may_ignore_client_subnets_rfc7871_7_2_1() -> None:
-    """RFC 7871 section 7.2.1: a scope of 0 says that the option wasn't used; it still comes back."""
+def test_a_zone_that_ignores_subnets_echoes_them_with_scope_0_rfc7871_7_2_1() -> None:
+    """RFC 7871 section 7.2.1: scope 0 means that the option was not used."""
     zone = replace(parse_zone(ZONE, "example.com"), client_subnet=False)
     deaf = compile_table([zone], plan(), CLIENT_MAP)
     option = dns.edns.ECSOption("10.1.2.0", 24)
@@ -182,7 +182,7 @@ def test_a_zone_may_ignore_client_subnets_rfc7871_7_2_1() -> None:
     assert near == {"203.0.113.1", "203.0.113.2", "203.0.113.11"}
 
 
-def test_a_document_says_so() -> None:
+def test_a_dnszone_resource_can_turn_off_client_subnets() -> None:
     """RFC 7871 section 7.2.1: whether the option is used is the operator's choice."""
     spec = {"origin": "e.test", "zoneFile": "@ 60 SOA ns admin 1 2 3 4 5\n@ NS ns\n", "clientSubnet": False}
     document = DnsZone.model_validate(

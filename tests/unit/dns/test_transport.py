@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Transport behaviour, row by row: truncation, keep-alive, cookies, and octets that are no query at all.
+"""Truncation, TCP keepalive, cookies and malformed messages.
 
-What needs sockets (pipelining, time-outs, limits) stands in tests/integration/dns/test_tcp.py.
+tests/integration/dns/test_tcp.py covers pipelining, timeouts and limits, which need sockets.
 """
 
 import itertools
@@ -36,7 +36,7 @@ def with_cookie(cookie: bytes, name: str = "www.example.com", rtype: str = "A", 
     return dns.message.make_query(name, rtype, use_edns=0, options=options, **more).to_wire()  # type: ignore[arg-type]
 
 
-def told(
+def response_to(
     query: bytes, secrets: ResponderSettings = SECRETS, *, transport: str = "udp", now: float = NOW
 ) -> dns.message.Message:
     wire = answer(query, CLIENT, TABLE, transport=transport, now=now, secrets=secrets)
@@ -58,7 +58,7 @@ def opt(options: bytes = b"") -> bytes:
     return struct.pack("!BHHIH", 0, 41, 1232, 0, len(options)) + options
 
 
-def test_no_partial_sets_and_room_for_opt_first_rfc2181_9() -> None:
+def test_a_truncated_response_has_only_the_question_and_opt_rfc2181_9() -> None:
     """RFC 2181 section 9, RFC 6891 section 7: a truncated response is empty but for the question and OPT."""
     reply = ask(TABLE, "big.example.com", "TXT", use_edns=0)
     assert reply.flags & dns.flags.TC
@@ -67,7 +67,7 @@ def test_no_partial_sets_and_room_for_opt_first_rfc2181_9() -> None:
     assert not ask(TABLE, "big.example.com", "TXT", transport="tcp").flags & dns.flags.TC
 
 
-def test_additional_data_goes_without_tc_rfc2181_9() -> None:
+def test_optional_additional_data_is_omitted_without_tc_rfc2181_9() -> None:
     """RFC 2181 section 9: TC isn't set for additional data that was optional."""
     from gtm.dns.table import compile_table
     from gtm.dns.zone import parse_zone
@@ -91,20 +91,20 @@ def test_tcp_answers_what_udp_truncates_rfc7766_5() -> None:
     assert len(reply.answer) == 1
 
 
-def test_keepalive_rfc7828() -> None:
-    """RFC 7828 sections 3.2.1 and 3.3.2: told over TCP to who asks; data in it is FORMERR; never over UDP."""
+def test_the_configured_keepalive_is_returned_only_over_tcp_rfc7828() -> None:
+    """RFC 7828 sections 3.2.1 and 3.3.2. A query whose option contains data gets FORMERR."""
     asked = bare((1, 0, 0, 1), NAME + b"\0\6\0\1" + opt(b"\0\x0b\0\0"))
     patient = ResponderSettings(keepalive_s=12.5)
     assert b"\0\x0b\0\2\0\x7d" in (answer(asked, CLIENT, TABLE, transport="tcp", secrets=patient) or b"")
     assert b"\0\x0b\0\2" not in (answer(asked, CLIENT, TABLE, secrets=patient) or b"")
     data = bare((1, 0, 0, 1), NAME + b"\0\6\0\1" + opt(b"\0\x0b\0\2\0\1"))
-    assert told(data, transport="tcp").rcode() == dns.rcode.FORMERR
+    assert response_to(data, transport="tcp").rcode() == dns.rcode.FORMERR
 
 
 @pytest.mark.parametrize("cookie", [CLIENT_COOKIE, CLIENT_COOKIE + bytes(16), CLIENT_COOKIE + bytes(32)])
 def test_a_client_learns_its_server_cookie_rfc7873_5_2(cookie: bytes) -> None:
-    """RFC 7873 sections 5.2.3 and 5.2.4: answered normally while not strict, with a cookie that is good."""
-    reply = told(with_cookie(cookie))
+    """RFC 7873 sections 5.2.3 and 5.2.4: outside strict mode, the query gets an answer and a valid cookie."""
+    reply = response_to(with_cookie(cookie))
     assert reply.rcode() == dns.rcode.NOERROR
     assert reply.answer
     assert cookie_of(reply) == GOOD
@@ -112,8 +112,8 @@ def test_a_client_learns_its_server_cookie_rfc7873_5_2(cookie: bytes) -> None:
 
 def test_a_valid_cookie_is_echoed_rfc9018_4_3() -> None:
     """RFC 9018 section 4.3: not renewed before half an hour."""
-    assert cookie_of(told(with_cookie(GOOD), now=NOW + 1800)) == GOOD
-    renewed = cookie_of(told(with_cookie(GOOD), now=NOW + 1801))
+    assert cookie_of(response_to(with_cookie(GOOD), now=NOW + 1800)) == GOOD
+    renewed = cookie_of(response_to(with_cookie(GOOD), now=NOW + 1801))
     assert renewed[:8] == CLIENT_COOKIE
     assert renewed != GOOD
 
@@ -121,38 +121,38 @@ def test_a_valid_cookie_is_echoed_rfc9018_4_3() -> None:
 @pytest.mark.parametrize("length", [0, 1, 7, 9, 15, 41, 100])
 @pytest.mark.parametrize("secrets", [SECRETS, STRICT], ids=["lax", "strict"])
 def test_illegal_lengths_are_format_errors_rfc7873_5_2_2(length: int, secrets: ResponderSettings) -> None:
-    """RFC 7873 section 5.2.2: 8, or 16 to 40 octets; else FORMERR."""
-    reply = told(with_cookie(bytes(length)), secrets)
+    """RFC 7873 section 5.2.2: a cookie has 8 bytes, or 16 to 40."""
+    reply = response_to(with_cookie(bytes(length)), secrets)
     assert reply.rcode() == dns.rcode.FORMERR
     assert not reply.answer
 
 
 @pytest.mark.parametrize("cookie", [CLIENT_COOKIE, CLIENT_COOKIE + bytes(16), CLIENT_COOKIE + bytes(9)])
-def test_strict_servers_say_badcookie_over_udp_rfc7873_5_2_3(cookie: bytes) -> None:
-    """RFC 7873 sections 5.2.3 and 5.2.4: BADCOOKIE with a good cookie, by which the retry is answered."""
-    reply = told(with_cookie(cookie), STRICT)
+def test_strict_mode_returns_badcookie_over_udp_rfc7873_5_2_3(cookie: bytes) -> None:
+    """RFC 7873 sections 5.2.3 and 5.2.4: BADCOOKIE carries a valid cookie for the client's retry."""
+    reply = response_to(with_cookie(cookie), STRICT)
     assert reply.rcode() == dns.rcode.BADCOOKIE
     assert not reply.answer
-    assert told(with_cookie(cookie_of(reply)), STRICT).answer
+    assert response_to(with_cookie(cookie_of(reply)), STRICT).answer
 
 
 def test_never_badcookie_over_tcp_rfc7873_5_2_3() -> None:
     """RFC 7873 section 5.2.3: TCP proves the address by itself."""
-    reply = told(with_cookie(CLIENT_COOKIE), STRICT, transport="tcp")
+    reply = response_to(with_cookie(CLIENT_COOKIE), STRICT, transport="tcp")
     assert reply.rcode() == dns.rcode.NOERROR
     assert cookie_of(reply) == GOOD
 
 
 def test_strict_servers_answer_clients_without_cookies_rfc7873_5_2_1() -> None:
-    """RFC 7873 section 5.2.1: who doesn't know cookies is answered as ever."""
-    assert told(dns.message.make_query("www.example.com", "A").to_wire(), STRICT).answer
+    """RFC 7873 section 5.2.1: a client without cookie support gets a normal answer."""
+    assert response_to(dns.message.make_query("www.example.com", "A").to_wire(), STRICT).answer
 
 
-def test_a_small_response_for_who_proves_nothing() -> None:
-    """As max_nocookie_response of others: amplification is for nobody's benefit."""
+def test_responses_without_a_valid_cookie_fit_the_nocookie_size() -> None:
+    """The limit reduces amplification, like max_nocookie_response in other servers."""
     capped = ResponderSettings(cookies=KNOWN, nocookie_size=512)
     big = with_cookie(CLIENT_COOKIE, "big.example.com", "NS")
-    assert told(big, capped).flags & dns.flags.AA
+    assert response_to(big, capped).flags & dns.flags.AA
     large = dns.message.make_query("example.com", "DNSKEY", use_edns=0).to_wire()
     assert len(answer(large, CLIENT, TABLE, secrets=capped) or b"") <= 512
 
@@ -169,10 +169,12 @@ def test_a_small_response_for_who_proves_nothing() -> None:
         (CLIENT_COOKIE, ResponderSettings(), dns.rcode.FORMERR),
     ],
 )
-def test_no_question_but_a_cookie_rfc7873_5_4(cookie: bytes, secrets: ResponderSettings, rcode: int) -> None:
+def test_a_query_without_a_question_fetches_or_checks_a_cookie_rfc7873_5_4(
+    cookie: bytes, secrets: ResponderSettings, rcode: int
+) -> None:
     """RFC 7873 section 5.4: an empty question section with a COOKIE learns or confirms a cookie."""
     option = struct.pack("!HH", 10, len(cookie)) + cookie if cookie else b""
-    reply = told(bare((0, 0, 0, 1), opt(option)), secrets)
+    reply = response_to(bare((0, 0, 0, 1), opt(option)), secrets)
     assert reply.rcode() == rcode
     assert reply.question == []
     assert cookie_of(reply) == (GOOD if rcode != dns.rcode.FORMERR else b"")
@@ -181,7 +183,7 @@ def test_no_question_but_a_cookie_rfc7873_5_4(cookie: bytes, secrets: ResponderS
 def test_only_the_first_cookie_counts_rfc7873_5_2() -> None:
     """RFC 7873 section 5.2: all but the first COOKIE option are ignored."""
     options = b"".join(struct.pack("!HH", 10, len(found)) + found for found in (GOOD, bytes(8), bytes(3)))
-    reply = told(bare((1, 0, 0, 1), b"\3www" + NAME + b"\0\1\0\1" + opt(options)), STRICT)
+    reply = response_to(bare((1, 0, 0, 1), b"\3www" + NAME + b"\0\1\0\1" + opt(options)), STRICT)
     assert reply.answer
     assert cookie_of(reply) == GOOD
 
@@ -194,32 +196,32 @@ def test_every_response_carries_the_cookie_rfc7873_5_2(name: str, answers: objec
     assert cookie_of(dns.message.from_wire(wire or b"")) == GOOD
 
 
-def test_cookies_are_made_for_the_ipv4_address_behind_a_mapped_one_rfc9018_4_4() -> None:
-    """RFC 9018 section 4.4: the client's address, 4 or 16 octets."""
+def test_an_ipv4_mapped_client_gets_the_cookie_of_its_ipv4_address_rfc9018_4_4() -> None:
+    """RFC 9018 section 4.4: the hash covers the client's address, which has 4 or 16 bytes."""
     mapped = ip_address(f"::ffff:{CLIENT}")
     wire = answer(with_cookie(CLIENT_COOKIE), mapped, TABLE, now=NOW, secrets=SECRETS)
     assert cookie_of(dns.message.from_wire(wire or b"")) == GOOD
 
 
 def test_servers_accept_each_others_cookies_during_rollover_rfc9018_5() -> None:
-    """RFC 9018 section 5: all accept the new secret, then all use it, then the old one goes."""
+    """RFC 9018 section 5: all servers accept the new secret, then use it, then drop the old secret."""
     old, new = KNOWN.secrets[0], bytes(16)
     for pair in itertools.pairwise([(old,), (old, new), (new, old), (new,)]):
         for maker, checker in (pair, pair[::-1]):
             made = make_cookie(CLIENT_COOKIE, CLIENT.packed, NOW, CookieSecrets(maker))
             strict = ResponderSettings(cookies=CookieSecrets(checker), require_cookie=True)
-            assert told(with_cookie(CLIENT_COOKIE + made), strict).answer
+            assert response_to(with_cookie(CLIENT_COOKIE + made), strict).answer
 
 
 def test_stateful_operations_are_not_implemented_rfc8490_5_1() -> None:
-    """RFC 8490 section 5.1.1: a server without DSO says NOTIMP."""
+    """RFC 8490 section 5.1.1: a server without DSO responds NOTIMP."""
     reply = answer(bare((0, 0, 0, 0), flags=6 << 11), CLIENT, TABLE, transport="tcp")
     assert reply is not None
     assert reply[3] & 0xF == 4
 
 
-def test_nsid_stands_in_every_response_that_was_asked_for_it_rfc5001_2_2() -> None:
-    """RFC 5001 section 2.2: negative answers and refusals too; never unasked."""
+def test_nsid_is_in_every_kind_of_response_only_if_requested_rfc5001_2_2() -> None:
+    """RFC 5001 section 2.2: this includes negative answers and REFUSED."""
     for name in ("www.example.com", "nope.example.com", "example.org"):
         query = dns.message.make_query(name, "A", use_edns=0, options=[dns.edns.GenericOption("3", b"")])
         assert b"node-1" in (answer(query.to_wire(), CLIENT, TABLE, secrets=SECRETS) or b"")
@@ -227,7 +229,7 @@ def test_nsid_stands_in_every_response_that_was_asked_for_it_rfc5001_2_2() -> No
 
 
 @pytest.mark.parametrize("name", ["example.org", "x" * 60 + "." + "y" * 60 + "." + "z" * 60 + ".org"])
-def test_extra_text_goes_before_anything_is_truncated_rfc8914_3(name: str) -> None:
+def test_extra_text_is_dropped_to_avoid_truncation_rfc8914_3(name: str) -> None:
     """RFC 8914 section 3: EXTRA-TEXT is dropped to make room; the code stays, TC is never set for it."""
     nsid = ResponderSettings(nsid=b"n" * 250)
     query = dns.message.make_query(
@@ -282,8 +284,10 @@ QUESTION = NAME + b"\0\1\0\1"
     ],
 )  # fmt: skip
 @pytest.mark.parametrize("transport", ["udp", "tcp"])
-def test_octets_that_are_no_query(query: bytes, rcode: int | None, transport: str) -> None:
-    """RFC 1035 section 4.1, RFC 8906: an error, or silence for responses and less than a header."""
+def test_malformed_messages_get_the_expected_rcode_or_no_response(
+    query: bytes, rcode: int | None, transport: str
+) -> None:
+    """RFC 1035 section 4.1 and RFC 8906: only responses and incomplete headers are dropped."""
     wire = answer(query, CLIENT, TABLE, transport=transport, secrets=SECRETS)
     if rcode is None:
         assert wire is None
@@ -296,7 +300,7 @@ def test_octets_that_are_no_query(query: bytes, rcode: int | None, transport: st
 
 
 def test_encrypted_transports_can_be_advertised_rfc9461_3() -> None:
-    """RFC 9461 section 3: SVCB at `_dns` in front of the name server, with its addresses beside it."""
+    """RFC 9461 section 3: an SVCB record at `_dns.<name server>`, with the addresses as additional data."""
     text = "$TTL 60\n@ SOA ns admin 1 2 3 4 5\n@ NS ns\nns A 192.0.2.1\n_dns.ns SVCB 1 ns alpn=dot port=853\n"
     reply = ask(compile_table([parse_zone(text, "e.test")]), "_dns.ns.e.test", "SVCB")
     assert addresses(reply) == ['1 ns.e.test. alpn="dot" port="853"']
