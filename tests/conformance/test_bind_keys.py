@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Key files go both ways: BIND's are read here, and BIND's tools read those made here."""
+"""gtm reads BIND's key files, and BIND's tools read gtm's."""
 
 import subprocess
 from pathlib import Path
@@ -27,7 +27,9 @@ def run(program: str, *words: str | Path) -> str:
 
 @pytest.mark.parametrize("algorithm", Algorithm)
 @pytest.mark.parametrize("entry", [True, False])
-def test_keys_are_binds(tmp_path: Path, algorithm: Algorithm, entry: bool) -> None:
+def test_key_files_are_compatible_with_bind_in_both_directions(
+    tmp_path: Path, algorithm: Algorithm, entry: bool
+) -> None:
     kind = ("-f", "KSK") if entry else ()
     stem = run("dnssec-keygen", "-K", tmp_path, "-a", algorithm.name, *kind, "a.test").strip()
     (pair,) = KeyDirectory(tmp_path).read().key_pairs

@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Steering beside gdnsd's: shares of weights, failover, client networks with their scopes, TTLs.
+"""Steering compared with gdnsd: weights, failover, client subnets, scopes and TTLs.
 
-gdnsd decides by itself and gtm by a plan, so each case sets gdnsd's plugins and forced states to what a plan
-says, and compares what clients get. Seeded; GTM_DNS_SEED takes another seed, GTM_DNS_SUBNETS more questions.
-What differs and why:
+gdnsd makes its own decisions, while gtm follows a plan. Each test therefore configures gdnsd's plugins and
+forced states to match a plan, and compares the responses. GTM_DNS_SEED sets the random seed, and
+GTM_DNS_SUBNETS the number of queries.
 
-- Weights: with less than half of the weight up gdnsd takes all for up; that rule is the plan's here.
-- Shares: gdnsd throws dice for every query, gtm steps through a cycle that has them exactly.
-- All down: gdnsd's simplefo answers the primary alone; a service that fails open offers every cluster.
-- A scope in IPv6: gdnsd keeps IPv4 in the same tree, so that beside it its prefixes are narrower; neither
-  gives a client another answer.
-- A private subnet that no prefix lists: gtm locates the resolver instead, so both maps list those networks.
+Known differences:
+- Weights: if less than half of the weight is up, gdnsd treats all of it as up. In gtm, the plan decides that.
+- Shares: gdnsd picks at random for each query. gtm steps through a cycle with the exact shares.
+- All down: gdnsd's simplefo returns only the primary. A service that fails open offers every cluster.
+- IPv6 scopes: gdnsd keeps IPv4 in the same tree, so its neighbouring prefixes are narrower. Clients get the
+  same answers.
+- Unlisted private subnets: gtm locates the resolver instead, so both maps list those networks.
 """
 
 import math
@@ -112,8 +113,8 @@ def shares_of(replies: list[Given]) -> Counter[str]:
 
 
 @pytest.mark.parametrize("down", [(), ("us",)], ids=["all up", "one down"])
-def test_shares_of_weights(tmp_path: Path, down: tuple[str, ...]) -> None:
-    """gdnsd's within six standard deviations of the weights, gtm's exact; all else alike in every answer."""
+def test_weighted_shares_match_gdnsd(tmp_path: Path, down: tuple[str, ...]) -> None:
+    """gdnsd's shares are within six standard deviations of the weights, and gtm's are exact."""
     weights = {name: weight for name, weight in WEIGHTS.items() if name not in down}
     states = "".join(f"{ADDRESS[name]}/up => DOWN/{TTL}\n" for name in down)
     zone = HEAD + f"web {TTL} DYNA weighted!web\n"
@@ -135,8 +136,8 @@ def test_shares_of_weights(tmp_path: Path, down: tuple[str, ...]) -> None:
 
 
 @pytest.mark.parametrize("down", [(), ("eu",), ("us",), ("eu", "us")], ids=["none", "first", "second", "all"])
-def test_failover(tmp_path: Path, down: tuple[str, ...]) -> None:
-    """The first that is up; with none up both answer all the same, for as long."""
+def test_failover_answers_match_gdnsd(tmp_path: Path, down: tuple[str, ...]) -> None:
+    """Both return the first healthy address. If none is healthy, both still answer, with the same TTL."""
     config = (
         f"plugins => {{ simplefo => {{ web => {{ service_types => [ up ], primary => {ADDRESS['eu']}, "
         f"secondary => {ADDRESS['us']} }} }} }}\n"
@@ -203,8 +204,8 @@ def geo_config(nets: dict[IPv4Network | IPv6Network, str]) -> str:
     )
 
 
-def test_client_networks_and_scopes(tmp_path: Path) -> None:
-    """Of every subnet the same cluster, TTL and scope; in IPv6 the scope may be wider than gdnsd's."""
+def test_client_subnet_answers_and_scopes_match_gdnsd(tmp_path: Path) -> None:
+    """Every subnet gets the same cluster, TTL and scope, but gtm's IPv6 scope may be wider."""
     rng = random.Random(SEED)
     nets = dict.fromkeys(
         (ip_network(net) for net in _PRIVATE_NETWORKS if net != "::1/128"), "ap"
@@ -244,7 +245,7 @@ def test_client_networks_and_scopes(tmp_path: Path) -> None:
     assert not differ, f"seed {SEED}: {len(differ)} of {len(subnets)} differ:\n" + "\n".join(differ[:8])
 
 
-def test_what_is_not_steered_has_scope_0(tmp_path: Path) -> None:
+def test_location_independent_answers_have_scope_0_as_in_gdnsd(tmp_path: Path) -> None:
     zone = HEAD + f"web {TTL} DYNA weighted!web\n"
     asked = [question(name, ip_network("198.51.100.0/24")) for name in ("ns1", "web", "missing")]
     with gdnsd(weighted_config(), {"gslb.test": zone}, "", tmp_path / "gdnsd") as port:

@@ -48,7 +48,7 @@ VERDICTS = {f"{name}.test": case[1:] for name, case in (CASES | WHOLE).items()}
 
 
 @pytest.mark.parametrize("origin", TEXTS)
-def test_gtm(origin: str) -> None:
+def test_gtm_rejects_a_questionable_zone_or_loads_it_with_a_warning(origin: str) -> None:
     try:
         zone = parse_zone(TEXTS[origin], origin)
     except ZoneError:
@@ -66,13 +66,13 @@ def test_gtm(origin: str) -> None:
         pytest.param(2, "knotd", knot, marks=pytest.mark.skipif(not installed("knotd"), reason="no Knot")),
     ],
 )  # fmt: skip
-def test_peers(
+def test_nsd_and_knot_reject_the_expected_zones(
     column: int,
     program: str,
     server: Callable[[Mapping[str, str], Path], AbstractContextManager[int]],
     tmp_path: Path,
 ) -> None:
-    """The table says what they do; when a version does otherwise, look at ours again."""
+    """The table records their behaviour. If a new version differs, review gtm's behaviour too."""
     queries = [dns.message.make_query(origin, "SOA").to_wire() for origin in TEXTS]
     with server(TEXTS, tmp_path) as port:
         responses = ask_all(port, queries)

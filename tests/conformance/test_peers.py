@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The same random zones and questions to gtm, NSD and Knot; a difference is explained in EXPLAINED or fails.
+"""gtm, NSD and Knot get the same random zones and queries. EXPLAINED must cover every difference.
 
-Seeded, so a failure comes again; GTM_DNS_SEED takes another seed, GTM_DNS_ZONES more zones.
+Failures are reproducible: GTM_DNS_SEED sets the random seed, and GTM_DNS_ZONES the number of zones.
 """
 
 import os
@@ -36,7 +36,7 @@ QUESTIONS = 40
 
 @dataclass(frozen=True)
 class Case:
-    """One question and what both say."""
+    """One query and the responses of both servers."""
 
     name: str
     rtype: str
@@ -239,7 +239,7 @@ def compare(server: str, responses: list[bytes], tables: Callable[[bytes], Answe
 
 
 @pytest.mark.skipif(not installed("nsd"), reason="NSD is not installed (apt-get install nsd)")
-def test_nsd_answers_the_same(tmp_path: Path) -> None:
+def test_responses_match_nsd_except_for_explained_differences(tmp_path: Path) -> None:
     found = questions()
     table = compile_table(list(found.zones.values()))
     with nsd(found.texts, tmp_path) as port:
@@ -249,7 +249,7 @@ def test_nsd_answers_the_same(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(not installed("knotd"), reason="Knot is not installed (apt-get install knot)")
-def test_knot_answers_the_same(tmp_path: Path) -> None:
+def test_responses_match_knot_except_for_explained_differences(tmp_path: Path) -> None:
     """Knot doesn't follow aliases from one zone into another, so each zone is compared alone."""
     found = questions()
     whole = compile_table(list(found.zones.values()))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prometheus' own tool accepts alerts and charts, alerts fire when they should, and names are documented."""
+"""promtool accepts the alert rules and chart queries, alerts fire as expected, and metrics are documented."""
 
 import json
 import re
@@ -47,7 +47,7 @@ def promtool(*arguments: str | Path, folder: Path = RULES.parent) -> None:
 
 
 @needs_promtool
-def test_alerts_fire_when_they_should() -> None:
+def test_alert_rules_pass_their_promtool_tests() -> None:
     promtool("check", "rules", RULES.name)
     promtool("test", "rules", "rules_test.yaml")
 
@@ -76,7 +76,7 @@ def test_every_rule_has_a_firing_and_a_silent_case():
 
 
 @needs_promtool
-def test_charts_can_be_asked(tmp_path: Path) -> None:
+def test_chart_queries_are_valid_promql(tmp_path: Path) -> None:
     asked = [expression.replace("$__rate_interval", "5m") for expression in charts()]
     rules = [{"record": f"chart:{index}", "expr": text} for index, text in enumerate(asked)]
     (tmp_path / "charts.yaml").write_text(yaml.safe_dump({"groups": [{"name": "charts", "rules": rules}]}))
@@ -84,7 +84,7 @@ def test_charts_can_be_asked(tmp_path: Path) -> None:
 
 
 @needs_promtool
-def test_service_charts_show_what_two_managers_export_once(tmp_path: Path) -> None:
+def test_service_charts_do_not_double_count_two_managers(tmp_path: Path) -> None:
     text = ServiceMetrics().render(*measured_fleet(1, 1))
     subprocess.run(["promtool", "check", "metrics"], input=text, timeout=60, check=True)
     samples = [line.split() for line in text.decode().splitlines() if not line.startswith("#")]
@@ -109,14 +109,14 @@ def test_service_charts_show_what_two_managers_export_once(tmp_path: Path) -> No
     promtool("test", "rules", "test.yaml", folder=tmp_path)
 
 
-def test_every_alert_leads_to_what_to_do() -> None:
+def test_every_alert_links_to_its_runbook_section() -> None:
     named = {rule["alert"]: rule["annotations"]["runbook_url"] for rule in rules() if "alert" in rule}
     assert named == {name: f"docs/operations/alerts.md#{name.lower()}" for name in named}
     text = (ROOT / "docs" / "operations" / "alerts.md").read_text(encoding="utf-8")
     assert set(re.findall(r"^### (\w+)$", text, re.MULTILINE)) == named.keys()
 
 
-def test_they_ask_for_documented_metrics_only() -> None:
+def test_alerts_and_charts_use_only_documented_metrics() -> None:
     known = "".join(
         page.read_text(encoding="utf-8") for page in (ROOT / "docs" / "reference").glob("*metrics.md")
     )

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every record type's presentation form, read by gtm, NSD and Knot from one zone file: the same comes out.
+"""gtm, NSD and Knot load every record type from the same zone file, and serve the same data.
 
-What a server's version can't read is left out for it, and said in UNREAD.
+UNREAD lists the types that a server's version cannot parse, which are skipped for that server.
 """
 
 from collections.abc import Callable, Mapping
@@ -55,7 +55,7 @@ def cases(program: str) -> list[tuple[str, str, str]]:
         pytest.param("knotd", knot, marks=pytest.mark.skipif(not installed("knotd"), reason="no Knot")),
     ],
 )
-def test_all_read_the_same(
+def test_every_record_type_is_served_as_by_nsd_and_knot(
     program: str,
     server: Callable[[Mapping[str, str], Path], AbstractContextManager[int]],
     tmp_path: Path,

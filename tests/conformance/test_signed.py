@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The same random zones, signed online by gtm and by Knot: the same data, the same sets signed, the same
-denials.
+"""gtm and Knot sign the same random zones online, and return the same data, signed RRsets and denials.
 
-Each signs with a key of its own, so signatures are compared by what they cover. Differences are explained in
-EXPLAINED, or fail.
+Each server has its own key, so signatures are compared by what they cover. EXPLAINED must cover every
+difference.
 """
 
 import os
@@ -156,7 +155,7 @@ def same(case: Case) -> bool:
 
 
 @pytest.mark.skipif(not installed("knotd"), reason="Knot is not installed (apt-get install knot)")
-def test_knot_signs_the_same(tmp_path: Path) -> None:
+def test_signed_responses_match_knot_except_for_explained_differences(tmp_path: Path) -> None:
     rng = random.Random(SEED)
     drafts = [random_zone(rng, f"z{number}.test") for number in range(ZONES)]
     asked = [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""gtm's answers against a second answerer that shares no code with it, over random zones and questions."""
+"""gtm compared with an independent implementation of RFC 1034, on random zones and queries."""
 
 import random
 
@@ -21,8 +21,8 @@ from tests.support.effort import tries
 
 @settings(max_examples=tries(30), deadline=None)
 @given(st.integers(0, 2**32))
-def test_both_answerers_agree(seed: int) -> None:
-    """Over TCP, so nothing is truncated; the workers' faster path must say the same over UDP."""
+def test_responses_match_an_independent_implementation(seed: int) -> None:
+    """The comparison uses TCP to avoid truncation. The response cache must give the same result over UDP."""
     rng = random.Random(seed)
     drafts = [random_zone(rng, "z0.test", ("sub.z0.test",)), random_zone(rng, "sub.z0.test")]
     drafts.append(random_zone(rng, "z1.test"))

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zones as nobody should write them, to BIND, NSD and Knot: wildcards at every turn, aliases into nowhere,
-names at their limits. Whatever two of them agree on, gtm answers too.
+"""A pathological zone: nested wildcards, dangling aliases and names at the length limit.
+
+If two of BIND, NSD and Knot agree on a response, gtm must give the same response.
 """
 
 from collections import Counter
@@ -86,7 +87,7 @@ def core(response: Seen) -> tuple[object, ...]:
     return response.rcode, response.aa, response.tc, response.answer, response.authority - extra
 
 
-def test_what_two_of_three_agree_on(tmp_path: Path) -> None:
+def test_responses_match_the_majority_of_bind_nsd_and_knot(tmp_path: Path) -> None:
     table = compile_table([parse_zone(ZONE, ORIGIN)])
     origin = dns.name.from_text(ORIGIN)
     asked = [(name, rtype) for name in NAMES for rtype in TYPES]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clients over TLS and HTTPS that do what no good client does: they take nothing from others."""
+"""Misbehaving TLS and HTTPS clients do not affect other clients."""
 
 import asyncio
 import os
@@ -76,13 +76,13 @@ async def server(pki: WebPki, tmp_path: Path) -> AsyncIterator[Server]:
 
 
 def reset(port: int) -> None:
-    """Connect and be gone at once, without a farewell."""
+    """Connect, and reset the connection immediately."""
     client = socket.create_connection(("127.0.0.1", port))
     client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     client.close()
 
 
-def test_a_client_that_is_gone_before_tls_begins_costs_nothing(pki: WebPki) -> None:
+def test_a_reset_before_the_tls_handshake_frees_the_connection_slot(pki: WebPki) -> None:
     listener = bind_shared_socket("127.0.0.1", 0, socket.SOCK_STREAM)
     listener.listen(8)
     certificate = ReloadingCertificate(str(pki.certificate), str(pki.key))
@@ -105,8 +105,8 @@ def test_connections_are_bounded_for_each_client_and_for_all() -> None:
     assert clients.acquire("192.0.2.2")
 
 
-async def test_padding_in_options_that_are_refused(pki: WebPki, server: Server) -> None:
-    """RFC 6891 section 6.1.1: two OPT records are FORMERR, without OPT: nothing is there to pad."""
+async def test_a_padded_query_with_two_opt_records_gets_formerr(pki: WebPki, server: Server) -> None:
+    """RFC 6891 section 6.1.1: the response has no OPT record, so it cannot be padded."""
     (worker,) = server.pool.pids()
     option = dns.edns.GenericOption(dns.edns.OptionType.PADDING, bytes(8))
     wire = dns.message.make_query("www.example.com", "A", use_edns=0, options=[option]).to_wire()
@@ -125,8 +125,10 @@ async def test_padding_in_options_that_are_refused(pki: WebPki, server: Server) 
     assert server.pool.pids() == [worker]
 
 
-async def test_a_worker_begins_without_a_certificate_that_can_be_read(pki: WebPki, server: Server) -> None:
-    """Half of a renewal, and the worker is replaced: plain DNS goes on, TLS comes back with the files."""
+async def test_a_worker_with_an_unreadable_tls_key_still_serves_plain_dns(
+    pki: WebPki, server: Server
+) -> None:
+    """The worker is replaced in the middle of a renewal. TLS recovers when the key is valid again."""
     good = pki.key.read_bytes()
     pki.key.write_text("nothing")
     (worker,) = server.pool.pids()
@@ -152,7 +154,7 @@ async def test_a_worker_begins_without_a_certificate_that_can_be_read(pki: WebPk
 
 
 class Http:
-    """An HTTP/2 client that says exactly what it is told to."""
+    """An HTTP/2 client that lets the test control each frame."""
 
     def __init__(self, pki: WebPki, port: int) -> None:
         context = pki.client()
@@ -180,7 +182,7 @@ class Http:
         self.sock.sendall(self.http.data_to_send())
 
     def body_of(self, stream: int) -> bytes:
-        """The first octets of a response; raises where the server has ended the connection."""
+        """Return the first bytes of a response. Raise an error if the server has closed the connection."""
         while True:
             data = self.sock.recv(65536)
             if not data:
@@ -190,8 +192,8 @@ class Http:
                     return event.data or b""
 
 
-async def test_a_client_that_gives_up_a_request_goes_on_with_others(pki: WebPki, server: Server) -> None:
-    """RFC 9113 section 5.4.2: the end of a stream concerns that stream alone."""
+async def test_resetting_a_stream_does_not_affect_other_requests(pki: WebPki, server: Server) -> None:
+    """RFC 9113 section 5.4.2: a stream error affects only that stream."""
 
     def ask() -> bytes:
         client = Http(pki, server.https)
@@ -205,7 +207,9 @@ async def test_a_client_that_gives_up_a_request_goes_on_with_others(pki: WebPki,
     assert len(dns.message.from_wire(await asyncio.to_thread(ask)).answer[0]) == 2
 
 
-async def test_who_reads_no_responses_is_read_from_no_longer(pki: WebPki, server: Server) -> None:
+async def test_the_server_stops_reading_from_a_client_that_reads_no_responses(
+    pki: WebPki, server: Server
+) -> None:
     def ask() -> int:
         client = Http(pki, server.https)
         client.sock.settimeout(3)
@@ -222,7 +226,7 @@ async def test_who_reads_no_responses_is_read_from_no_longer(pki: WebPki, server
     await until_answered(server.answers)
 
 
-async def test_one_client_has_so_many_connections(pki: WebPki, server: Server) -> None:
+async def test_https_connections_are_limited_per_client(pki: WebPki, server: Server) -> None:
     def ask() -> int:
         clients, served = [], 0
         for _ in range(6):

@@ -128,7 +128,7 @@ async def test_a_killed_reader_raises_an_alert(tmp_path):
         assert not geography.alerts()
 
 
-async def test_the_reader_ends_when_its_parent_is_gone(tmp_path):
+async def test_the_reader_exits_when_its_parent_is_gone(tmp_path):
     spec = map_of(tmp_path)
     replace_large_file(tmp_path / "city.mmdb", FRANKFURT, NEW_YORK)
     pipe = asyncio.subprocess.PIPE

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real workers behind a real supervisor: kills, stops, swaps under load, stale state, adoption."""
+"""A supervisor and real workers: crashes, freezes, table swaps under load, stale state and adoption."""
 
 import asyncio
 import os
@@ -95,7 +95,7 @@ async def answered_by_all(pool: WorkerPool, digest: str) -> bool:
     return set(await pool.digests()) == {digest}
 
 
-async def test_all_workers_show_the_published_table(pool: WorkerPool, port: int) -> None:
+async def test_all_workers_serve_the_published_table(pool: WorkerPool, port: int) -> None:
     assert await answered_by_all(pool, table().digest)
     assert len(set(pool.pids())) == 2
     assert addresses(await ask(port)) == ["203.0.113.11"]
@@ -110,10 +110,10 @@ async def test_a_swap_reaches_every_worker_at_once(pool: WorkerPool, port: int) 
 
 
 @pytest.mark.parametrize("loop", LOOPS)
-async def test_answers_leave_from_the_address_that_was_asked_rfc2181_4_1(
+async def test_responses_come_from_the_queried_address_rfc2181_4_1(
     port: int, tmp_path: Path, loop: str
 ) -> None:
-    """Where a node listens on all addresses of its machine, too."""
+    """The workers listen on the wildcard addresses."""
     listen, options = [("0.0.0.0", port), ("::", port)], ServerOptions(compiled_loop=loop)
     async with WorkerPool(listen, 1, tmp_path, CollectorRegistry(), options=options) as pool:
         await pool.publish(table())
@@ -124,7 +124,7 @@ async def test_answers_leave_from_the_address_that_was_asked_rfc2181_4_1(
                 assert addresses(reply) == ["203.0.113.11"]
 
 
-async def test_an_unchanged_digest_moves_only_the_serial(pool: WorkerPool, tmp_path: Path) -> None:
+async def test_a_table_with_the_same_digest_updates_only_the_serial(pool: WorkerPool, tmp_path: Path) -> None:
     before = (tmp_path / TABLE_FILE).stat().st_ino
     await pool.publish(table().with_serial(4711))
     assert (tmp_path / TABLE_FILE).stat().st_ino == before
@@ -160,7 +160,7 @@ async def test_an_exit_or_an_unread_query_ends_the_wait_for_an_idle_worker(port,
         assert await activity.wait(90)
 
 
-async def test_a_machine_without_room_for_a_process_gets_its_worker_later(port: int, tmp_path: Path) -> None:
+async def test_a_worker_that_cannot_be_spawned_is_retried_until_it_starts(port: int, tmp_path: Path) -> None:
     options = ServerOptions().to_text()
     arguments = ["x" * 2**18]  # longer than the kernel lets one be
 
@@ -186,7 +186,7 @@ async def test_a_machine_without_room_for_a_process_gets_its_worker_later(port: 
     await slot.quit()
 
 
-async def test_table_swaps_under_load_lose_nothing(pool: WorkerPool, port: int) -> None:
+async def test_table_swaps_under_load_drop_no_queries(pool: WorkerPool, port: int) -> None:
     tables = [
         table(plan(web=service(route("west", eu=100), route("east", eu=100)))),
         table(plan(web=service(route("west", us=100), route("east", us=100)))),
@@ -216,7 +216,7 @@ async def test_table_swaps_under_load_lose_nothing(pool: WorkerPool, port: int) 
 
 
 @pytest.mark.parametrize("loop", LOOPS)
-async def test_counters_are_exported_once(port: int, tmp_path: Path, loop: str) -> None:
+async def test_queries_are_counted_once_across_repeated_polls(port: int, tmp_path: Path, loop: str) -> None:
     registry, options = CollectorRegistry(), ServerOptions(compiled_loop=loop)
     async with WorkerPool([("127.0.0.1", port)], 2, tmp_path, registry, options=options) as pool:
         await pool.publish(table())
@@ -237,7 +237,7 @@ async def test_counters_are_exported_once(port: int, tmp_path: Path, loop: str) 
         assert registry.get_sample_value("gtm_dns_compiled_loop") == 2 * compiled.pop()
 
 
-async def test_workers_serve_on_without_a_supervisor_and_are_adopted(port: int, tmp_path: Path) -> None:
+async def test_workers_keep_serving_without_a_supervisor_and_are_adopted(port: int, tmp_path: Path) -> None:
     first = pool_at(port, tmp_path)
     await first.start()
     await first.publish(table())
@@ -268,7 +268,9 @@ asyncio.run(main())
 """
 
 
-async def test_a_killed_supervisor_leaves_its_workers_to_the_next(port: int, tmp_path: Path) -> None:
+async def test_the_workers_of_a_killed_supervisor_keep_serving_and_are_adopted(
+    port: int, tmp_path: Path
+) -> None:
     orphans = await asyncio.to_thread(start_supervisor, port, tmp_path)
     assert addresses(await ask(port)) == ["203.0.113.11"]
     os.kill(orphans[1], signal.SIGSTOP)
@@ -297,7 +299,9 @@ async def test_a_worker_imports_nothing_from_the_current_directory(port: int, tm
             assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
-async def test_one_supervisor_for_an_address(pool: WorkerPool, port: int, tmp_path: Path) -> None:
+async def test_a_second_supervisor_for_the_same_directory_or_address_is_rejected(
+    pool: WorkerPool, port: int, tmp_path: Path
+) -> None:
     with pytest.raises(ConfigError, match="another supervisor uses it"):
         await pool_at(port, tmp_path).start()
     with pytest.raises(ConfigError, match="another supervisor serves it"):
@@ -310,7 +314,7 @@ async def ede_of(port: int) -> tuple[int, list[int]]:
     return reply.rcode(), [int(o.code) for o in reply.options if isinstance(o, dns.edns.EDEOption)]
 
 
-async def test_before_the_first_table_servfail(port: int, tmp_path: Path) -> None:
+async def test_queries_before_the_first_table_get_servfail(port: int, tmp_path: Path) -> None:
     async with pool_at(port, tmp_path, workers=1):
         assert await ede_of(port) == (dns.rcode.SERVFAIL, [14])
 
@@ -328,7 +332,7 @@ async def test_state_from_disk_is_served_unless_it_is_too_old(port: int, tmp_pat
         assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
-async def test_a_running_worker_answers_on_from_what_it_holds_however_old(port: int, tmp_path: Path) -> None:
+async def test_an_adopted_worker_keeps_serving_a_table_past_the_age_limit(port: int, tmp_path: Path) -> None:
     first = pool_at(port, tmp_path, workers=1)
     await first.start()
     await first.publish(table())
@@ -339,7 +343,7 @@ async def test_a_running_worker_answers_on_from_what_it_holds_however_old(port: 
         assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
-async def test_a_disk_that_takes_nothing_keeps_no_table_from_the_workers(
+async def test_workers_get_new_tables_when_disk_writes_fail(
     pool: WorkerPool, port: int, tmp_path: Path
 ) -> None:
     in_the_way = tmp_path / "table.next"
@@ -363,7 +367,7 @@ async def test_a_disk_that_takes_nothing_keeps_no_table_from_the_workers(
     assert saved.digest == changed.digest
 
 
-async def test_a_disk_that_hangs_keeps_no_table_from_the_workers(
+async def test_workers_get_new_tables_when_disk_writes_hang(
     pool: WorkerPool, port: int, tmp_path: Path
 ) -> None:
     in_the_way = tmp_path / "table.next"
@@ -394,7 +398,9 @@ async def test_a_damaged_table_on_disk_is_not_served(port: int, tmp_path: Path) 
         assert addresses(await ask(port)) == ["203.0.113.11"]
 
 
-async def test_the_client_for_operators(pool: WorkerPool, port: int) -> None:
+async def test_the_query_tool_reports_scope_and_authority_and_falls_back_to_tcp(
+    pool: WorkerPool, port: int
+) -> None:
     from ipaddress import ip_address
 
     server = ("127.0.0.1", port)
@@ -410,10 +416,10 @@ async def test_the_client_for_operators(pool: WorkerPool, port: int) -> None:
 
 @pytest.mark.parametrize("loop", LOOPS)
 @pytest.mark.parametrize("us", [10, 25, 40, 67])
-async def test_a_workers_shares_are_exact_from_the_first_cycle_on(
+async def test_a_workers_shares_are_exact_from_the_first_cycle(
     port: int, tmp_path: Path, us: int, loop: str
 ) -> None:
-    """Through sockets, not only in the pure path: each query takes exactly one step."""
+    """Over real sockets, each query advances the rotation by exactly one step."""
     weights = {"eu": 100 - us, "us": us}
     decided = plan(web=service(route("east", **weights), route("west", **weights)))
     async with pool_at(port, tmp_path, workers=1, loop=loop) as pool:

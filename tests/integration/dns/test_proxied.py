@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Queries that a load balancer passes on with a PROXY header: answered by who asked, and only to it."""
+"""Queries with a PROXY header are handled by the client's address, and only from trusted load balancers."""
 
 import asyncio
 import socket
@@ -29,7 +29,7 @@ EAST, WEST = {"203.0.113.1", "203.0.113.2", "203.0.113.11"}, {"203.0.113.11"}
 
 
 def header(client: str, *, command: int = 0x21) -> bytes:
-    """As dnsdist writes it."""
+    """Return a PROXY v2 header in the form that dnsdist sends."""
     address = ip_address(client).packed
     family = 0x12 if len(address) == 4 else 0x22
     body = address + address + struct.pack("!HH", 12345, 53)
@@ -38,7 +38,7 @@ def header(client: str, *, command: int = 0x21) -> bytes:
 
 @pytest.fixture
 async def port(tmp_path: Path) -> AsyncIterator[int]:
-    """A worker that believes 127.0.0.1 there."""
+    """Start a worker that trusts PROXY headers from 127.0.0.1, and yield its port."""
     found = free_port()
     proxied = ProxyProtocolOptions(listen=(("127.0.0.1", found),), trusted=("127.0.0.1/32",))
     plain, registry = [("127.0.0.1", free_port())], CollectorRegistry()
@@ -69,7 +69,7 @@ def tcp(port: int, data: bytes) -> dns.message.Message:
         return dns.message.from_wire(reply.read(int.from_bytes(reply.read(2), "big")))
 
 
-async def test_answers_go_by_who_asked(port: int) -> None:
+async def test_the_client_address_in_the_proxy_header_picks_the_locality(port: int) -> None:
     query = dns.message.make_query("web.shop.example.com", "A")
     for client, wanted in (("10.1.1.1", EAST), ("10.64.0.1", WEST), ("2001:db8:e::1", EAST)):
         found: set[str] = set()
@@ -80,7 +80,7 @@ async def test_answers_go_by_who_asked(port: int) -> None:
         assert found == wanted
 
 
-async def test_nobody_else_is_answered_there(port: int) -> None:
+async def test_the_proxy_listener_answers_only_trusted_sources(port: int) -> None:
     wire = dns.message.make_query("www.example.com", "A").to_wire()
     with pytest.raises(TimeoutError):
         await asyncio.to_thread(udp, port, header("10.1.1.1") + wire, "127.0.0.2")
@@ -88,7 +88,7 @@ async def test_nobody_else_is_answered_there(port: int) -> None:
     assert own.answer, "the balancer's own health check"
 
 
-async def test_limits_count_who_asked_and_not_the_balancer(port: int) -> None:
+async def test_rate_limits_apply_to_the_client_instead_of_the_load_balancer(port: int) -> None:
     query = dns.message.make_query("www.example.com", "AAAA")
 
     def truncated(client: str) -> bool:
@@ -99,7 +99,9 @@ async def test_limits_count_who_asked_and_not_the_balancer(port: int) -> None:
 
 
 @pytest.mark.parametrize("prefix", ["", "::ffff:"])
-async def test_connections_count_for_who_asked(port: int, prefix: str) -> None:
+async def test_connection_limits_apply_to_the_client_instead_of_the_load_balancer(
+    port: int, prefix: str
+) -> None:
     wire = dns.message.make_query("www.example.com", "A").to_wire(prepend_length=True)
 
     def served(clients: list[str]) -> list[bool]:
@@ -120,7 +122,9 @@ async def test_connections_count_for_who_asked(port: int, prefix: str) -> None:
 
 
 @given(st.binary(max_size=60), st.booleans())
-def test_any_octets_are_read_or_refused(data: bytes, begun: object) -> None:
+def test_parsing_a_random_proxy_header_raises_only_malformed_message_error(
+    data: bytes, begun: object
+) -> None:
     octets = header("10.1.1.1")[:14] + data if begun else data
     try:
         found = read_proxy_header(octets, "192.0.2.1")

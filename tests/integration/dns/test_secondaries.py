@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""NSD, Knot and BIND as secondaries: they take zones from real workers, hear of changes, go on alone."""
+"""NSD, Knot and BIND as secondaries of real workers: transfers, NOTIFY and the loss of the primary."""
 
 import asyncio
 import signal
@@ -101,7 +101,7 @@ SERVERS = {
 
 @pytest.fixture(params=SERVERS)
 def secondary(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[int, int]]:
-    """Ports of a secondary and of the primary that it looks for."""
+    """Start a secondary, and yield its port and the port of its configured primary."""
     with running(request.param, SERVERS[request.param][0], tmp_path) as ports:
         yield ports
 
@@ -150,8 +150,10 @@ async def until(port: int, wanted: set[str]) -> None:
     await until_answered(holds)
 
 
-async def test_a_secondary_follows_and_goes_on_alone(secondary: tuple[int, int], tmp_path: Path) -> None:
-    """E6, E7, E8 and E10 together: signed transfer, NOTIFY, IXFR; then nobody is left but the secondary."""
+async def test_a_secondary_follows_changes_and_keeps_serving_without_the_primary(
+    secondary: tuple[int, int], tmp_path: Path
+) -> None:
+    """Covers TSIG, NOTIFY and IXFR together."""
     port, primary = secondary
     keys = tmp_path / "keys"
     keys.write_text(f'key "secondary" {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n')
@@ -208,8 +210,10 @@ zone "catalog.test" {{ type secondary; file "catalog"; primaries {{ 127.0.0.1 po
 
 
 @pytest.mark.parametrize(("kind", "template"), [("knot", CATALOG), ("bind", BIND_CATALOG)])
-async def test_a_secondary_that_reads_the_catalog(kind: str, template: str, tmp_path: Path) -> None:
-    """RFC 9432: it takes every zone that the catalog lists, with no word of it in its own files."""
+async def test_a_secondary_transfers_the_member_zones_of_a_catalog(
+    kind: str, template: str, tmp_path: Path
+) -> None:
+    """RFC 9432: the secondary's own configuration does not name the member zone."""
     stub = "@ SOA invalid. invalid. 1 60 60 3600 0\n@ NS invalid.\n"
     catalog = replace(parse_zone(stub, "catalog.test"), transfer=ALLOW_ALL, catalog=True)
     primary = free_port()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zone files served as they are, and read again on SIGHUP."""
+"""Serving zone files, and reloading them on SIGHUP."""
 
 import asyncio
 import os
@@ -68,7 +68,9 @@ async def until_log(entries: Sequence[Mapping[str, object]], event: str) -> Mapp
     return next(entry for entry in entries if entry["event"] == event)
 
 
-async def test_a_bad_reload_keeps_the_zone_and_a_good_one_takes_over(port: int, zone_file: Path) -> None:
+async def test_an_invalid_reload_keeps_the_zone_and_a_valid_reload_replaces_it(
+    port: int, zone_file: Path
+) -> None:
     with capture_logs() as entries:
         assert await first_address(port) == "192.0.2.25"
         write_and_hang_up(zone_file, ZONE.replace("192.0.2.25", "192.0.2.26") + "broken A 1.2.3\n")
@@ -80,8 +82,8 @@ async def test_a_bad_reload_keeps_the_zone_and_a_good_one_takes_over(port: int, 
         assert await first_address(port) == "192.0.2.27"
 
 
-async def test_the_first_answer_is_the_zones(zone_file: Path, tmp_path: Path) -> None:
-    """Resolvers remember a SERVFAIL: whoever can be reached must know its zones already."""
+async def test_the_first_response_after_startup_comes_from_the_zone(zone_file: Path, tmp_path: Path) -> None:
+    """Resolvers cache SERVFAIL, so a server must load its zones before it accepts queries."""
     port, first = free_port(), b""
     serving = asyncio.create_task(
         serve_zones({"example.com": zone_file}, [("127.0.0.1", port)], state_dir=tmp_path / "state")
@@ -99,7 +101,7 @@ async def test_the_first_answer_is_the_zones(zone_file: Path, tmp_path: Path) ->
     assert addresses(dns.message.from_wire(first)) == ["192.0.2.25"]
 
 
-def test_all_faults_of_all_files(tmp_path: Path) -> None:
+def test_errors_in_all_zone_files_are_reported_together(tmp_path: Path) -> None:
     (tmp_path / "a").write_text("x A 1.2.3\n")
     with pytest.raises(ZoneError) as caught:
         load_zones({"a.test": tmp_path / "a", "b.test": tmp_path / "missing"})
@@ -108,11 +110,11 @@ def test_all_faults_of_all_files(tmp_path: Path) -> None:
     assert "missing: No such file" in report
 
 
-def test_the_root_is_a_zone_too_and_case_makes_no_other() -> None:
+def test_zone_arguments_accept_the_root_and_reject_duplicates_in_any_case() -> None:
     assert zone_files([".=root.zone", "a.test.=a"]) == {".": Path("root.zone"), "a.test": Path("a")}
     with pytest.raises(ConfigError, match="named twice"):
         zone_files(["a.test=a", "A.test=b"])
 
 
-def test_without_an_address_it_serves_on_loopback_alone() -> None:
+def test_the_default_listen_address_is_loopback() -> None:
     assert [str(address) for address in dns_settings(None, [], None, None).listen] == ["127.0.0.1:5300"]

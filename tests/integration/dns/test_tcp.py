@@ -55,14 +55,14 @@ async def read_reply(reader: asyncio.StreamReader) -> dns.message.Message:
 
 
 async def asks(streams: Streams, ident: int) -> None:
-    """One question on an open connection is answered."""
+    """Send one query on an open connection, and assert that it is answered."""
     reader, writer = streams
     writer.write(framed("www.example.com", ident))
     assert (await read_reply(reader)).id == ident
 
 
 async def ended(reader: asyncio.StreamReader) -> bytes:
-    """What still comes until the server closes, by FIN or RST."""
+    """Return the bytes received until the server closes the connection with FIN or RST."""
     with contextlib.suppress(ConnectionError):
         return await reader.read()
     return b""
@@ -79,7 +79,7 @@ async def test_pipelined_queries_are_all_answered_rfc7766_6_2_1_1(server: int) -
     writer.close()
 
 
-async def test_split_frames_rfc7766_8(server: int) -> None:
+async def test_a_query_sent_byte_by_byte_is_answered_rfc7766_8(server: int) -> None:
     """RFC 7766 section 8: length and message may come in pieces."""
     reader, writer = await asyncio.open_connection("::1", server)
     for octet in framed("www.example.com", 5):
@@ -101,7 +101,7 @@ async def test_length_and_message_come_in_one_segment_rfc7766_8(server: int) -> 
 
 
 async def test_half_closed_clients_get_their_answers_rfc7766_6_2_4(server: int) -> None:
-    """RFC 7766 section 6.2.4: what was asked before the client closed its half is answered."""
+    """RFC 7766 section 6.2.4: queries sent before the half-close are answered."""
     reader, writer = await asyncio.open_connection("127.0.0.1", server)
     writer.write(framed("www.example.com", 5) + framed("www.example.com", 6)[:9])
     writer.write_eof()
@@ -110,15 +110,15 @@ async def test_half_closed_clients_get_their_answers_rfc7766_6_2_4(server: int) 
     writer.close()
 
 
-async def test_many_queries_one_after_another_on_one_connection_rfc7766_6_2_1(server: int) -> None:
-    """RFC 7766 section 6.2.1: connections are used again."""
+async def test_a_connection_serves_many_sequential_queries_rfc7766_6_2_1(server: int) -> None:
+    """RFC 7766 section 6.2.1: clients reuse connections."""
     streams = await asyncio.open_connection("127.0.0.1", server)
     for ident in range(1, 300):
         await asks(streams, ident)
     streams[1].close()
 
 
-async def test_a_slow_reader_blocks_nobody(server: int) -> None:
+async def test_a_slow_reader_does_not_block_other_clients(server: int) -> None:
     _, slow = await asyncio.open_connection("127.0.0.1", server)
     slow.write(b"".join(framed("big.example.com", ident, "TXT") for ident in range(1, 5001)))
     streams = await asyncio.open_connection("127.0.0.1", server)
@@ -127,7 +127,7 @@ async def test_a_slow_reader_blocks_nobody(server: int) -> None:
     streams[1].close()
 
 
-async def test_a_reader_that_wakes_up_gets_everything(server: int) -> None:
+async def test_a_client_that_reads_late_gets_every_response_in_order(server: int) -> None:
     reader, writer = await asyncio.open_connection("127.0.0.1", server, limit=1024)
     queries = b"".join(framed("big.example.com", ident, "TXT") for ident in range(1, 2001))
     sending = asyncio.create_task(_send(writer, queries))
@@ -148,14 +148,14 @@ async def _send(writer: asyncio.StreamWriter, data: bytes) -> None:
 @pytest.mark.parametrize(
     "garbage", [b"\0\3abc", b"\0\0", framed("www.example.com", 1)[:4] + b"\x80" + bytes(100)]
 )
-async def test_garbage_ends_the_connection(server: int, garbage: bytes) -> None:
+async def test_a_malformed_frame_closes_the_connection(server: int, garbage: bytes) -> None:
     reader, writer = await asyncio.open_connection("127.0.0.1", server)
     writer.write(garbage)
     assert await ended(reader) == b""
     writer.close()
 
 
-async def test_one_client_gets_so_many_connections(server: int) -> None:
+async def test_tcp_connections_are_limited_per_client(server: int) -> None:
     held: list[Streams] = []
     for _ in range(TcpLimits().per_client):
         held.append(await asyncio.open_connection("127.0.0.1", server))
@@ -168,7 +168,7 @@ async def test_one_client_gets_so_many_connections(server: int) -> None:
         stream.close()
 
 
-async def test_keepalive_tells_the_idle_timeout_rfc7828(tmp_path: Path) -> None:
+async def test_keepalive_advertises_the_idle_timeout_rfc7828(tmp_path: Path) -> None:
     """RFC 7828 section 3.3.2: the time-out in units of 100 ms."""
     async with serving(tmp_path, TcpLimits(idle_s=7.5)) as (port, _, _):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -179,8 +179,10 @@ async def test_keepalive_tells_the_idle_timeout_rfc7828(tmp_path: Path) -> None:
 
 
 async def test_keepalive_is_zero_on_shutdown_rfc7828_3_2_2(tmp_path: Path) -> None:
-    """RFC 7828 section 3.2.2: 0 asks for the connection's end.
-    Queries that wait when the worker ends are answered, and told to come back on no connection."""
+    """RFC 7828 section 3.2.2: a timeout of 0 asks the client to close the connection.
+
+    Queries that are pending when the worker shuts down are answered with that timeout.
+    """
     async with serving(tmp_path, TcpLimits()) as (port, pool, _):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         await asks((reader, writer), 1)
@@ -217,8 +219,8 @@ async def test_idle_connections_are_closed_rfc9210_4_2(tmp_path: Path) -> None:
         used[1].close()
 
 
-async def test_a_client_in_use_outlives_the_idle_timeout(tmp_path: Path) -> None:
-    """RFC 7766 section 6.2.3: idle is what has no query under way."""
+async def test_an_active_connection_outlives_the_idle_timeout(tmp_path: Path) -> None:
+    """RFC 7766 section 6.2.3: a connection is idle only while it has no query in progress."""
     async with serving(tmp_path, TcpLimits(idle_s=SHORT.idle_s)) as (port, _, _):
         # If this process stalls for a whole timeout, the server is right to close the connection.
         while (silence_s := await silence_before_close(port)) is not None:
@@ -242,7 +244,7 @@ async def silence_before_close(port: int) -> float | None:
     return None
 
 
-async def test_when_full_the_longest_idle_makes_room_rfc9210_4_1(tmp_path: Path) -> None:
+async def test_at_the_connection_limit_the_longest_idle_is_evicted_rfc9210_4_1(tmp_path: Path) -> None:
     """RFC 9210 section 4.1: there is a limit, and a new client has precedence over an idle one."""
     limits = TcpLimits(connections=8, per_client=100, idle_s=30)
     async with serving(tmp_path, limits) as (port, _, _):
@@ -258,7 +260,7 @@ async def test_when_full_the_longest_idle_makes_room_rfc9210_4_1(tmp_path: Path)
             writer.close()
 
 
-async def test_slow_loris_is_ended_however_it_trickles(tmp_path: Path) -> None:
+async def test_a_slowloris_connection_is_closed_at_the_query_deadline(tmp_path: Path) -> None:
     """A query has one deadline to arrive in full. Sending a byte now and then does not extend it."""
     async with serving(tmp_path, TcpLimits(idle_s=600, query_s=0.5)) as (port, pool, registry):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -275,8 +277,8 @@ async def test_slow_loris_is_ended_however_it_trickles(tmp_path: Path) -> None:
         writer.close()
 
 
-async def test_a_flood_of_silent_connections_keeps_nobody_out(tmp_path: Path) -> None:
-    """Half-open: connected, and never a word. Newcomers displace them, and UDP is answered all the while."""
+async def test_a_flood_of_idle_connections_does_not_lock_out_new_clients(tmp_path: Path) -> None:
+    """The flooding connections never send a query. New connections evict them."""
     limits = TcpLimits(connections=32, per_client=1000, idle_s=30)
     async with serving(tmp_path, limits) as (port, pool, registry):
         flood = [await asyncio.open_connection("127.0.0.1", port) for _ in range(200)]
@@ -296,7 +298,7 @@ async def test_a_flood_of_silent_connections_keeps_nobody_out(tmp_path: Path) ->
             writer.close()
 
 
-async def test_connections_that_reset_leave_nothing(tmp_path: Path) -> None:
+async def test_reset_connections_are_not_leaked(tmp_path: Path) -> None:
     async with serving(tmp_path, TcpLimits(idle_s=60)) as (port, pool, registry):
         loop = asyncio.get_running_loop()
         for _ in range(100):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""DNS over TLS (RFC 7858, 7830, 8467), row D7: real workers, asked by dnspython and OpenSSL's own client."""
+"""DNS over TLS (RFC 7858, 7830, 8467), QUIC (RFC 9250) and HTTPS (RFC 8484) with real workers."""
 
 import asyncio
 import base64
@@ -44,7 +44,7 @@ def pki(tmp_path: Path) -> WebPki:
 
 @pytest.fixture
 async def port(pki: WebPki, tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[int]:
-    """One worker listens there for TLS. The parameter, if any, is its idle timeout."""
+    """Start one worker with a TLS listener, and yield its port. The parameter is the idle timeout."""
     found = free_port()
     tls = EncryptedDnsOptions(
         listen=(("127.0.0.1", found),), certificate=str(pki.certificate), key=str(pki.key)
@@ -69,7 +69,7 @@ def asked(secure: ssl.SSLSocket, name: str = "www.example.com") -> dns.message.M
     return dns.query.receive_tcp(secure)[0]
 
 
-async def test_many_queries_over_one_connection_rfc7858_3_3(pki: WebPki, port: int) -> None:
+async def test_pipelined_queries_over_tls_are_all_answered_rfc7858_3_3(pki: WebPki, port: int) -> None:
     """RFC 7858 section 3.3: framed as over TCP, pipelined; ALPN `dot`."""
     secure = await asyncio.to_thread(connected, pki, port)
     assert secure.selected_alpn_protocol() == "dot"
@@ -83,8 +83,8 @@ async def test_many_queries_over_one_connection_rfc7858_3_3(pki: WebPki, port: i
     secure.close()
 
 
-async def test_responses_are_padded_where_queries_are_rfc8467_4(pki: WebPki, port: int) -> None:
-    """RFC 8467 section 4.1: multiples of 468 octets for who pads, none for others (RFC 7830 section 4)."""
+async def test_only_padded_queries_get_padded_responses_rfc8467_4(pki: WebPki, port: int) -> None:
+    """RFC 8467 section 4.1 and RFC 7830 section 4: responses are padded to a multiple of 468 bytes."""
     for pad, name in ((128, "www.example.com"), (128, "big.example.com"), (0, "www.example.com")):
         query = dns.message.make_query(name, "TXT", use_edns=0, pad=pad)
         reply = await dns.asyncquery.tls(
@@ -94,9 +94,8 @@ async def test_responses_are_padded_where_queries_are_rfc8467_4(pki: WebPki, por
         assert (len(reply.wire or b"") % 468 == 0) == bool(pad)
 
 
-async def test_no_frame_harms_the_worker_rfc7858_3_3(pki: WebPki, port: int) -> None:
-    """RFC 7858 section 3.3: any octets in any pieces inside TLS; who keeps to the rules is answered all the
-    while, over a connection that a worker's end would have ended."""
+async def test_corrupt_frames_over_tls_do_not_crash_the_worker_rfc7858_3_3(pki: WebPki, port: int) -> None:
+    """RFC 7858 section 3.3. A second connection stays open throughout, and a crash would close it."""
     chance = random.Random(7858)
     query = dns.message.make_query("www.example.com", "A", use_edns=0, pad=128).to_wire(prepend_length=True)
 
@@ -118,7 +117,7 @@ async def test_no_frame_harms_the_worker_rfc7858_3_3(pki: WebPki, port: int) -> 
 
 
 async def test_a_client_resumes_its_session_rfc7858_3_4(pki: WebPki, port: int) -> None:
-    """RFC 7858 section 3.4: a later connection saves the long handshake."""
+    """RFC 7858 section 3.4: a later connection skips the full handshake."""
 
     def twice() -> bool:
         first = connected(pki, port)
@@ -135,7 +134,7 @@ async def test_a_client_resumes_its_session_rfc7858_3_4(pki: WebPki, port: int) 
     assert await asyncio.to_thread(twice)
 
 
-async def test_a_renewed_certificate_is_taken_up_and_no_connection_dropped(
+async def test_a_renewed_certificate_is_loaded_without_dropping_connections(
     pki: WebPki, port: int, tmp_path: Path
 ) -> None:
     open_since = await asyncio.to_thread(connected, pki, port)
@@ -160,7 +159,7 @@ async def test_a_renewed_certificate_is_taken_up_and_no_connection_dropped(
 
 
 @pytest.mark.parametrize("port", [1.0], indirect=True)
-async def test_who_says_nothing_or_no_tls_is_let_go(port: int) -> None:
+async def test_idle_and_non_tls_connections_are_closed(port: int) -> None:
     def ended(first: bytes) -> bool:
         with socket.create_connection(("127.0.0.1", port), timeout=30) as plain:
             plain.sendall(first)
@@ -174,7 +173,7 @@ async def test_who_says_nothing_or_no_tls_is_let_go(port: int) -> None:
     )
 
 
-async def test_a_bad_certificate_ends_the_start(pki: WebPki, tmp_path: Path) -> None:
+async def test_an_invalid_tls_key_fails_startup(pki: WebPki, tmp_path: Path) -> None:
     pki.key.write_text("nothing")
     tls = EncryptedDnsOptions(
         listen=(("127.0.0.1", free_port()),), certificate=str(pki.certificate), key=str(pki.key)
@@ -186,7 +185,7 @@ async def test_a_bad_certificate_ends_the_start(pki: WebPki, tmp_path: Path) -> 
 
 @pytest.fixture
 async def quic_port(pki: WebPki, tmp_path: Path) -> AsyncIterator[int]:
-    """Two workers listen there for QUIC and HTTPS."""
+    """Start two workers with QUIC and HTTPS listeners, and yield their port."""
     found = free_port()
     tls = EncryptedDnsOptions(
         quic=(("127.0.0.1", found),),
@@ -200,8 +199,10 @@ async def quic_port(pki: WebPki, tmp_path: Path) -> AsyncIterator[int]:
         yield found
 
 
-async def test_a_query_a_stream_rfc9250_4_2(pki: WebPki, quic_port: int) -> None:
-    """RFC 9250 section 4.2: several at once over one connection, each on a stream of its own, under ID 0."""
+async def test_concurrent_quic_queries_are_answered_on_their_own_streams_rfc9250_4_2(
+    pki: WebPki, quic_port: int
+) -> None:
+    """RFC 9250 section 4.2: each query has its own stream and message ID 0."""
     # dnspython's asyncio QUIC client can miss the arrival of a response's second packet, and time out.
     settings = QuicConfiguration(alpn_protocols=["doq"], cafile=str(pki.ca_certificate), server_name=HOST)
     async with connect("127.0.0.1", quic_port, configuration=settings) as client:
@@ -223,7 +224,7 @@ async def test_a_query_a_stream_rfc9250_4_2(pki: WebPki, quic_port: int) -> None
 
 
 class Ended(QuicConnectionProtocol):
-    """A client that notes with which code the server ended the connection."""
+    """A client that records the error code with which the server closed the connection."""
 
     code: int | None = None
 
@@ -235,7 +236,7 @@ class Ended(QuicConnectionProtocol):
 
 
 @pytest.mark.parametrize("wire", [b"\0\x01x", b"\0\x0c\1\1" + bytes(10)], ids=["no query", "an ID"])
-async def test_what_breaks_the_rules_ends_the_connection_rfc9250_4_3(
+async def test_a_quic_protocol_violation_closes_the_connection_rfc9250_4_3(
     pki: WebPki, quic_port: int, wire: bytes
 ) -> None:
     """RFC 9250 section 4.3: closed with DOQ_PROTOCOL_ERROR."""
@@ -250,8 +251,10 @@ async def test_what_breaks_the_rules_ends_the_connection_rfc9250_4_3(
         assert client.code == 2
 
 
-async def test_queries_by_get_and_post_rfc8484_4(pki: WebPki, quic_port: int) -> None:
-    """RFC 8484 section 4: over HTTP/2, whatever its size; what isn't a query gets a status that says so."""
+async def test_doh_answers_get_and_post_and_rejects_invalid_requests_rfc8484_4(
+    pki: WebPki, quic_port: int
+) -> None:
+    """RFC 8484 section 4: responses of any size over HTTP/2, and a 4xx status for an invalid request."""
     address = f"https://127.0.0.1:{quic_port}/dns-query"
     media, name = {"content-type": "application/dns-message"}, {"sni_hostname": HOST}
     async with httpx.AsyncClient(http1=False, http2=True, verify=pki.client(), timeout=60) as client:

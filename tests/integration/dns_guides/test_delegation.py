@@ -23,7 +23,7 @@ async def test_a_resolver_finds_both_nodes(shell):
         await shell.until_output("gtm status", directory="us")
 
 
-async def test_sign_publish_the_ds_record_roll_export_and_turn_off(shell):
+async def test_a_zone_resolves_through_signing_a_key_roll_an_export_and_unsigning(shell):
     hint = (await shell.output(DNSSEC.block("keys generate"))).rpartition(": ")[2]
     ds_record = await shell.output(DNSSEC.block("gtm dns ds"))
     assert await shell.output(hint.replace(str(shell.root), "")) == ds_record

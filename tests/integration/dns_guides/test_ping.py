@@ -66,7 +66,7 @@ async def test_a_forbidden_ping_fails_no_target_and_works_once_the_sysctl_allows
         await fail_over_and_back(shell)
 
 
-async def test_a_raw_socket_is_used_where_only_that_is_permitted(shell):
+async def test_ping_uses_a_raw_socket_if_ping_sockets_are_forbidden(shell):
     await shell.output(ADD_IPV6)
     async with unprivileged_gtm_up(shell, capabilities=",+net_raw"):
         await fail_over_and_back(shell)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The lease in a zone at BIND and Knot."""
+"""The publication lease, stored in a zone on BIND and Knot."""
 
 import asyncio
 from contextlib import closing, contextmanager
@@ -63,7 +63,7 @@ def serving(kind, directory, config_edits=()):
         primary.stop()
 
 
-async def test_the_lease_ranks_quorums_and_takeovers(kind, tmp_path):
+async def test_the_lease_goes_to_the_manager_with_a_quorum_or_the_latest_takeover(kind, tmp_path):
     with serving(kind, tmp_path) as (primary, manager):
         await primary.edit(("add", "*", 60, "TXT", '"v=spf1 -all"'))
         old, us_lineage, eu_lineage = manager("eu"), takeover("us"), takeover("eu")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Publishing into real servers: BIND and Knot, signed, compared and swapped, by one owner of several."""
+"""Publishing to BIND and Knot with signed, conditional updates, in a zone that has several owners."""
 
 import asyncio
 import io
@@ -79,7 +79,7 @@ def actions(proposal: Proposal) -> dict[str, str]:
     return {line.name.partition(".")[0]: line.action for line in proposal.changes}
 
 
-async def test_names_come_change_go_silent_and_go(primary: Primary, secret_file: Path) -> None:
+async def test_names_are_claimed_changed_emptied_and_withdrawn(primary: Primary, secret_file: Path) -> None:
     one = publication(primary.address, secret_file)
     assert actions(await put(one, inputs("web", "api"))) == {"web": "claim", "api": "claim"}
     assert await primary.texts("web") == ["203.0.113.1", "203.0.113.11", "203.0.113.2"]
@@ -106,7 +106,9 @@ async def test_a_dry_run_writes_nothing(primary: Primary, secret_file: Path) -> 
     assert await primary.texts("web") == ["NXDOMAIN"]
 
 
-async def test_names_of_others_are_left_alone_until_adopted(primary: Primary, secret_file: Path) -> None:
+async def test_foreign_names_are_untouched_and_only_unowned_names_can_be_adopted(
+    primary: Primary, secret_file: Path
+) -> None:
     test = publication(primary.address, secret_file, owner="test")
     await put(test, inputs("web", us=100))
     one = publication(primary.address, secret_file)
@@ -123,10 +125,10 @@ async def test_names_of_others_are_left_alone_until_adopted(primary: Primary, se
     assert "203.0.113.1" in await primary.texts("mail")
 
 
-async def test_an_update_that_rests_on_something_old_is_refused_and_made_anew(
+async def test_an_update_based_on_stale_data_is_rejected_and_recomputed(
     primary: Primary, secret_file: Path
 ) -> None:
-    """Two managers of one owner, each knowing what it wrote last: the server decides who was first."""
+    """Two managers of one owner each cache their last write. The server's prerequisites order them."""
     one, two = (publication(primary.address, secret_file) for _ in range(2))
     await put(one, inputs("web", us=100))
     await put(two, inputs("web", eu=100))
@@ -141,7 +143,9 @@ async def test_an_update_that_rests_on_something_old_is_refused_and_made_anew(
     assert await primary.texts("api") == []
 
 
-async def test_one_name_that_was_overtaken_keeps_no_other_back(primary: Primary, secret_file: Path) -> None:
+async def test_a_name_taken_by_another_owner_does_not_block_the_other_names(
+    primary: Primary, secret_file: Path
+) -> None:
     one = publication(primary.address, secret_file)
     await put(one, inputs("a", "b", "c", us=100))
     await primary.edit(("replace", "_gtm.b", 60, "TXT", '"heritage=gtm,owner=test,types=A,version=1"'))
@@ -151,7 +155,7 @@ async def test_one_name_that_was_overtaken_keeps_no_other_back(primary: Primary,
     assert await primary.texts("b") == ["203.0.113.11"]
 
 
-async def test_what_somebody_changed_is_mended_by_the_next_recheck(
+async def test_a_recheck_reverts_an_external_change_to_an_owned_name(
     primary: Primary, secret_file: Path
 ) -> None:
     one = publication(primary.address, secret_file)
@@ -175,14 +179,16 @@ async def test_a_mass_withdrawal_is_held_until_it_is_forced(primary: Primary, se
     assert await primary.texts("a") == ["NXDOMAIN"]
 
 
-async def test_many_names_take_several_messages(primary: Primary, secret_file: Path) -> None:
+async def test_a_change_larger_than_one_batch_is_published_completely(
+    primary: Primary, secret_file: Path
+) -> None:
     names = [f"n{number}" for number in range(90)]
     one = publication(primary.address, secret_file)
     assert len((await put(one, inputs(*names))).changes) == 90
     assert await primary.texts("n89") == ["203.0.113.1", "203.0.113.11", "203.0.113.2"]
 
 
-async def test_wrong_keys_are_told_with_their_remedy(
+async def test_tsig_key_errors_name_the_cause_without_the_secret(
     primary: Primary, secret_file: Path, tmp_path: Path
 ) -> None:
     other = tmp_path / "other"
@@ -207,7 +213,7 @@ async def test_wrong_keys_are_told_with_their_remedy(
         await put(unsigned, inputs("web"))
 
 
-async def test_a_key_file_of_tsig_keygen_is_read_and_a_changed_one_taken_up(
+async def test_a_changed_key_file_in_tsig_keygen_format_is_reloaded(
     primary: Primary, secret_file: Path
 ) -> None:
     one = publication(primary.address, secret_file)
@@ -219,12 +225,12 @@ async def test_a_key_file_of_tsig_keygen_is_read_and_a_changed_one_taken_up(
     assert (await put(one, inputs("web"))).written
 
 
-async def test_a_zone_that_is_not_there_is_told(primary: Primary, secret_file: Path) -> None:
+async def test_a_zone_that_the_server_does_not_serve_is_an_error(primary: Primary, secret_file: Path) -> None:
     with pytest.raises(PublishFault, match=r"NOTAUTH|REFUSED"):
         await put(publication(primary.address, secret_file, zone="example.net"), inputs("web"))
 
 
-async def test_a_server_that_is_away_is_told_and_written_to_when_it_is_back(
+async def test_an_unreachable_server_is_reported_and_updated_after_it_recovers(
     primary: Primary, secret_file: Path
 ) -> None:
     one = publication(primary.address, secret_file)
@@ -237,14 +243,14 @@ async def test_a_server_that_is_away_is_told_and_written_to_when_it_is_back(
     assert await primary.texts("web") == ["203.0.113.1", "203.0.113.2"]
 
 
-async def test_who_is_no_longer_in_charge_writes_nothing(primary: Primary, secret_file: Path) -> None:
+async def test_a_manager_that_lost_leadership_writes_nothing(primary: Primary, secret_file: Path) -> None:
     with pytest.raises(PublishFault, match="another manager"):
         await publication(primary.address, secret_file).publish(inputs("web"), may_write=lambda: False)
     assert await primary.texts("web") == ["NXDOMAIN"]
 
 
-async def test_clocks_that_differ_are_told(primary: Primary, secret_file: Path) -> None:
-    """RFC 8945 section 5.2.3; the relay signs what it is given anew, an hour in the past."""
+async def test_clock_skew_is_reported_as_badtime(primary: Primary, secret_file: Path) -> None:
+    """RFC 8945 section 5.2.3. The relay signs each message again, with a time one hour in the past."""
     async with signing_in_the_past(primary.port) as port:
         with pytest.raises(PublishFault, match="BADTIME"):
             await put(publication(f"127.0.0.1:{port}", secret_file), inputs("web"))
@@ -267,7 +273,7 @@ async def signing_in_the_past(target: int) -> AsyncIterator[int]:
 
 
 def _signed(message: dns.message.Message) -> bytes:
-    """The message with a TSIG record of an hour ago in place of its own."""
+    """Return the message with its TSIG record replaced by one from an hour ago."""
     library: Any = dns  # these functions of it have no types
     message.tsig = None
     plain = message.to_wire()

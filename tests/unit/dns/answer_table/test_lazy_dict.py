@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tables read from octets: taken apart by name, the same as those that were compiled."""
+"""Deserialized tables decode each name lazily, and equal the compiled tables."""
 
 import struct
 
@@ -17,7 +17,7 @@ def lazy(count: int) -> LazyDict[int]:
     return LazyDict(raw, msgspec.msgpack.Decoder(int).decode)
 
 
-def test_it_reads_like_a_dictionary() -> None:
+def test_a_lazy_dict_behaves_like_a_dict() -> None:
     found = lazy(3)
     assert (found[b"1"], found.get(b"2"), found.get(b"9"), found.get(b"9", 7)) == (1, 2, None, 7)
     assert (b"1" in found, b"9" in found, len(found), list(found)) == (True, False, 3, [b"0", b"1", b"2"])
@@ -27,13 +27,13 @@ def test_it_reads_like_a_dictionary() -> None:
         found[b"9"]
 
 
-def test_it_holds_no_more_than_some_values() -> None:
+def test_a_lazy_dict_caches_a_bounded_number_of_values() -> None:
     found = lazy(10_000)
     assert [found[b"%d" % number] for number in range(10_000)] == list(range(10_000))
     assert dict.__len__(found) < 5000
 
 
-def test_a_table_read_is_the_table_compiled() -> None:
+def test_a_deserialized_table_equals_the_compiled_table() -> None:
     made = table()
     read = AnswerTable.from_bytes(made.to_bytes())
     assert read.digest == made.digest
@@ -44,7 +44,7 @@ def test_a_table_read_is_the_table_compiled() -> None:
                 assert read.steered(read.zones[key].nodes[name], rtype) == made.steered(node, rtype)
 
 
-def test_the_family_that_differs_in_addresses_alone_says_only_those() -> None:
+def test_a_family_that_differs_only_in_addresses_is_stored_compactly() -> None:
     made = table()
     node = next(node for node in made.zones[b"\7example\3com\0"].nodes.values() if is_down(made, node))
     assert len(node.steered[RRType.AAAA]) < len(node.steered[RRType.A]) / 4
@@ -58,7 +58,7 @@ def is_down(made: AnswerTable, node: Node) -> bool:
     return found is not None and found.service == "shop/down"
 
 
-def test_tables_of_the_format_before_are_read_and_others_refused() -> None:
+def test_the_previous_table_format_is_accepted_and_a_newer_one_rejected() -> None:
     octets = table().to_bytes()
     (version,) = struct.unpack_from("!H", octets, 8)
     before = octets[:8] + struct.pack("!H", version - 1) + octets[10:]

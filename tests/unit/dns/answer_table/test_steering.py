@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Weighted variants, rotation, tables: digests, serials, binary form, findings."""
+"""Weighted answers and rotation, and the digest, serial, binary form and findings of an answer table."""
 
 import pickle
 from collections import Counter
@@ -40,7 +40,7 @@ def draws(answers: AnswerTable, count: int, **options: object) -> list[tuple[str
     return [tuple(addresses(ask(answers, HOST, draw=draw, **options))) for draw in range(count)]  # type: ignore[arg-type]
 
 
-def test_weights_are_interleaved_and_ties_go_by_name() -> None:
+def test_weights_are_interleaved_and_ties_go_to_the_first_cluster() -> None:
     assert interleave(((0, 3), (1, 2))) == (0, 1, 0, 1, 0)
     assert interleave(((0, 5), (1, 1), (2, 1))) == (0, 0, 1, 0, 2, 0, 0)
     assert reduce_weights([(0, 60), (1, 0), (2, 40)]) == ((0, 3), (2, 2))
@@ -53,7 +53,7 @@ def test_shares_are_exact_per_cycle() -> None:
     assert seen == {"eu": 3, "us": 2}
 
 
-def test_gateways_rotate_by_draw_div_n() -> None:
+def test_the_gateways_of_a_cluster_rotate_evenly() -> None:
     eu = [found for found in draws(table(), 10, client="10.0.0.1") if len(found) == 2]
     assert Counter(eu) == {("203.0.113.1", "203.0.113.2"): 3, ("203.0.113.2", "203.0.113.1"): 3}
 
@@ -75,7 +75,7 @@ def test_one_cycle_covers_rotations_evenly() -> None:
     assert Counter(cycle.metric_labels[index] for index in cycle.variant_by_draw) == {"eu": 6, "us": 4}
 
 
-def test_only_gateways_usable_on_both_lists_are_answered() -> None:
+def test_a_gateway_is_answered_only_if_usable_for_both_service_and_cluster() -> None:
     decided = msgspec.structs.replace(
         service(route("east", eu=100), route("west", eu=100)),
         clusters={"eu": ServiceCluster(total=1, healthy=1, public_gateways=("eu-1", "eu-2"))},
@@ -94,7 +94,7 @@ def test_a_target_without_addresses_leaves_its_share_to_the_others() -> None:
     }
 
 
-def test_fallback_addresses_when_the_outcome_says_so() -> None:
+def test_an_all_down_fallback_outcome_serves_the_fallback_addresses() -> None:
     outcome = Because(Reason.ALL_DOWN_FALLBACK)
     decided = service(
         route("east", outcome), route("west", outcome), fallback_addresses=("192.0.2.200", "2001:db8::200")
@@ -104,7 +104,7 @@ def test_fallback_addresses_when_the_outcome_says_so() -> None:
     assert addresses(ask(answers, HOST, "AAAA")) == ["2001:db8::200"]
 
 
-def test_without_a_client_map_the_plans_route_counts() -> None:
+def test_without_a_client_map_all_clients_use_the_only_route() -> None:
     answers = compile_table([parse_zone(ZONE, "example.com")], plan(web=service(route("any", us=100))))
     assert draws(answers, 1) == [("203.0.113.11",)]
     assert answers.locate(ip_address("192.0.2.1")) == ""
@@ -120,7 +120,7 @@ def test_locate_takes_the_longest_prefix() -> None:
     assert answers.locate(ip_address("2001:db8:e::1")) == "east"
 
 
-def test_digest_is_of_content_not_of_order_or_position() -> None:
+def test_the_digest_ignores_record_order_and_plan_revision() -> None:
     lines = ZONE.splitlines()
     reordered = "\n".join([*lines[:5], *reversed(lines[40:]), *lines[5:40]])
     assert parse_zone(reordered, "example.com").records == parse_zone(ZONE, "example.com").records
@@ -136,7 +136,7 @@ def test_serial_is_the_plans_position_for_derived_zones() -> None:
     assert ask(table(), "example.com", "SOA").answer[0][0].serial == 7
 
 
-def test_binary_form_is_whole_or_refused() -> None:
+def test_a_table_round_trips_and_corrupt_bytes_are_rejected() -> None:
     answers = table()
     data = answers.to_bytes()
     for copy in (AnswerTable.from_bytes(data), pickle.loads(pickle.dumps(answers))):
@@ -177,7 +177,7 @@ def test_hosts_that_cannot_be_steered_are_findings() -> None:
     assert addresses(ask(answers, "www.example.com"))[0].startswith("203.0.113.")
 
 
-def test_zones_may_be_kept_to_namespaces() -> None:
+def test_a_zone_limited_to_namespaces_excludes_services_of_other_namespaces() -> None:
     zone = zone_from_document(
         DnsZone.model_validate({**DOCUMENT, "spec": {**DOCUMENT["spec"], "namespaces": ["pay"]}})  # type: ignore[dict-item]
     )
@@ -186,13 +186,13 @@ def test_zones_may_be_kept_to_namespaces() -> None:
     assert not ask(answers, HOST).answer
 
 
-def test_two_zones_of_one_origin_are_refused() -> None:
+def test_two_zones_with_the_same_origin_are_rejected() -> None:
     zone = parse_zone(ZONE, "example.com")
     with pytest.raises(ZoneError, match="two zones"):
         compile_table([zone, zone])
 
 
-def test_trace_tells_the_steps() -> None:
+def test_a_trace_reports_locality_service_shares_and_aliases() -> None:
     found = trace(table(), "steeredalias.example.com", "A", ip_address("10.0.0.1"))
     assert found.locality == "east"
     assert found.service == "shop/web"
@@ -204,7 +204,7 @@ def test_trace_tells_the_steps() -> None:
 
 
 @pytest.mark.parametrize("kind", ["same", "service", "gateway", "map"])
-def test_compiling_on_top_of_another_table_changes_nothing(kind: str) -> None:
+def test_incremental_and_full_compilation_give_the_same_bytes(kind: str) -> None:
     routing, clients = plan(), CLIENT_MAP
     before = compile_table([parse_zone(ZONE, "example.com")], routing, clients)
     if kind == "service":
@@ -222,7 +222,7 @@ def test_compiling_on_top_of_another_table_changes_nothing(kind: str) -> None:
 
 
 def test_answers_are_counted_by_cluster_and_reason() -> None:
-    """Why a cluster was drawn is known when the answer is rendered; counting costs nothing more."""
+    """The reason for a cluster is known when its answer is rendered, so counting adds no work."""
     near = msgspec.structs.replace(
         route("east", eu=60, us=40),
         targets=(

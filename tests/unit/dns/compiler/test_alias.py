@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Note C10: ALIAS records follow steered and static names, at an apex too; resolved when a table is made."""
+"""ALIAS records follow steered and static names, also at an apex, and are resolved at compile time."""
 
 import dns.edns
 import dns.rcode
@@ -27,7 +27,7 @@ def drawn(answers: AnswerTable, name: str, rtype: str = "A", **options: object) 
 
 
 def test_an_apex_follows_a_steered_host_rfc1034_3_6_2() -> None:
-    """RFC 1034 section 3.6.2: a CNAME can't stand at an apex; this can, beside SOA, NS and MX."""
+    """RFC 1034 section 3.6.2: an apex cannot have a CNAME. An ALIAS can coexist with SOA, NS and MX."""
     answers = compiled("@ ALIAS web.shop.example.com.\n@ MX 10 ns\n")
     assert not answers.findings
     for client in ("10.1.1.1", "192.0.2.99"):
@@ -41,15 +41,15 @@ def test_an_apex_follows_a_steered_host_rfc1034_3_6_2() -> None:
     assert not ask(answers, "shop.test", "CNAME").answer
 
 
-def test_its_scope_is_the_steered_ones_rfc7871_7_2_1() -> None:
-    """RFC 7871 section 7.2.1: what is steered has the scope of its locality."""
+def test_an_alias_has_the_scope_of_its_steered_target_rfc7871_7_2_1() -> None:
+    """RFC 7871 section 7.2.1: a steered answer has the scope of its locality."""
     answers = compiled("@ ALIAS web.shop.example.com.\n")
     reply = ask(answers, "shop.test", use_edns=0, options=[dns.edns.ECSOption("10.1.2.0", 24)])
     assert [option.to_text() for option in reply.options] == ["ECS 10.1.2.0/24 scope/10"]
 
 
-def test_it_moves_with_its_service() -> None:
-    """RFC 1034 section 3.6.2: an alias follows its target. With the table before at hand, and without."""
+def test_an_alias_follows_a_failover_of_its_target() -> None:
+    """RFC 1034 section 3.6.2. Incremental and full compilation give the same table."""
     before = compiled("@ ALIAS web.shop.example.com.\n")
     moved = plan(
         6,
@@ -74,8 +74,10 @@ def test_it_moves_with_its_service() -> None:
     ],
     ids=["static", "lower TTL", "through a CNAME", "through another", "to a wildcard", "at a wildcard"],
 )
-def test_static_targets_with_the_lower_ttl(lines: str, found: list[str], ttl: int) -> None:
-    """RFC 2181 section 5.2: one TTL a set; the lowest on the way, so that no change is seen late."""
+def test_an_alias_to_a_static_name_has_the_lowest_ttl_of_the_chain(
+    lines: str, found: list[str], ttl: int
+) -> None:
+    """RFC 2181 section 5.2: an RRset has one TTL. The lowest TTL ensures that no change is seen late."""
     answers = compiled(lines)
     name = "a.shop.test" if found else "q.w.shop.test"
     reply = ask(answers, name)
@@ -94,8 +96,8 @@ def test_static_targets_with_the_lower_ttl(lines: str, found: list[str], ttl: in
     ],
     ids=["outside", "missing", "delegated", "loop"],
 )
-def test_without_a_target_there_is_an_error_not_a_denial_rfc8914_4_23(lines: str, reason: str) -> None:
-    """RFC 2308 section 7: SERVFAIL isn't cached as "no such data"; RFC 8914 section 4.23: why."""
+def test_an_unresolvable_alias_gets_servfail_instead_of_nodata_rfc8914_4_23(lines: str, reason: str) -> None:
+    """RFC 2308 section 7: SERVFAIL is not cached as NODATA. RFC 8914 section 4.23 gives the reason."""
     answers = compiled(lines)
     assert reason in answers.findings[0]
     reply = ask(answers, "a.shop.test", use_edns=0)
@@ -104,8 +106,8 @@ def test_without_a_target_there_is_an_error_not_a_denial_rfc8914_4_23(lines: str
     assert ask(answers, "a.shop.test", "TXT").rcode() == dns.rcode.NOERROR
 
 
-def test_a_service_that_claims_the_name_has_it() -> None:
-    """RFC 2181 section 5: one set of addresses at a name; the service has it."""
+def test_a_service_host_takes_precedence_over_an_alias() -> None:
+    """RFC 2181 section 5: a name has one RRset of each type."""
     both = plan(web=service(route("east", eu=1), route("west", eu=1), hosts=("a.shop.test",)))
     answers = compiled("a ALIAS www.example.com.\n", both)
     assert addresses(ask(answers, "a.shop.test"))[0] == "203.0.113.1"
@@ -120,14 +122,14 @@ def test_a_service_that_claims_the_name_has_it() -> None:
         ("a ALIAS b\na CNAME c\n", "conflicts with ALIAS"),
     ],
 )
-def test_an_alias_is_the_only_source_of_addresses(lines: str, reason: str) -> None:
+def test_an_alias_beside_another_source_of_addresses_is_rejected(lines: str, reason: str) -> None:
     """RFC 2181 section 5 and 10.1: addresses at a name come from one source."""
     with pytest.raises(ZoneError, match=reason):
         parse_zone(HEAD + lines, "shop.test")
 
 
-def test_targets_elsewhere_are_what_a_resolver_gave_with_the_lower_ttl() -> None:
-    """Through aliases of our own zones too; a family without addresses is NODATA (RFC 2308 section 2.2)."""
+def test_an_external_target_gets_the_resolved_addresses_with_the_lowest_ttl() -> None:
+    """This includes chains through local aliases. A missing family is NODATA (RFC 2308 section 2.2)."""
     lines = "a 50 ALIAS b\nb CNAME www.elsewhere.test.\n@ ALIAS www.elsewhere.test.\n"
     outside = {name_from_text("www.elsewhere.test."): Outside(40, (b"\xcb\0\x71\7", b"\xcb\0\x71\x08"), ())}
     answers = compiled(lines, outside=outside)
@@ -139,8 +141,8 @@ def test_targets_elsewhere_are_what_a_resolver_gave_with_the_lower_ttl() -> None
     assert not answers.findings
 
 
-def test_another_address_elsewhere_is_another_table() -> None:
-    """RFC 1034 section 3.6.2: the addresses are the target's of now."""
+def test_a_new_address_of_an_external_target_updates_a_reused_table() -> None:
+    """RFC 1034 section 3.6.2: an alias has the current addresses of its target."""
     target = name_from_text("www.elsewhere.test.")
     zones = [parse_zone(HEAD + "a ALIAS www.elsewhere.test.\n", "shop.test"), parse_zone(ZONE, "example.com")]
     first, second = ({target: Outside(40, (bytes((203, 0, 113, last)),), ())} for last in (1, 2))
@@ -150,8 +152,8 @@ def test_another_address_elsewhere_is_another_table() -> None:
     assert after.digest == compile_table(zones, plan(6), CLIENT_MAP, outside=second).digest
 
 
-def test_only_names_that_aliases_lead_to_are_looked_up() -> None:
-    """RFC 1034 section 3.6.2: own aliases are followed, other names are nobody's business."""
+def test_only_external_targets_of_alias_records_are_resolved() -> None:
+    """RFC 1034 section 3.6.2: local aliases are followed to find the targets. Plain CNAMEs are ignored."""
     lines = (
         "a ALIAS b\nb CNAME one.elsewhere.test.\n@ ALIAS two.elsewhere.test.\nc CNAME three.elsewhere.test.\n"
         "l ALIAS m\nm ALIAS l\nd ALIAS www.example.com.\n"

@@ -48,7 +48,7 @@ def build(
     )
 
 
-def test_the_services_name_has_every_endpoint() -> None:
+def test_the_service_name_returns_every_endpoint() -> None:
     """Section 2.4.1: A and AAAA of all ready endpoints of all clusters."""
     table = build(*ENDPOINTS)
     assert sorted(addresses(ask(table, NAME))) == ["10.1.0.1", "10.1.0.2", "10.2.0.1"]
@@ -69,7 +69,7 @@ def test_every_endpoint_has_a_name() -> None:
     assert not ask(table, f"eu.{NAME}").answer
 
 
-def test_ports_lead_to_every_endpoint() -> None:
+def test_a_named_port_has_an_srv_record_for_every_endpoint() -> None:
     """Section 2.4.2: one SRV for each ready endpoint, with its own name as the target."""
     found = addresses(ask(build(*ENDPOINTS), f"_http._tcp.{NAME}", "SRV"))
     assert sorted(found) == [
@@ -77,13 +77,13 @@ def test_ports_lead_to_every_endpoint() -> None:
     ]  # fmt: skip
 
 
-def test_without_endpoints_the_name_is_there_and_empty() -> None:
-    """RFC 2308 section 2.2: NODATA, never a denial."""
+def test_a_service_without_endpoints_is_nodata() -> None:
+    """RFC 2308 section 2.2: the name exists, so the response is not NXDOMAIN."""
     reply = ask(build(), NAME)
     assert (reply.rcode(), reply.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_changes_are_taken_up_by_the_next_table() -> None:
+def test_a_removed_endpoint_disappears_from_a_reused_table() -> None:
     before = build(*ENDPOINTS)
     after = build(*ENDPOINTS[1:], previous=before)
     assert sorted(addresses(ask(after, NAME))) == ["10.1.0.2", "10.2.0.1"]
@@ -91,8 +91,8 @@ def test_changes_are_taken_up_by_the_next_table() -> None:
 
 
 @pytest.mark.parametrize("how", ["lost", "inactive", "forced", "gateways"])
-def test_endpoints_of_clusters_that_are_out_are_left_out(how: str) -> None:
-    """What is wrong with gateways alone doesn't matter to clients that don't use them."""
+def test_endpoints_of_lost_inactive_or_forced_down_clusters_are_omitted(how: str) -> None:
+    """A gateway failure does not remove endpoints, because their clients bypass the gateways."""
     routing = plan(
         web=service(
             msgspec.structs.replace(
@@ -113,8 +113,8 @@ def test_endpoints_of_clusters_that_are_out_are_left_out(how: str) -> None:
     assert ("10.2.0.1" in found) is (how == "gateways")
 
 
-def test_documents_and_reports_make_it() -> None:
-    """The document says that it is headless; agents say what is ready."""
+def test_reported_endpoints_are_used_only_for_headless_services() -> None:
+    """The resource marks the service as headless, and agents report its ready endpoints."""
     body = {
         "metadata": {"namespace": "shop", "name": "web"},
         "spec": {"ports": [{"name": "http", "port": 80}], "headless": True},

@@ -187,7 +187,7 @@ DISTRIBUTE = [{"from": "*", "to": {"eu/*": 90, "us/*": 10}}]
         ({"dns": {"affinity": {}}}, "dns.affinity"),
     ],
 )
-def test_settings_whose_promise_would_break_are_rejected(settings, path):
+def test_settings_that_conflict_with_multivalue_are_rejected(settings, path):
     with pytest.raises(ValidationError, match=f"cannot be combined with {path}"):
         multivalue(**settings)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What services get beside weighted addresses: claims, ports, multicluster names, affinity, hints."""
+"""Host claims, SRV records, multicluster names, affinity and HTTPS hints of services."""
 
 import random
 from collections import Counter
@@ -51,7 +51,7 @@ def both(**other: object) -> ServicePlan:
     return service(route("east", eu=60, us=40), route("west", eu=60, us=40), **other)  # type: ignore[arg-type]
 
 
-def test_of_two_claims_the_older_holds() -> None:
+def test_the_older_service_wins_a_contested_host() -> None:
     rivals = plan(a=both(), b=both(), c=both(hosts=("c.example.com",)))
     ages = {"shop/a": ServiceDns(create_revision=9), "shop/b": ServiceDns(create_revision=3)}
     table = build(rivals, services=ages)
@@ -60,8 +60,8 @@ def test_of_two_claims_the_older_holds() -> None:
     assert trace(build(rivals), "web.shop.example.com", "A", ip_address("10.0.0.1")).service == "shop/a"
 
 
-def test_named_ports_are_srv_rfc2782() -> None:
-    """RFC 2782: `_service._proto.name`, target a host of its own, weight 0 without a choice."""
+def test_named_ports_get_srv_records_rfc2782() -> None:
+    """RFC 2782: the owner is `_service._proto.name`, and the weight is 0 if there is only one target."""
     ports = {"shop/web": ServiceDns(ports=(("http", 80), ("admin", 9000)))}
     table = build(services=ports)
     reply = ask(table, "_admin._tcp.web.shop.example.com", "SRV")
@@ -70,7 +70,7 @@ def test_named_ports_are_srv_rfc2782() -> None:
     assert ask(table, "_ftp._tcp.web.shop.example.com", "SRV").rcode() == dns.rcode.NXDOMAIN
 
 
-def test_a_port_that_gateways_have_elsewhere_is_told_where_it_is() -> None:
+def test_srv_records_use_the_gateway_port_unless_the_service_is_headless() -> None:
     ports = [{"name": "main", "port": 5432, "protocol": "TCP", "gatewayPort": 15432}]
     for headless, number in ((False, 15432), (True, 5432)):
         document = GlobalService.model_validate(
@@ -79,7 +79,7 @@ def test_a_port_that_gateways_have_elsewhere_is_told_where_it_is() -> None:
         assert service_dns([document])["shop/db"].ports == (("main", number),)
 
 
-def test_compiling_what_changed_gives_the_same_table() -> None:
+def test_incremental_compilation_matches_full_compilation_after_each_change() -> None:
     """Whether shares, addresses, TTL, hosts, ports, zones or the set of services changed."""
     ports = {"shop/a": ServiceDns(ports=(("http", 80),)), "shop/b": ServiceDns(create_revision=2)}
     zones = [parse_zone(ZONE, "example.com")]
@@ -102,7 +102,7 @@ def test_compiling_what_changed_gives_the_same_table() -> None:
         assert previous.findings == fresh.findings
 
 
-def test_what_the_zone_says_of_a_port_stands() -> None:
+def test_zone_records_take_precedence_over_generated_srv_records() -> None:
     ports = {"shop/web": ServiceDns(ports=(("http", 80), ("alias", 81)))}
     text = ZONE + "_http._tcp.web.shop SRV 1 2 3 mail\n_alias._tcp.web.shop CNAME mail\n"
     table = build(text=text, services=ports)
@@ -124,7 +124,7 @@ def clusterset() -> AnswerTable:
     return compile_table([zone_from_document(document)], plan(), CLIENT_MAP, services=services)
 
 
-def test_multicluster_addresses(clusterset: AnswerTable) -> None:
+def test_a_service_has_addresses_under_its_clusterset_name(clusterset: AnswerTable) -> None:
     """Multicluster DNS specification 2.3.1: `<service>.<ns>.svc.<clustersetzone>`."""
     assert addresses(ask(clusterset, "web.shop.svc.clusterset.local")) == ["203.0.113.11"]
     reply = ask(clusterset, "down.shop.svc.clusterset.local")
@@ -134,13 +134,13 @@ def test_multicluster_addresses(clusterset: AnswerTable) -> None:
     assert ask(clusterset, "shop.svc.clusterset.local").rcode() == dns.rcode.NOERROR
 
 
-def test_multicluster_ports(clusterset: AnswerTable) -> None:
+def test_a_named_port_has_an_srv_record_under_the_clusterset_name(clusterset: AnswerTable) -> None:
     """Multicluster DNS specification 2.3.2: `_<port>._<proto>.<service>.<ns>.svc.<clustersetzone>`."""
     reply = ask(clusterset, "_http._tcp.web.shop.svc.clusterset.local", "SRV")
     assert addresses(reply) == ["0 0 80 web.shop.svc.clusterset.local."]
 
 
-def test_multicluster_schema_version(clusterset: AnswerTable) -> None:
+def test_the_clusterset_zone_serves_its_schema_version(clusterset: AnswerTable) -> None:
     """Multicluster DNS specification 2.2: TXT `dns-version.<clustersetzone>`."""
     assert addresses(ask(clusterset, "dns-version.clusterset.local", "TXT")) == ['"1.0.0"']
 
@@ -175,7 +175,7 @@ def test_affinity_scope_is_never_wider_than_its_prefix_rfc7871_7_2_1() -> None:
     assert scope_of(build(plan(web=both())), "198.51.100.0/24")[0] == 6
 
 
-def test_affinity_shares_are_the_weights_and_a_leaving_cluster_moves_only_its_own() -> None:
+def test_affinity_follows_the_weights_and_moves_only_clients_of_a_removed_cluster() -> None:
     whole = build(plan(web=both()), services=AFFINE)
     half = build(
         plan(web=service(route("east", eu=100), route("west", eu=100))), services=AFFINE, previous=whole
@@ -189,7 +189,7 @@ def test_affinity_shares_are_the_weights_and_a_leaving_cluster_moves_only_its_ow
             assert addresses(ask(half, "web.shop.example.com", client=client)) == before[client]
 
 
-def test_affinity_holds_on_the_fast_path_too() -> None:
+def test_the_response_cache_preserves_affinity() -> None:
     table = build(plan(web=both()), services=AFFINE)
     hot = ResponseCache(table, ResponderSettings(), lambda _: 0)
     query = dns.message.make_query("web.shop.example.com", "A", use_edns=-1).to_wire()
@@ -198,7 +198,7 @@ def test_affinity_holds_on_the_fast_path_too() -> None:
         assert {hot.answer(query, host) for _ in range(5)} == {expected}
 
 
-def test_affinity_comes_from_the_document() -> None:
+def test_affinity_prefix_lengths_come_from_the_service_resource() -> None:
     document = GlobalService.model_validate(
         {
             "kind": "GlobalService",
@@ -234,9 +234,8 @@ def test_hints_follow_the_steering_rfc9460_7_3() -> None:
     }
 
 
-def test_hints_of_records_that_lead_to_a_steered_name_rfc9460_7_3() -> None:
-    """RFC 9460 section 7.3.
-    The target's steering counts wherever the record stands; `mandatory` follows what is left."""
+def test_an_https_record_with_a_steered_target_gets_its_hints_rfc9460_7_3() -> None:
+    """RFC 9460 section 7.3: hints follow the target at any owner name. `mandatory` omits removed hints."""
     table = build(text=ZONE + EXTRA)
     assert addresses(ask(table, "www2.example.com", "HTTPS")) == [
         '1 web.shop.example.com. ipv4hint="203.0.113.11"'
@@ -259,8 +258,7 @@ def test_hinted_answers_have_a_scope_rfc7871_7_2_1() -> None:
 
 @pytest.mark.parametrize("outcome", [Reason.ALL_DOWN_NO_DATA])
 def test_all_down_is_nodata_never_nxdomain(outcome: Reason) -> None:
-    """RFC 2308 section 2.2.
-    A service whose policy is noData exists while nothing is up: NODATA with a short TTL."""
+    """RFC 2308 section 2.2: with the noData policy, the name still exists and has a short negative TTL."""
     down = plan(web=service(route("east", Because(outcome)), route("west", Because(outcome))))
     for rtype in ("A", "AAAA", "TXT", "ANY"):
         reply = ask(build(down), "web.shop.example.com", rtype)
@@ -270,8 +268,8 @@ def test_all_down_is_nodata_never_nxdomain(outcome: Reason) -> None:
             assert reply.authority[0].ttl == 20
 
 
-def test_names_of_a_zone_that_could_not_be_loaded_rfc8914_4_25() -> None:
-    """RFC 8914 code 24, Invalid Data: neither the parent's data nor a denial may stand in for the zone."""
+def test_names_in_a_zone_that_failed_to_load_get_servfail_rfc8914_4_25() -> None:
+    """RFC 8914 code 24, Invalid Data: neither the parent's data nor NXDOMAIN may replace the zone."""
     zones = [parse_zone(ZONE, "example.com")]
     table = compile_table(zones, missing=["bad.example.com", "Other.test", "example.com"])
     assert AnswerTable.from_bytes(table.to_bytes()).missing_origins == table.missing_origins
@@ -300,7 +298,7 @@ def test_the_parent_answers_ds_for_a_zone_that_could_not_be_loaded_rfc4035_3_1_4
     assert ask(table, "bad.example.com", "NS").rcode() == dns.rcode.SERVFAIL
 
 
-def test_a_document_needs_soa_and_ns_from_somewhere() -> None:
+def test_a_dnszone_resource_needs_a_valid_zone_file_or_an_soa_field() -> None:
     spec = {"origin": "e.test", "zoneFile": "@ SOA ns admin 9 2 3 4 5\n@ NS ns\nx WHAT\n"}
     document = DnsZone.model_validate({"kind": "DnsZone", "metadata": {"name": "e"}, "spec": spec})
     with pytest.raises(ZoneError, match=r"spec\.zoneFile: line 3: WHAT is not a record type"):

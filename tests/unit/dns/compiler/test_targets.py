@@ -90,7 +90,7 @@ def test_a_partial_family_does_not_enlarge_the_share_of_a_cname():
     assert answers(table, WWW, "AAAA") == {ALIAS: 4, "AAAA 2001:db8::21": 16}
 
 
-def test_a_cname_is_for_its_locality_only():
+def test_a_cname_is_served_only_to_the_locality_that_routes_to_it():
     table = compiled(targets(WWW, cdn=100, west={"fra": 100}))
     assert answers(table, WWW, client="192.0.2.200") == {FRA: 20}
     assert answers(table, WWW, "CNAME", client="192.0.2.200") == {"NODATA": 20}
@@ -115,7 +115,7 @@ def test_with_affinity_a_client_gets_the_cname_for_all_types_or_for_none():
     assert found == {(ALIAS, ALIAS), (FRA, "NODATA")}
 
 
-def test_all_down_answers_its_cname():
+def test_the_all_down_cname_is_served_when_no_cluster_is_up():
     service = targets(WWW, "shop.test", all_down="static.shop.test")
     assert answers(compiled(service), WWW, "MX") == {"CNAME static.shop.test.": 20}
     assert answers(compiled(service), "shop.test") == {"A 192.0.2.99": 20}
@@ -153,7 +153,7 @@ def test_an_unresolved_target_gives_its_share_to_the_others(service, expected):
 
 @pytest.mark.parametrize("cname", ["back.shop.test", "round.shop.test", "x.apps.shop.test", "o.shop.test"])
 @pytest.mark.parametrize("name", [WWW, "shop.test"])
-def test_a_loop_is_not_answered(cname, name):
+def test_a_cname_target_that_loops_is_replaced_by_the_fallback(cname, name):
     service = targets(
         WWW, "shop.test", "*.apps.shop.test", cdn=100, fallbacks=["fra"], sites={"cdn": (cname,)}
     )
@@ -192,7 +192,7 @@ def test_every_plan_leaves_an_address_and_compiles_the_same_incrementally(steps)
         assert ask(table, "shop.test").answer or ask(table, "shop.test", "AAAA").answer
 
 
-def test_wildcard_hosts_rfc4592():
+def test_a_wildcard_host_matches_only_names_that_do_not_exist_rfc4592():
     table = compiled(targets("*.apps.shop.test", fra=75, cdn=25), other=targets("own.apps.shop.test", nyc=1))
     for name in ("a", "a.b.c", "*"):
         assert answers(table, f"{name}.apps.shop.test") == {FRA: 15, ALIAS: 5}
@@ -219,7 +219,7 @@ def test_wildcard_hosts_rfc4592():
         ({"nyc": 100, "fallbacks": ["fra"]}, True, True, 0),
     ],
 )
-def test_a_family_needs_most_of_the_weight(weights, v4, v6, warnings):
+def test_a_family_with_a_minority_of_the_weight_is_withheld(weights, v4, v6, warnings):
     table = compiled(targets(WWW, **weights))
     assert (bool(ask(table, WWW).answer), bool(ask(table, WWW, "AAAA").answer)) == (v4, v6)
     assert len(table.warnings) == warnings

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signed answers: each kind of answer, judged by dnspython; denials octet by octet (RFC 4035, RFC 9824)."""
+"""dnspython validates each kind of signed answer, and denials have the exact form (RFC 4035, RFC 9824)."""
 
 import gc
 
@@ -138,7 +138,7 @@ def test_every_kind_of_answer_validates(name: str, rtype: str, expected: dict[tu
         ),
     ],
 )
-def test_denials_speak_of_the_asked_name_alone(
+def test_a_denial_has_one_nsec_that_covers_only_its_owner(
     name: str, rtype: str, owner: str, next_name: str, types: str
 ) -> None:
     reply = ask(name, rtype)
@@ -150,13 +150,13 @@ def test_denials_speak_of_the_asked_name_alone(
     assert denials[0][0].to_text() == f"{next_name}.example.com. {types}"
 
 
-def test_the_apex_says_which_keys_it_has() -> None:
+def test_the_apex_nsec_lists_the_key_record_types() -> None:
     denial = next(found for found in ask("example.com", "A").authority if found.rdtype == 47)
     assert denial[0].to_text().split(" ", 1)[1] == "NS SOA MX RRSIG NSEC DNSKEY CDS CDNSKEY"
 
 
 def test_with_compact_answers_ok_a_missing_name_is_an_nxdomain() -> None:
-    """RFC 9824 section 5.1; without DO nothing is signed, and it is one as always."""
+    """RFC 9824 section 5.1. Without DO, the response is a plain unsigned NXDOMAIN."""
     reply = ask("gone.example.com", "A", DO | CO, table=make_table(ZONE))
     assert (reply.rcode(), reply.ednsflags & 0xFFFF) == (3, DO | CO)
     assert ask("www.example.com", "AAAA", DO | CO).rcode() == 0
@@ -165,7 +165,7 @@ def test_with_compact_answers_ok_a_missing_name_is_an_nxdomain() -> None:
     assert ask("none.plain.test", "A", DO | CO).ednsflags & 0xFFFF == DO
 
 
-def test_a_childs_missing_ds_is_denied_by_its_parent_though_we_serve_both() -> None:
+def test_the_parent_denies_a_missing_ds_even_if_the_child_zone_is_served_too() -> None:
     child = parse_zone(CHILD, "other.example.com")
     pairs = [*PAIRS, active_pair("other.example.com")]
     for zones in ([child], signed([child], pairs)):
@@ -177,7 +177,7 @@ def test_a_childs_missing_ds_is_denied_by_its_parent_though_we_serve_both() -> N
         }
 
 
-def test_rate_limits_know_a_missing_name_though_its_code_is_another() -> None:
+def test_rate_limits_count_a_compact_denial_as_nxdomain() -> None:
     """All missing names of a zone share one account, signed or not."""
     for flags in (DO, DO | CO, 0):
         query = dns.message.make_query("a.www.example.com", "A", use_edns=0, ednsflags=flags).to_wire()
@@ -187,7 +187,7 @@ def test_rate_limits_know_a_missing_name_though_its_code_is_another() -> None:
     assert classify_response(answer_to("www.example.com", "AAAA")).kind is ResponseKind.NODATA
 
 
-def test_denials_and_signatures_themselves_can_be_asked_for() -> None:
+def test_nsec_and_rrsig_queries_are_answered() -> None:
     nsec = ask("www.example.com", "NSEC")
     assert check_signatures(nsec, KEYS) == {("www.example.com.", "NSEC"): 1}
     rrsig = ask("www.example.com", "RRSIG")
@@ -203,7 +203,7 @@ def test_nsec_and_rrsig_queries_do_not_follow_a_cname_rfc4035_2_5() -> None:
     ]
 
 
-def test_header_bits_are_an_authoritative_servers() -> None:
+def test_a_signed_response_copies_cd_and_clears_ad() -> None:
     query = dns.message.make_query("www.example.com", "A", want_dnssec=True)
     query.flags |= dns.flags.AD | dns.flags.CD
     wire = answer(query.to_wire(), CLIENT, TABLE, now=NOW, secrets=SECRETS)
@@ -248,7 +248,7 @@ def test_an_oversized_response_is_truncated_without_partial_answers() -> None:
     assert reply.edns == 0
 
 
-def test_ed25519_and_separate_keys_sign_as_well() -> None:
+def test_with_separate_keys_the_ksk_signs_dnskey_and_the_zsk_signs_data() -> None:
     for algorithm in Algorithm:
         pairs = [
             active_pair("a.test", algorithm=algorithm),
@@ -266,7 +266,7 @@ def test_ed25519_and_separate_keys_sign_as_well() -> None:
         assert www.answer[1][0].key_tag == pairs[1].key.tag
 
 
-def test_without_its_key_a_server_refuses_rather_than_lies() -> None:
+def test_a_missing_private_key_gives_servfail_only_to_dnssec_queries() -> None:
     for secrets in (ResponderSettings(), ResponderSettings(signer=signer([active_pair("example.com")]))):
         reply = ask("www.example.com", "A", secrets=secrets)
         assert (reply.rcode(), reply.options[0].code) == (2, 10)
@@ -274,7 +274,7 @@ def test_without_its_key_a_server_refuses_rather_than_lies() -> None:
         assert ask("www.plain.test", "A", secrets=secrets).rcode() == 0
 
 
-def test_names_that_do_not_exist_have_an_allowance() -> None:
+def test_signing_denials_has_separate_budgets_for_udp_and_tcp() -> None:
     hands = Signer(signer(PAIRS).keys, NOW, None, (SigningBudget(12), SigningBudget(8)))
     secrets = ResponderSettings(signer=hands)
     replies = [
@@ -288,8 +288,8 @@ def test_names_that_do_not_exist_have_an_allowance() -> None:
     assert [allowance.rejections for allowance in hands.budgets] == [2, 1]
 
 
-def test_missing_names_are_signed_for_and_forgotten() -> None:
-    """A flood takes no room from what exists."""
+def test_signatures_of_nonexistent_names_are_not_retained() -> None:
+    """A flood of random names does not evict the signatures of existing names."""
     hands = signer(PAIRS)
     hot = ResponseCache(TABLE, ResponderSettings(signer=hands), lambda _: 0)
     kept = dns.message.make_query("mail.example.com", "A", want_dnssec=True).to_wire()
@@ -307,8 +307,8 @@ def test_missing_names_are_signed_for_and_forgotten() -> None:
 
 
 @given(st.lists(st.binary(min_size=1, max_size=63), min_size=1, max_size=5), st.binary(max_size=3))
-def test_an_nsec_denies_its_owner_alone(labels: list[bytes], below: bytes) -> None:
-    """The next name is behind the owner, and no other name stands between; behind a cut, none outside it."""
+def test_an_nsec_record_covers_only_its_owner(labels: list[bytes], below: bytes) -> None:
+    """The next name immediately follows the owner. At a zone cut, it follows the owner's whole subtree."""
     wire = b"".join(bytes((len(label),)) + label for label in labels).lower() + b"\0"
     assume(len(wire) <= 255)
     owner = dns.name.from_wire(wire, 0)[0]
@@ -321,7 +321,7 @@ def test_an_nsec_denies_its_owner_alone(labels: list[bytes], below: bytes) -> No
             assert (child < following) if cut else (child >= following)
 
 
-def test_a_flood_is_sent_to_tcp_by_the_fast_path_too() -> None:
+def test_the_fast_path_also_truncates_denials_over_the_signing_budget() -> None:
     hands = Signer(signer(PAIRS).keys, NOW, None, (SigningBudget(4), SigningBudget(4)))
     hot = ResponseCache(TABLE, ResponderSettings(signer=hands), lambda _: 0)
     hot.now = NOW

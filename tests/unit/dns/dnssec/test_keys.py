@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keys as BIND writes them, their times, and rollovers in which no validator ever fails."""
+"""Key files in BIND's format, key timing, and rollovers that never break validation."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -54,7 +54,7 @@ SyncPublish: 20260103000000
 
 
 def test_rfc_6605s_key_is_read_and_has_its_tag_and_ds() -> None:
-    """The example of RFC 6605 section 6.1, in the file that BIND would have."""
+    """The example of RFC 6605 section 6.1, in BIND's file format."""
     pair = read_pair("Kexample.net.+013+55648", BIND_KEY)
     assert pair.key.is_ksk
     assert key_tag(pair.key.dnskey) == pair.key.tag == 55648
@@ -82,13 +82,13 @@ def test_a_key_without_times_is_active() -> None:
         ("Kexample..net.+013+55648", BIND_KEY, "invalid zone name"),
     ],
 )
-def test_what_is_no_key_is_told_without_its_content(stem: str, text: str, told: str) -> None:
+def test_an_invalid_key_file_is_rejected_without_showing_the_key(stem: str, text: str, told: str) -> None:
     with pytest.raises(ConfigError, match=told) as caught:
         read_pair(stem, text)
     assert "xC5RumuIUIuJZ" not in str(caught.value)
 
 
-def test_a_folder_keeps_what_it_read_and_tells_what_it_can_not(tmp_path: Path) -> None:
+def test_a_key_directory_keeps_loaded_keys_and_reports_unreadable_files(tmp_path: Path) -> None:
     pairs = [active_pair("a.test"), active_pair("a.test", algorithm=Algorithm.ED25519, is_entry_point=False)]
     write_keys(tmp_path, pairs, HOUR)
     assert sorted(path.stat().st_mode & 0o777 for path in tmp_path.iterdir()) == [0o600] * 2 + [0o644] * 2
@@ -136,9 +136,9 @@ def states(keys: Sequence[ZoneKey], since: int, until: int) -> Iterator[tuple[in
 def always_validates(
     history: Sequence[tuple[int, ZonePublicKeySets]], ds: Sequence[tuple[int, bytes]]
 ) -> None:
-    """Whatever a validator holds in its caches, of whichever age up to the TTLs, fits together.
+    """Assert that every combination of cached records, up to their TTLs, validates.
 
-    `ds`: from when on the parent has which DS.
+    `ds` lists each DS record of the parent with the time from which it is served.
     """
     for at, now in history:
         cached_sets = [sets for when, sets in _within(history, at, HOUR)]
@@ -155,7 +155,7 @@ def always_validates(
 
 
 def _within(history: Sequence[tuple[int, Item]], at: int, ttl: int) -> list[tuple[int, Item]]:
-    """What was served at some moment of the last `ttl` seconds before `at`, and at it."""
+    """Return the entries that were served at `at` or during the `ttl` seconds before it."""
     ends = [when for when, _ in history[1:]] + [1 << 60]
     return [entry for entry, end in zip(history, ends, strict=True) if entry[0] <= at and end > at - ttl]
 
@@ -188,7 +188,7 @@ def test_a_zone_key_is_published_before_it_signs() -> None:
     ],
 )
 @pytest.mark.parametrize("slow", [0, 40 * DAY])
-def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
+def test_a_ksk_rollover_waits_for_the_parents_ds_however_long_it_takes(
     entries: tuple[bool, ...], algorithm: Algorithm, slow: int
 ) -> None:
     keys = first_keys(*entries)
@@ -213,20 +213,20 @@ def test_an_entry_key_waits_for_the_parent_however_long_it_takes(
     assert old.dnskey not in history[-1][1].dnskey_rdatas
 
 
-def test_the_runbook_has_the_stages_as_they_are() -> None:
+def test_the_dnssec_guide_lists_every_rollover_stage() -> None:
     text = (ROOT / "docs" / "guides" / "dnssec.md").read_text(encoding="utf-8")
     for row in STAGES.values():
         assert f"| {row.exit_condition} | {row.effect} |" in text
 
 
-def test_every_stage_leads_on_to_the_end() -> None:
+def test_a_rollover_can_finish_from_every_stage() -> None:
     for entry, stage in STAGES:
         for _ in STAGES:
             stage = STAGES[entry, stage].next_stage if stage is not RolloverStage.NONE else stage
         assert stage is RolloverStage.NONE
 
 
-def test_a_second_rollover_waits_for_the_first() -> None:
+def test_a_rollover_is_rejected_during_another_rollover_or_without_a_key() -> None:
     keys = first_keys(True)
     times, changes = start_rollover(keys, NOW, WAITS, is_ksk=True)
     with pytest.raises(ConfigError, match="under way and waits for the old DNSKEY RRset"):
@@ -235,7 +235,7 @@ def test_a_second_rollover_waits_for_the_first() -> None:
         start_rollover([], NOW, WAITS, is_ksk=False)
 
 
-def test_a_zone_gets_a_zone_key_of_its_own_later() -> None:
+def test_a_zone_with_a_single_key_can_add_a_separate_zsk() -> None:
     keys = first_keys(True)
     times, changes = start_rollover(keys, NOW, WAITS, is_ksk=False)
     assert not changes
@@ -245,7 +245,7 @@ def test_a_zone_gets_a_zone_key_of_its_own_later() -> None:
     assert [key.tag for key in history[-1][1].active_public_keys if key.data] == [keys[1].tag]
 
 
-def test_keys_that_have_ended_are_replaced_as_well() -> None:
+def test_an_expired_key_can_be_rolled_over() -> None:
     key = first_keys(True)[0]
     ended = replace(key, times=replace(key.times, inactive=NOW - 9 * DAY, delete=NOW - 8 * DAY))
     times, changes = start_rollover([ended], NOW, WAITS, is_ksk=True)
@@ -255,7 +255,7 @@ def test_keys_that_have_ended_are_replaced_as_well() -> None:
     assert rollover_state(keys, NOW + 90 * DAY, is_ksk=True).stage is RolloverStage.OFFERED
 
 
-def test_forgotten_keys_are_told_early_and_go_on_signing() -> None:
+def test_expiring_keys_cause_an_early_warning_and_keep_signing() -> None:
     key = first_keys(True)[0]
     key = replace(key, times=replace(key.times, inactive=NOW + 30 * DAY, delete=NOW + 31 * DAY))
     assert signing_ends_at([key], NOW) == NOW + 30 * DAY
@@ -274,7 +274,7 @@ def test_keys_of_two_algorithms_both_sign_everything() -> None:
     assert [(key.entry, key.data) for key in sets.active_public_keys] == [(True, True)] * 2
 
 
-def test_a_workers_signer_follows_the_hour_and_the_folder(tmp_path: Path) -> None:
+def test_a_workers_signer_is_renewed_hourly_and_when_a_key_file_appears(tmp_path: Path) -> None:
     first, second = active_pair("a.test"), active_pair("b.test")
     zones = [
         parse_zone("@ 60 SOA ns h 1 2 3 4 5\n@ 60 NS ns\nns 60 A 192.0.2.1\n", name)

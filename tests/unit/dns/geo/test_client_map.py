@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Client localities by prefix and by place, and how wide around a client they hold."""
+"""Locating clients by prefix and by GeoIP place, and the scope of each result."""
 
 from ipaddress import IPv4Address, ip_address, ip_network
 from pathlib import Path
@@ -69,7 +69,7 @@ def spec(path: Path) -> ClientMapSpec:
         ("3000::1", "rest", 4),
     ],
 )
-def test_localities_by_place_and_scopes_as_wide_as_they_hold_rfc7871_7_2_1(
+def test_a_client_gets_its_locality_and_the_widest_scope_rfc7871_7_2_1(
     client: str, locality: str, scope: int, tmp_path: Path
 ) -> None:
     """RFC 7871 section 7.2.1: the scope is the widest prefix for which the answer is the same."""
@@ -96,7 +96,7 @@ def test_the_file_is_read_again_only_when_it_changed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"nothing", b"\xab\xcd\xefMaxMind.com\xff\xff"])
-def test_a_bad_file_is_said_and_not_fatal(content: bytes, tmp_path: Path) -> None:
+def test_an_invalid_or_missing_geoip_file_raises_config_error(content: bytes, tmp_path: Path) -> None:
     path = tmp_path / "c.mmdb"
     path.write_bytes(content)
     with pytest.raises(ConfigError, match="put a MaxMind file there"):
@@ -105,7 +105,7 @@ def test_a_bad_file_is_said_and_not_fatal(content: bytes, tmp_path: Path) -> Non
         GeographyCache().read(spec(tmp_path / "none"))
 
 
-def test_places_need_a_file_and_have_one_locality() -> None:
+def test_places_without_a_geoip_file_or_in_two_localities_are_rejected() -> None:
     with pytest.raises(ValidationError, match="set maxmind"):
         ClientMapSpec.model_validate(SPEC)
     twice = [{"name": name, "locality": {"region": "r"}, "countries": ["DE"]} for name in ("a", "b")]
@@ -113,8 +113,8 @@ def test_places_need_a_file_and_have_one_locality() -> None:
         ClientMapSpec.model_validate({"default": "a", "maxmind": "x", "localities": twice})
 
 
-def test_reading_keeps_one_interval_a_border(tmp_path: Path) -> None:
-    """Thousands of networks of one place are one run."""
+def test_adjacent_networks_of_one_locality_merge_into_one_interval(tmp_path: Path) -> None:
+    """1,024 adjacent networks in one country become a single interval."""
     networks = {f"20.{a}.{b}.0/24": place("EU", "DE") for a in range(4) for b in range(256)}
     write_mmdb(tmp_path / "c.mmdb", networks)
     found = read_geography(tmp_path / "c.mmdb", places_of(spec(tmp_path / "c.mmdb")))

@@ -31,7 +31,7 @@ def table_for(path, record):
         ({"country": {"iso_code": "US"}, "subdivisions": [{"names": {"en": "California"}}]}, "america"),
     ],
 )
-def test_layouts(tmp_path, record, locality):
+def test_each_vendors_record_layout_locates_the_client(tmp_path, record, locality):
     assert table_for(tmp_path / "c.mmdb", record).locate(ip_address("11.1.1.1")) == locality
 
 

@@ -28,11 +28,11 @@ def test_siphash24_reference_vector() -> None:
     assert siphash24(bytes(range(16)), b"").hex() == "310e0edd47db6f72"
 
 
-def test_learning_a_cookie_rfc9018_a1() -> None:
+def test_a_new_cookie_matches_the_vector_rfc9018_a1() -> None:
     assert make_cookie(CLIENT, HOST, BEGAN, KNOWN).hex() == "010000005cf79f111f8130c3eee29480"
 
 
-def test_a_renewed_cookie_rfc9018_a2() -> None:
+def test_a_renewed_cookie_matches_the_vector_rfc9018_a2() -> None:
     sent = CLIENT + bytes.fromhex("010000005cf79f111f8130c3eee29480")
     found = check_cookie(sent, HOST, 1559734385, KNOWN)
     assert found.is_valid
@@ -46,7 +46,7 @@ def test_reserved_bytes_are_hashed_as_received_rfc9018_a3() -> None:
     assert found.server_cookie == sent[8:]
 
 
-def test_ipv6_and_an_older_secret_rfc9018_a4() -> None:
+def test_an_ipv6_cookie_from_an_older_secret_is_accepted_and_renewed_rfc9018_a4() -> None:
     new, old = (
         bytes.fromhex("445536bcd2513298075a5d379663c962"),
         bytes.fromhex("dd3bdf9344b678b185a6f5cb60fca715"),
@@ -65,8 +65,10 @@ def test_ipv6_and_an_older_secret_rfc9018_a4() -> None:
      (-1, True, False), (-300, True, False), (-301, False, False)],
 )  # fmt: skip
 @pytest.mark.parametrize("began", [BEGAN, 0x100000000 - 100, 100])
-def test_ages_rfc9018_4_3(age: int, valid: bool, echoed: bool, began: int) -> None:
-    """One hour old to five minutes early, also where 32-bit time wraps; renewed after half an hour."""
+def test_a_cookie_is_renewed_after_30_minutes_and_expires_after_an_hour_rfc9018_4_3(
+    age: int, valid: bool, echoed: bool, began: int
+) -> None:
+    """A cookie may be up to five minutes in the future. The limits also apply when 32-bit time wraps."""
     made = make_cookie(CLIENT, HOST, began, KNOWN)
     found = check_cookie(CLIENT + made, HOST, (began + age) % 0x100000000, KNOWN)
     assert found.is_valid is valid
@@ -74,14 +76,14 @@ def test_ages_rfc9018_4_3(age: int, valid: bool, echoed: bool, began: int) -> No
 
 
 @given(st.binary(max_size=48), st.sampled_from([4, 16]), st.integers(0, 2**33))
-def test_no_bytes_are_valid_by_chance(data: bytes, size: int, now: int) -> None:
+def test_a_random_cookie_is_invalid_and_gets_a_valid_replacement(data: bytes, size: int, now: int) -> None:
     if is_valid_cookie_length(data):
         found = check_cookie(data, bytes(size), now, KNOWN)
         assert not found.is_valid
         assert check_cookie(data[:8] + found.server_cookie, bytes(size), now, KNOWN).is_valid
 
 
-def test_legal_lengths_rfc7873_5_2_2() -> None:
+def test_a_cookie_has_8_or_16_to_40_bytes_rfc7873_5_2_2() -> None:
     legal = {length for length in range(60) if is_valid_cookie_length(bytes(length))}
     assert legal == {8, *range(16, 41)}
 
@@ -92,7 +94,7 @@ def test_another_address_or_client_cookie_is_not_valid() -> None:
     assert not check_cookie(bytes(8) + made, HOST, BEGAN, KNOWN).is_valid
 
 
-def test_secrets_in_a_file() -> None:
+def test_a_secret_file_may_have_comments_and_repr_hides_the_secrets() -> None:
     text = "# the next one\n" + "0a" * 16 + "   # used\n\n" + "FF" * 16 + "\n"
     assert parse_secrets(text, "f") == (b"\x0a" * 16, b"\xff" * 16)
     assert "0a" not in repr(CookieSecrets(parse_secrets(text, "f")))
@@ -101,7 +103,7 @@ def test_secrets_in_a_file() -> None:
 @pytest.mark.parametrize(
     ("text", "message"), [("", "no cookie secret"), ("ab" * 15, "line 1"), ("x" * 32, "line 1")]
 )
-def test_bad_secrets_are_refused_without_showing_them(text: str, message: str) -> None:
+def test_invalid_secrets_are_rejected_without_showing_them(text: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message) as caught:
         parse_secrets(text, "cookie.key")
     assert not text or text not in str(caught.value)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signed messages (RFC 8945), table E10, against dnspython's implementation."""
+"""TSIG (RFC 8945), checked against dnspython's implementation."""
 
 import time
 
@@ -43,7 +43,7 @@ def asked(wire: bytes, late_s: float = 0, transport: str = "udp") -> bytes:
 
 
 def read(query: dns.message.Message, reply: bytes) -> dns.message.Message:
-    """The response, its signature checked by dnspython; raises what the peer's error says."""
+    """Parse the response with dnspython, which verifies the signature and raises any TSIG error."""
     return dns.message.from_wire(reply, keyring=query.keyring, request_mac=query.mac)
 
 
@@ -51,7 +51,7 @@ def read(query: dns.message.Message, reply: bytes) -> dns.message.Message:
     ("name", "algorithm"),
     [("ns2.test", "hmac-sha256"), ("LONG.test", "hmac-sha512"), ("old.test", "hmac-sha1")],
 )
-def test_a_good_signature_is_answered_by_one_rfc8945_5_3(name: str, algorithm: str) -> None:
+def test_a_validly_signed_query_gets_a_signed_response_rfc8945_5_3(name: str, algorithm: str) -> None:
     """RFC 8945 section 5.3: the response is signed by the query's key, over the query's MAC."""
     query = signed(name, algorithm=algorithm)
     reply = read(query, asked(query.wire or b""))
@@ -66,7 +66,7 @@ def test_an_unsigned_query_gets_an_unsigned_response() -> None:
 
 
 def test_a_response_leaves_room_for_its_signature_rfc8945_5_3() -> None:
-    """RFC 8945 section 5.3: what doesn't fit beside the signature is truncated."""
+    """RFC 8945 section 5.3: a response is truncated if it does not fit together with its signature."""
     query = dns.message.make_query("big.example.com", "TXT", use_edns=0, payload=1232)
     query.use_tsig(dns.tsig.Key("ns2.test", SECRET, "hmac-sha256"))
     reply = asked(query.to_wire())
@@ -94,7 +94,7 @@ def test_badsig_is_unsigned_rfc8945_5_2_2() -> None:
 
 
 @pytest.mark.parametrize("late_s", [-400, 400])
-def test_badtime_is_signed_and_tells_the_time_rfc8945_5_2_3(late_s: float) -> None:
+def test_badtime_is_signed_and_includes_the_server_time_rfc8945_5_2_3(late_s: float) -> None:
     """RFC 8945 section 5.2.3: outside the fudge: NOTAUTH, BADTIME, signed, with the server's time."""
     query = signed()
     reply = asked(query.wire or b"", late_s)
@@ -104,8 +104,8 @@ def test_badtime_is_signed_and_tells_the_time_rfc8945_5_2_3(late_s: float) -> No
     assert abs(int.from_bytes(reply[-6:], "big") - time.time() - late_s) < 60
 
 
-def test_a_short_mac_is_refused_rfc8945_5_2_4() -> None:
-    """RFC 8945 section 5.2.4: a MAC that was cut, though right: BADTRUNC; one below half of it: FORMERR."""
+def test_a_truncated_mac_is_rejected_rfc8945_5_2_4() -> None:
+    """RFC 8945 section 5.2.4: a correct but truncated MAC gets BADTRUNC, or FORMERR below half its size."""
     query = signed()
     wire = query.wire or b""
     mac = query.mac
@@ -120,8 +120,8 @@ def test_a_short_mac_is_refused_rfc8945_5_2_4() -> None:
         assert (b"\0\x16\0\0" in reply[-8:]) == (kept == 16)
 
 
-def test_a_signature_that_isnt_last_is_a_fault_rfc8945_5_1() -> None:
-    """RFC 8945 section 5.1: TSIG records that aren't last, or are two: FORMERR."""
+def test_a_misplaced_or_duplicate_tsig_record_gets_formerr_rfc8945_5_1() -> None:
+    """RFC 8945 section 5.1: there is one TSIG record, and it comes last."""
     wire = signed().wire or b""
     query = dns.message.make_query("www.example.com", "A").to_wire()
     record = wire[len(query) :]
@@ -131,8 +131,8 @@ def test_a_signature_that_isnt_last_is_a_fault_rfc8945_5_1() -> None:
         assert asked(message)[3] & 0xF == dns.rcode.FORMERR
 
 
-def test_keys_are_read_as_their_generator_writes_them() -> None:
-    """What tsig-keygen prints, and what stands in named.conf; a fault names the key and never the secret."""
+def test_keys_are_parsed_from_tsig_keygen_and_named_conf_syntax() -> None:
+    """An error names the key, and never shows the secret."""
     text = 'key "ns2.test" {\n\talgorithm hmac-sha256;\n\tsecret "c2VjcmV0"; // mine\n};\n'
     text += 'key b { secret "YQ=="; algorithm HMAC-SHA512; };'
     assert [(key.name, key.algorithm, key.secret) for key in parse_tsig_keys(text, "f")] == [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a server that doesn't steer should hold: names, addresses, clusters, TTLs, views, findings."""
+"""The records to publish to a server that cannot steer: names, addresses, TTLs and findings."""
 
 from dataclasses import replace
 from ipaddress import ip_address
@@ -49,7 +49,7 @@ def test_the_default_locality_is_published_and_a_host_that_is_down_keeps_its_nam
     assert (down.rrsets, down.owned_types, down.service) == ({}, (RRType.A, RRType.AAAA), "shop/down")
 
 
-def test_another_locality_is_published_on_demand_one_address_of_each_cluster_in_turn() -> None:
+def test_a_chosen_locality_is_published_with_addresses_from_each_cluster_in_turn() -> None:
     found = desired(clientLocality="east")
     assert texts(found) == {WEB: ["203.0.113.1", "203.0.113.2", "203.0.113.11"]}
     assert texts(found, RRType.AAAA) == {WEB: ["2001:db8:1::1"]}
@@ -68,9 +68,7 @@ def test_another_locality_is_published_on_demand_one_address_of_each_cluster_in_
         (1, 51, {"eu"}),
     ],
 )
-def test_a_small_share_is_not_blown_up_by_a_server_that_gives_all_alike(
-    least: float, eu: int, published: set[str]
-) -> None:
+def test_a_cluster_below_least_share_is_not_published(least: float, eu: int, published: set[str]) -> None:
     inputs = replace(INPUTS, plan=plan(web=service(route("west", eu=eu, us=100 - eu))))
     found = texts(desired(inputs, leastShare=least))[WEB]
     assert {"us" if text.endswith(".11") else "eu" for text in found} == published
@@ -102,7 +100,7 @@ def test_named_ports_are_published_as_srv() -> None:
     assert wanted.rrsets[RRType.SRV].rdatas == (b"\0\0\0\0\0\x50" + name_from_text(WEB),)
 
 
-def test_static_records_are_published_on_demand_but_never_the_servers_own_apex() -> None:
+def test_static_records_are_published_on_request_except_the_apex_soa_and_ns() -> None:
     own = parse_zone(ZONE, "example.com")
     inputs = replace(INPUTS, zones={own.key: own})
     apex = desired(inputs, staticRecords=True).names[own.key]
@@ -112,13 +110,13 @@ def test_static_records_are_published_on_demand_but_never_the_servers_own_apex()
     assert "there is no DnsZone" in desired(staticRecords=True).findings[0]
 
 
-def test_an_unknown_locality_is_told_and_the_default_stands_in() -> None:
+def test_an_unknown_locality_is_reported_and_replaced_by_the_default() -> None:
     found = desired(clientLocality="north")
     assert texts(found) == {WEB: ["203.0.113.11"]}
     assert "north isn't in the ClientMap; west is published" in found.findings[0]
 
 
-def test_names_that_would_look_like_owners_are_left_out() -> None:
+def test_hosts_with_the_reserved_registry_label_are_omitted() -> None:
     hosts = ("_gtm.web.example.com", "web.example.com")
     found = desired(replace(INPUTS, plan=plan(web=service(route("west", us=100), hosts=hosts))))
     assert list(texts(found)) == ["web.example.com."]
@@ -138,7 +136,7 @@ SHARES = st.lists(
 
 
 @given(SHARES, st.floats(0, 1), st.integers(1, 8), st.randoms(use_true_random=False))
-def test_the_choice_is_bounded_independent_of_order_and_has_the_largest_share(
+def test_chosen_addresses_are_bounded_order_independent_and_include_the_largest_share(
     shares: list[PublishedShare], least: float, limit: int, order: object
 ) -> None:
     found = choose_addresses(shares, least, limit)

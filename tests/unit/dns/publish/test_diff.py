@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Owners, differences and the updates made of them: convergence, respect for what is others', no fights."""
+"""Ownership, diffs and RFC 2136 updates: publications converge and never change foreign records."""
 
 import dns.message
 import dns.update
@@ -63,7 +63,7 @@ STRANGERS = st.dictionaries(
 
 @given(WANTED, WANTED, STRANGERS)
 @settings(max_examples=tries(150))
-def test_one_round_is_enough_and_strangers_keep_their_records(
+def test_one_round_converges_and_preserves_foreign_records(
     first: dict[bytes, DesiredName], second: dict[bytes, DesiredName], strangers: ZoneContents
 ) -> None:
     contents = strangers
@@ -84,7 +84,7 @@ def test_one_round_is_enough_and_strangers_keep_their_records(
 
 
 @given(WANTED, WANTED, st.lists(st.sampled_from(["one", "two"]), min_size=2, max_size=8))
-def test_two_owners_never_fight(
+def test_two_owners_converge_without_taking_each_others_names(
     first: dict[bytes, DesiredName], second: dict[bytes, DesiredName], turns: list[str]
 ) -> None:
     wants, held = {"one": first, "two": second}, dict[bytes, str]()
@@ -100,7 +100,7 @@ def test_two_owners_never_fight(
         assert {foreign.name for foreign in again.foreign_names} == {n for n in want if held[n] != owner}
 
 
-def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
+def test_unowned_records_are_untouched_unless_adoption_is_enabled() -> None:
     contents = {NAMES[0]: {int(RRType.A): ADDRESS}}
     found = differ({NAMES[0]: wanted(2)}, contents)
     assert "has A records without an owner" in str(found.foreign_names[0])
@@ -114,7 +114,7 @@ def test_what_has_no_owner_is_left_alone_unless_it_may_be_adopted() -> None:
     assert "alias" in str(differ({NAMES[0]: wanted(2)}, alias, adopt_existing=True).foreign_names[0])
 
 
-def test_owner_records_that_are_not_ours_forbid_everything() -> None:
+def test_a_foreign_or_unreadable_owner_record_blocks_every_change_to_the_name() -> None:
     registry = registry_name(NAMES[0], "_gtm")
     assert registry
     for rdata, reason in (
@@ -131,12 +131,12 @@ def test_owner_records_that_are_not_ours_forbid_everything() -> None:
         assert differ({}, contents) == PublicationDiff(owned_count=0)
 
 
-def test_a_name_too_long_for_an_owner_is_told() -> None:
+def test_a_name_too_long_for_an_owner_record_is_reported() -> None:
     name = name_from_text(".".join(["a" * 61] * 4 + ["b"]) + ".")
     assert "too long" in str(differ({name: wanted(1)}, {}).foreign_names[0])
 
 
-def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
+def test_a_mass_deletion_awaits_confirmation_while_other_changes_proceed() -> None:
     contents = published({name: wanted(1) for name in NAMES})
     want = {NAMES[0]: wanted(), NAMES[1]: wanted(2), NAMES[2]: wanted(1)} | {NAMES[7]: wanted(1)}
     found = differ(want, contents)
@@ -151,7 +151,7 @@ def test_what_would_empty_many_names_is_held_and_the_rest_goes_on() -> None:
     assert not is_mass_deletion(3, 3)
 
 
-def test_a_claim_says_the_same_after_reading() -> None:
+def test_an_owner_claim_round_trips() -> None:
     claim = OwnerClaim(
         owner_id="prod", owned_types=(1, 28, 65280), write_counter=7, service="s" * 63 + "/" + "w" * 63
     )
@@ -161,13 +161,13 @@ def test_a_claim_says_the_same_after_reading() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_any_record_is_a_claim_or_none(data: bytes) -> None:
+def test_random_txt_data_parses_as_a_claim_or_none(data: bytes) -> None:
     found = parse_claim(data)
     assert found is None or found.owner_id
     assert parse_claim(bytes((len(data) % 256,)) + b"heritage=gtm,owner=a,version=" + data) is None or data
 
 
-def test_updates_rest_on_the_owner_record_or_its_absence() -> None:
+def test_updates_have_the_owner_record_or_its_absence_as_a_prerequisite() -> None:
     """RFC 2136 sections 2.4.2, 2.4.3 and 2.5: value-dependent prerequisite, then sets replaced whole."""
     contents = published({NAMES[0]: wanted(1)})
     found = differ({NAMES[0]: wanted(2), NAMES[1]: wanted(3)}, contents)
@@ -196,14 +196,14 @@ def test_updates_rest_on_the_owner_record_or_its_absence() -> None:
     ]
 
 
-def test_batches_are_bounded_and_whole() -> None:
+def test_batches_are_bounded_and_contain_every_change() -> None:
     names = {name_from_text(f"n{number}.e.test."): wanted(1) for number in range(95)}
     changes = differ(names, {}).changes
     assert [len(batch) for batch in batches(changes)] == [40, 40, 15]
     assert tuple(change for batch in batches(changes) for change in batch) == changes
 
 
-def test_records_are_shown_as_people_write_them() -> None:
+def test_proposed_records_are_shown_in_presentation_format() -> None:
     sets = {
         int(RRType.A): ADDRESS,
         int(RRType.MX): Records(5, (b"\0\x0a" + NAMES[0],)),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""DNSEndpoint objects and the folder that they are written to."""
+"""DNSEndpoint objects, and the directory that they are written to."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -32,7 +32,7 @@ def objects(inputs: PublicationInputs = INPUTS, **more: object) -> dict[str, Des
     return endpoint_objects("corp", made, made.dns_endpoint, inputs)[0]
 
 
-def test_a_host_has_one_endpoint_a_family_and_cluster_with_its_weight() -> None:
+def test_a_host_has_one_weighted_endpoint_per_family_and_cluster() -> None:
     made = objects()
     assert set(made) == {"corp.web.shop.example.com", "corp.down.shop.example.com"}
     assert yaml.safe_load(made["corp.web.shop.example.com"].manifest_text) == {
@@ -65,13 +65,13 @@ def test_a_host_has_one_endpoint_a_family_and_cluster_with_its_weight() -> None:
     assert yaml.safe_load(made["corp.down.shop.example.com"].manifest_text)["spec"] == {"endpoints": []}
 
 
-def test_without_weights_a_host_has_one_endpoint_a_family() -> None:
+def test_without_weights_a_host_has_one_endpoint_per_family() -> None:
     made = objects(weights="none", maxAnswers=2)["corp.web.shop.example.com"]
     assert made.record_lines == ("A 20 203.0.113.1 203.0.113.11", "AAAA 20 2001:db8:1::1")
     assert "setIdentifier" not in made.manifest_text
 
 
-def test_fallback_addresses_have_an_identifier_that_kubernetes_takes() -> None:
+def test_fallback_addresses_use_the_set_identifier_fallback() -> None:
     down = service(route("east", Because(Reason.ALL_DOWN_FALLBACK)), fallback_addresses=("192.0.2.77",))
     made = objects(replace(INPUTS, plan=plan(web=down)))
     assert made["corp.web.shop.example.com"].record_lines == (
@@ -85,7 +85,7 @@ def test_fallback_addresses_have_an_identifier_that_kubernetes_takes() -> None:
 @example("0-")
 @example("-0")
 @example("a-.b")
-def test_objects_have_names_that_kubernetes_takes(host: str) -> None:
+def test_object_names_are_valid_kubernetes_names(host: str) -> None:
     name = object_name("corp", host)
     assert len(name) <= 253
     for label in name.split("."):
@@ -96,7 +96,7 @@ def test_objects_have_names_that_kubernetes_takes(host: str) -> None:
 
 
 @given(st.text(max_size=80))
-def test_any_text_has_lines_or_none(text: str) -> None:
+def test_record_lines_of_never_raises_on_random_text(text: str) -> None:
     assert isinstance(record_lines_of(text), tuple)
     assert record_lines_of(f"spec: {{endpoints: [{{recordType: A, targets: {text!r}}}]}}") is not None
 
@@ -117,7 +117,7 @@ def many(count: int) -> PublicationInputs:
     return PublicationInputs(plan=plan(5, **services), client_map=CLIENT_MAP)
 
 
-async def test_files_come_change_and_go_and_others_stay(tmp_path: Path) -> None:
+async def test_own_files_are_created_and_withdrawn_and_foreign_files_are_untouched(tmp_path: Path) -> None:
     for name in ("corp.web.shop.example.com.yaml", "notes.txt", "own.yaml"):
         (tmp_path / name).write_text("somebody's")
     assert not (await put(tmp_path, dry_run=True)).written
@@ -155,6 +155,6 @@ async def test_a_mass_withdrawal_of_files_is_held(tmp_path: Path) -> None:
     assert len((await put(tmp_path, many(1), allow_mass_deletion=True)).changes) == 4
 
 
-async def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:
+async def test_a_missing_directory_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(PublishFault, match="No such file or directory; create it"):
         await put(tmp_path / "none")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What publishing needs is loaded by who publishes: not by managers at start, never by DNS workers."""
+"""Managers do not import the publishing dependencies at startup, and neither do DNS workers."""
 
 import subprocess
 import sys

@@ -115,7 +115,7 @@ async def test_a_cluster_named_fallback_has_one_record(provider):
     assert [each["targets"] for each in provider.endpoints()] == [["192.0.2.1"]]
 
 
-async def test_the_oldest_departed_clusters_go_at_the_limit_of_route_53(provider):
+async def test_the_oldest_removed_clusters_are_dropped_at_route_53s_record_limit(provider):
     for generation in range(4):
         names = [f"g{generation}-{number:02}" for number in range(50)]
         addresses = dict.fromkeys(names, ("192.0.2.1",))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Presentation forms of every record type; dnspython reads the same text as the oracle."""
+"""The presentation format of every record type, with dnspython as the reference."""
 
 from contextlib import suppress
 
@@ -99,7 +99,7 @@ EXAMPLES = [
 
 
 @pytest.mark.parametrize(("rtype", "text"), EXAMPLES, ids=[f"{a}-{i}" for i, (a, _) in enumerate(EXAMPLES)])
-def test_data_is_as_dnspython_reads_it(rtype: str, text: str) -> None:
+def test_encoded_rdata_matches_dnspython(rtype: str, text: str) -> None:
     number = dns.rdatatype.from_text(rtype)
     theirs = dns.rdata.from_text(dns.rdataclass.IN, number, text, dns.name.from_text(ORIGIN), False)
     ours = encode_rdata(number, split_fields(text), name_from_text(ORIGIN))
@@ -172,20 +172,20 @@ def test_an_address_prefix_keeps_its_host_bits_rfc3123_4() -> None:
         ("TXT", f"\\# 65280 {'ff' * 65280}", "would not fit in a DNS message"),
     ],
 )
-def test_faults_name_type_and_reason(rtype: str, text: str, reason: str) -> None:
+def test_errors_name_the_record_type_and_the_reason(rtype: str, text: str, reason: str) -> None:
     with pytest.raises(RdataError) as caught:
         encode_rdata(TYPE_NUMBERS[rtype], split_fields(text), b"\0")
     assert reason in str(caught.value)
     assert rtype in str(caught.value)
 
 
-def test_types_have_ianas_numbers() -> None:
+def test_type_numbers_match_the_iana_registry() -> None:
     for name, number in TYPE_NUMBERS.items():
         assert dns.rdatatype.from_text(name) == number
     assert len(TYPE_NAMES) == len(TYPE_NUMBERS)
 
 
-def test_hints_are_replaced_and_mandatory_follows() -> None:
+def test_replacing_hints_updates_the_mandatory_parameter() -> None:
     data = encode_rdata(
         65, split_fields("1 . mandatory=ipv4hint,alpn alpn=h2 ipv4hint=192.0.2.9 ipv6hint=2001:db8::9"), b"\0"
     )
@@ -194,6 +194,6 @@ def test_hints_are_replaced_and_mandatory_follows() -> None:
 
 
 @given(st.sampled_from(sorted(TYPE_NUMBERS)), st.text(alphabet='0159aAfzN.:/=,!-+" \\#@{?}é', max_size=60))
-def test_any_text_is_data_or_a_fault(rtype: str, text: str) -> None:
+def test_random_text_encodes_or_raises_rdata_error(rtype: str, text: str) -> None:
     with suppress(RdataError):
         assert len(encode_rdata(TYPE_NUMBERS[rtype], split_fields(text), b"\4test\0")) < 65536

@@ -36,7 +36,7 @@ def spend(
     return Counter(limiter.charge(prefix, ResponseKind.ANSWER, name, now) for _ in range(count))
 
 
-def test_the_rate_is_sent_and_every_second_of_the_rest_slips() -> None:
+def test_responses_over_the_rate_are_alternately_dropped_and_truncated() -> None:
     """ISC RRL, slip 2: every second limited response is sent with TC (RFC 2181 section 9)."""
     assert spend(RateLimiter(TEN), 30, 5.0) == {
         RateLimitAction.SEND: 10,
@@ -46,8 +46,8 @@ def test_the_rate_is_sent_and_every_second_of_the_rest_slips() -> None:
 
 
 @pytest.mark.parametrize(("slip", "slipped"), [(0, 0), (1, 20), (2, 10), (3, 6), (10, 2)])
-def test_slip(slip: int, slipped: int) -> None:
-    """RFC 2181 section 9: what slips is truncated, so that a true client asks over TCP."""
+def test_every_nth_limited_response_is_truncated_instead_of_dropped(slip: int, slipped: int) -> None:
+    """RFC 2181 section 9: TC makes a legitimate client retry over TCP."""
     limiter = RateLimiter(ResponseRateLimits(answers_per_s=10, slip=slip))
     assert spend(limiter, 30, 0.0)[RateLimitAction.SLIP] == slipped
 
@@ -78,7 +78,7 @@ def test_prefixes_names_and_kinds_have_accounts_of_their_own() -> None:
     assert limiter.charge(P, ResponseKind.ERROR, b"", 0.0) is RateLimitAction.SEND  # unlimited
 
 
-def test_the_rate_of_all_kinds_together() -> None:
+def test_the_overall_limit_counts_all_kinds_of_responses_together() -> None:
     """ISC RRL: many kinds of responses add up at the victim."""
     limiter = RateLimiter(ResponseRateLimits(all_per_s=5))
     verdicts = [limiter.charge(P, kind, bytes((n,)), 0.0) for n in range(3) for kind in ResponseKind]
@@ -97,7 +97,9 @@ def test_a_victim_stays_limited_through_a_flood_of_other_prefixes_and_memory_is_
 
 
 @given(st.lists(st.tuples(st.integers(1, 40), st.floats(0, 3)), max_size=20), st.integers(1, 20))
-def test_never_more_than_the_rate_and_one_burst(bursts: list[tuple[int, float]], rate: int) -> None:
+def test_sent_responses_never_exceed_the_rate_plus_one_burst(
+    bursts: list[tuple[int, float]], rate: int
+) -> None:
     limiter, now, sent = RateLimiter(ResponseRateLimits(answers_per_s=rate)), 0.0, 0
     for count, pause in bursts:
         now += pause
@@ -110,8 +112,8 @@ def test_never_more_than_the_rate_and_one_burst(bursts: list[tuple[int, float]],
     [("10.1.2.3", "0a010200"), ("::ffff:10.1.2.3", "0a010200"),
      ("2001:db8:1:2ff::1", "20010db80001020000000000" + "00000000")],
 )  # fmt: skip
-def test_prefixes(client: str, prefix: str) -> None:
-    """ISC RRL: a victim is a network; /24 and /56 as elsewhere."""
+def test_clients_are_grouped_by_their_24_or_56_bit_prefix(client: str, prefix: str) -> None:
+    """ISC RRL: the victim of an attack is a network. Other servers use the same prefix lengths."""
     assert client_prefix(ip_address(client), ResponseRateLimits()).hex() == prefix
 
 
@@ -127,21 +129,23 @@ def test_prefixes(client: str, prefix: str) -> None:
         ("x.org", "A", ResponseKind.ERROR, b""),
     ],
 )
-def test_what_a_response_tells(name: str, rtype: str, kind: ResponseKind, account: bytes) -> None:
-    """RFC 2308 section 2: denials of one zone, empty answers of one name and referrals count together."""
+def test_responses_are_classified_by_kind_and_account(
+    name: str, rtype: str, kind: ResponseKind, account: bytes
+) -> None:
+    """RFC 2308 section 2: NXDOMAIN counts per zone, NODATA per name, and a referral per delegation."""
     wire = answer(dns.message.make_query(name, rtype).to_wire(), CLIENT, TABLE)
     assert wire is not None
     assert classify_response(wire) == (kind, account)
 
 
 @given(st.binary(min_size=12, max_size=60))
-def test_any_octets_can_be_judged(reply: bytes) -> None:
+def test_classifying_or_truncating_random_bytes_never_raises(reply: bytes) -> None:
     classify_response(reply)
     slip_response(reply, reply)
 
 
 @pytest.mark.parametrize("edns", [-1, 0])
-def test_what_slips_is_the_question_with_tc(edns: int) -> None:
+def test_a_slipped_response_has_tc_and_no_answer(edns: int) -> None:
     """RFC 2181 section 9: TC and no partial sets."""
     query = dns.message.make_query("www.example.com", "A", use_edns=edns)
     wire = answer(query.to_wire(), CLIENT, TABLE)
@@ -174,8 +178,8 @@ def test_a_valid_cookie_is_exempt_and_a_bad_one_is_not(nocookie_size) -> None:
     assert server.counts() == (("answer", "drop", 95),)
 
 
-def test_spellings_and_sources_of_one_prefix_share_the_account() -> None:
-    """RFC 4343 section 2: case makes no other name; one prefix is one account."""
+def test_name_case_and_hosts_of_one_prefix_share_an_account() -> None:
+    """RFC 4343 section 2: names are case-insensitive."""
     server, _ = limited(ResponseRateLimits(answers_per_s=5, slip=0))
     sent = 0
     for number in range(50):

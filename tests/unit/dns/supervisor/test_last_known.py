@@ -38,7 +38,7 @@ def records_in(table):
         ({"records": "www 60 TXT x", "cname": "old.test"}, {"records": "www 60 TXT x", "cname": "new.test"}),
     ],
 )
-def test_the_previous_answer_stays(before, after):
+def test_the_previous_answer_is_served_until_an_edited_target_resolves(before, after):
     served, edited = table_of(**before), table_of(**after)
     expected = records_in(served)
     assert records_in(edited) != expected

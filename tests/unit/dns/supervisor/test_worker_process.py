@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a supervisor takes for silence of a worker."""
+"""When a supervisor considers a worker unresponsive."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ def pair() -> tuple[socket.socket, socket.socket]:
     return ours, theirs
 
 
-async def test_time_in_which_the_supervisor_was_held_up_is_not_the_workers() -> None:
+async def test_a_stall_of_the_supervisor_does_not_time_out_a_worker() -> None:
     ours, theirs = pair()
 
     def hold_up() -> None:
@@ -34,13 +34,13 @@ async def test_time_in_which_the_supervisor_was_held_up_is_not_the_workers() -> 
         assert await received == b"alive"
 
 
-async def test_a_silent_worker_runs_out_of_time() -> None:
+async def test_an_unresponsive_worker_times_out() -> None:
     ours, theirs = pair()
     with ours, theirs, pytest.raises(TimeoutError):
         await receive(ours, 0.02, 0, lambda _pid: None)
 
 
-async def test_time_in_which_a_worker_got_no_processor_is_not_the_workers() -> None:
+async def test_a_worker_starved_of_cpu_does_not_time_out() -> None:
     """Replacing a starved worker would use more of the scarce CPU and lose its queued queries."""
     ours, theirs = pair()
     readings = 0
@@ -76,7 +76,7 @@ async def test_a_real_process_in_a_busy_loop_times_out() -> None:
             worker.kill()
 
 
-def test_the_cpu_clock_reads_a_running_process_and_no_stopped_one() -> None:
+def test_cpu_time_is_reported_for_a_running_process_but_not_a_stopped_one() -> None:
     with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as worker:
         try:
             while (_cpu_time_s(worker.pid) or 0) < 0.05:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What operators see: findings of a zone, a zone as text, and the trace of an answer."""
+"""Operator tools: zone checks, zone export and answer traces."""
 
 import random
 from ipaddress import ip_address
@@ -28,7 +28,7 @@ def messages(lines: str, head: str = SOUND) -> list[str]:
     return [finding.message for finding in check_zone(parse_zone(head + lines, "e.test"))]
 
 
-def test_a_sound_zone_has_no_findings() -> None:
+def test_a_valid_zone_has_no_findings() -> None:
     assert messages("@ MX 10 mail\nmail A 192.0.2.3\nx MX 10 mail.elsewhere.test.\ny SRV 0 0 0 .\n") == []
 
 
@@ -46,13 +46,13 @@ def test_a_sound_zone_has_no_findings() -> None:
         (SOUND, "_a._tcp SRV 0 0 1 ghost\nghost TXT here\n", "ghost.e.test. has no address"),
     ],
 )
-def test_what_is_legal_and_rarely_meant(head: str, lines: str, reason: str) -> None:
+def test_legal_but_suspicious_records_get_one_finding(head: str, lines: str, reason: str) -> None:
     found = messages(lines, head)
     assert len(found) == 1
     assert reason in found[0]
 
 
-def test_warnings_of_a_zone_and_a_table_are_told() -> None:
+def test_zone_and_table_warnings_become_findings() -> None:
     zone = parse_zone(SOUND + "a CNAME b\nb CNAME a\n", "e.test")
     assert [finding.level for finding in check_zone(zone)] == [ZoneFindingLevel.WARNING]
     taken = plan(web=service(route("east", eu=1), hosts=("c.e.test",)))
@@ -60,7 +60,7 @@ def test_warnings_of_a_zone_and_a_table_are_told() -> None:
     assert "CNAME there" in check_table(compile_table([cut], taken, CLIENT_MAP))[0].message
 
 
-def test_servers_that_differ_are_named() -> None:
+def test_servers_with_different_soa_records_are_named() -> None:
     views = [
         ServerCheckResult(server=name, soa=soa, ns_targets=("ns1",), findings=())
         for name, soa in (("a", "1"), ("b", "2"), ("away", ""))
@@ -71,7 +71,7 @@ def test_servers_that_differ_are_named() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_an_exported_zone_reads_back(seed: int) -> None:
+def test_an_exported_zone_round_trips(seed: int) -> None:
     draft = random_zone(random.Random(seed), "z0.test")
     whole = compile_table([parse_zone(draft.text(), draft.origin)])
     (zone,) = whole.zones.values()
@@ -79,7 +79,7 @@ def test_an_exported_zone_reads_back(seed: int) -> None:
     assert again.digest == whole.digest
 
 
-def test_steered_names_are_pictured_for_one_locality() -> None:
+def test_an_export_shows_steered_names_as_one_locality_sees_them() -> None:
     answers = table()
     zone = answers.zones[b"\x07example\x03com\0"]
     found = zone_text(answers, zone, answers.localities.names.index("east"))
@@ -94,14 +94,14 @@ def test_steered_names_are_pictured_for_one_locality() -> None:
     assert parse_zone(found.to_text(), "example.com").records
 
 
-def test_data_that_has_no_faithful_text_is_written_in_the_generic_form() -> None:
+def test_unknown_or_malformed_rdata_is_written_in_the_generic_format() -> None:
     """RFC 3597 section 5."""
     assert rdata_text(1000, b"\1\2") == "\\# 2 0102"
     assert rdata_text(1, b"\1\2\3") == "\\# 3 010203"
     assert rdata_text(257, b"\0\5issueca.test") == '0 issue "ca.test"'
 
 
-def test_a_trace_says_by_which_rules() -> None:
+def test_a_trace_explains_the_locality_the_shares_and_the_ttl() -> None:
     held = plan(web=service(route("east", eu=60, us=40), route("west", us=100), next_change_at=130.0))
     background = TraceInputs(
         plan=held, client_map=CLIENT_MAP, ttl_by_service={"shop/web": TtlPart(min="20s", max="60s")}
@@ -126,7 +126,7 @@ def test_a_trace_says_by_which_rules() -> None:
     assert "no change is expected" in far.ttl_reason
 
 
-def test_a_trace_tells_what_is_told_beside_the_answer() -> None:
+def test_a_trace_includes_the_extended_error_text() -> None:
     open_to_all = Because(Reason.FAIL_OPEN)
     answers = table(plan(web=service(route("east", open_to_all, eu=1), route("west", open_to_all, eu=1))))
     found = trace(answers, "web.shop.example.com", "A", ip_address("10.1.1.1"))
@@ -139,7 +139,7 @@ def zone_document(name: str, text: str) -> DnsZone:
     )
 
 
-def test_documents_have_the_findings_of_their_zones() -> None:
+def test_a_dnszone_resource_reports_the_findings_of_its_zone() -> None:
     odd, bad = (
         zone_document("odd", "a CNAME a\n"),
         zone_document("bad", "a A 1.2.3\n$INCLUDE /etc/hostname\n"),

@@ -40,7 +40,7 @@ def test_each_change_raises_the_serial_whatever_the_clock_does():
     assert assigned == [NOW, NOW + 1, NOW + 2, NOW + 3, NOW + 4, NOW + 50]
 
 
-def test_quiet_nodes_keep_their_serials_and_agree_at_the_next_hour():
+def test_nodes_without_changes_keep_their_serials_and_agree_at_the_next_hour():
     nodes = [ZoneSerialAssigner(), ZoneSerialAssigner()]
     for offset, node in enumerate(nodes):
         assert assign(node, table(), NOW + offset) == NOW + offset
@@ -48,7 +48,7 @@ def test_quiet_nodes_keep_their_serials_and_agree_at_the_next_hour():
         assert assign(node, table(), HOUR + 3600 + offset) == HOUR + 3600
 
 
-def test_a_new_soa_timer_is_a_change():
+def test_a_changed_soa_timer_raises_the_serial():
     serials = ZoneSerialAssigner()
     assign(serials, table(), NOW)
     records = {**ZONES[True].records, KEY: dict(ZONES[True].records[KEY])}
@@ -140,7 +140,7 @@ def test_a_secondary_that_trails_constant_changes_does_not_lag():
         assert not state.alert_text
 
 
-def test_a_node_overtakes_once_for_each_change_and_then_adopts_the_serial():
+def test_a_node_overtakes_a_secondarys_serial_once_per_change_and_then_adopts_it():
     state = SecondaryState()
     assert state.observe(SecondaryPollResult(20), version(10), 0) == 21
     assert state.observe(SecondaryPollResult(22), version(21), 5) == 22
@@ -148,7 +148,7 @@ def test_a_node_overtakes_once_for_each_change_and_then_adopts_the_serial():
     assert state.observe(SecondaryPollResult(30), version(23, changes=1), 15) == 31
 
 
-def test_other_records_are_overtaken_and_a_lasting_conflict_is_an_alert():
+def test_a_secondary_with_different_records_is_overtaken_and_repeated_conflicts_alert():
     state = SecondaryState()
     for serial in (10, 12, 14):
         assert not state.alert_text
@@ -184,5 +184,5 @@ def test_a_node_without_etcd_reports_a_secondary_that_is_ahead_but_does_not_over
         (["::"], None),
     ],
 )
-def test_notify_leaves_from_a_listen_address(listen, source):
+def test_notify_is_sent_from_a_listen_address(listen, source):
     assert Notifier(CollectorRegistry(), listen).source_for(("127.0.0.1", 53)) == source

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Zone transfer out: tables E6 and E7 (RFC 5936, 1995), taken by dnspython as a secondary takes them."""
+"""Outgoing AXFR (RFC 5936) and IXFR (RFC 1995), with dnspython as the secondary."""
 
 import asyncio
 import socket
@@ -44,7 +44,7 @@ SECRETS = ResponderSettings(tsig_keys=keys_by_name([TsigKey(b"\3ns2\4test\0", "h
 KEY = dns.tsig.Key("ns2.test", SECRET, "hmac-sha256")
 
 
-def test_a_whole_zone_with_steered_names_as_a_picture_rfc5936_2_2() -> None:
+def test_axfr_sends_the_whole_zone_with_a_snapshot_of_steered_names_rfc5936_2_2() -> None:
     """RFC 5936 section 2.2: SOA first and last, everything else once. Steered names have every address that
     clients of the map's default locality may get."""
     copy = fresh()
@@ -57,7 +57,7 @@ def test_a_whole_zone_with_steered_names_as_a_picture_rfc5936_2_2() -> None:
     assert " 7 " in of_type(found, "example.com.", "SOA").pop()
 
 
-def test_another_locality_s_picture() -> None:
+def test_a_transfer_uses_the_configured_client_locality() -> None:
     """A zone may name the client locality whose answers its secondaries get."""
     rules = ALLOW_ALL.model_copy(update={"client_locality": "east"})
     copy = fresh()
@@ -69,8 +69,8 @@ def test_another_locality_s_picture() -> None:
     }
 
 
-def test_many_messages_each_signed_rfc8945_5_3_1() -> None:
-    """RFC 8945 section 5.3.1: each message of a long response is signed, and rests on the one before."""
+def test_every_message_of_a_long_transfer_is_signed_rfc8945_5_3_1() -> None:
+    """RFC 8945 section 5.3.1: each signature also covers the previous message's MAC."""
     text = ZONE + "".join(f"h{number} TXT {'x' * 200}\n" for number in range(2000))
     copy = fresh()
     assert transfer_into(copy, worker_table(text, plan(), 7), ZoneJournals(), key=KEY, secrets=SECRETS)
@@ -89,7 +89,7 @@ def test_many_messages_each_signed_rfc8945_5_3_1() -> None:
         ({"address": "198.51.100.7", "key": "ns2.test"}, KEY, True),
     ],
 )
-def test_only_who_is_allowed_rfc5936_5(
+def test_a_transfer_needs_an_allowed_address_or_key_rfc5936_5(
     rules: dict[str, str], key: dns.tsig.Key | None, allowed: bool
 ) -> None:
     """RFC 5936 section 5: by address, by key, or by both; others are REFUSED with extended error 18."""
@@ -102,15 +102,15 @@ def test_only_who_is_allowed_rfc5936_5(
     assert [int(option.code) for option in reply.options] == [18]
 
 
-def test_not_over_udp_rfc5936_4_2() -> None:
+def test_axfr_over_udp_gets_formerr_rfc5936_4_2() -> None:
     """RFC 5936 section 4.2: AXFR over UDP isn't defined."""
     query = dns.message.make_query("example.com", "AXFR")
     reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, worker_table(ZONE, plan(), 7)) or b"")
     assert reply.rcode() == dns.rcode.FORMERR
 
 
-def test_only_what_changed_rfc1995_4() -> None:
-    """RFC 1995 section 4: from a serial that was answered here, step by step."""
+def test_ixfr_sends_only_the_changes_rfc1995_4() -> None:
+    """RFC 1995 section 4: the secondary has a serial that this node has served."""
     journal, copy = ZoneJournals(), fresh()
     first = worker_table(ZONE, plan(), 7)
     journal.record_table(first)
@@ -128,7 +128,7 @@ def test_only_what_changed_rfc1995_4() -> None:
     assert content(copy) == content(complete)
 
 
-def test_the_soa_alone_for_who_has_it_rfc1995_2() -> None:
+def test_ixfr_sends_only_the_soa_to_an_up_to_date_secondary_rfc1995_2() -> None:
     """RFC 1995 section 2: the same serial, or a later one by RFC 1982: a single SOA record."""
     journal, table = ZoneJournals(), worker_table(ZONE, plan(), 7)
     journal.record_table(table)
@@ -141,7 +141,7 @@ def test_the_soa_alone_for_who_has_it_rfc1995_2() -> None:
 
 
 @pytest.mark.parametrize("serial", [3, 0xFFFFFFF0])
-def test_everything_for_an_unknown_serial_rfc1995_4(serial: int) -> None:
+def test_ixfr_from_an_unknown_serial_sends_the_whole_zone_rfc1995_4(serial: int) -> None:
     """RFC 1995 section 4: where the difference isn't known, the whole zone as in AXFR."""
     journal, table, copy = ZoneJournals(), worker_table(ZONE, plan(), 7), fresh()
     journal.record_table(table)
@@ -151,8 +151,8 @@ def test_everything_for_an_unknown_serial_rfc1995_4(serial: int) -> None:
     assert sent > 20
 
 
-def test_a_serial_that_rose_alone() -> None:
-    """The plan's position moves without any change of records: a step without any."""
+def test_ixfr_after_a_serial_only_change_sends_an_empty_diff() -> None:
+    """The plan's position can advance without a change to any record."""
     journal, copy = ZoneJournals(), fresh()
     for serial in (7, 8, 11):
         table = worker_table(ZONE, plan(), serial)
@@ -162,8 +162,8 @@ def test_a_serial_that_rose_alone() -> None:
     assert " 11 " in of_type(content(copy), "example.com.", "SOA").pop()
 
 
-def test_two_contents_of_one_serial_are_never_mixed() -> None:
-    """A zone file that was changed and kept its serial: nobody can say what a secondary has."""
+def test_changed_records_with_an_unchanged_serial_count_as_a_change_without_a_diff() -> None:
+    """If a zone file changes but keeps its serial, the secondary's version is unknown."""
     journal = ZoneJournals()
     journal.record_table(worker_table(ZONE, plan(), 7))
     table = worker_table(ZONE + "new TXT new\n", plan(), 7)
@@ -171,14 +171,14 @@ def test_two_contents_of_one_serial_are_never_mixed() -> None:
     assert journal.changes_since(b"\7example\3com\0", 6) is None
 
 
-def test_over_udp_the_serial_rfc1995_2() -> None:
-    """RFC 1995 section 2: over UDP the SOA alone; the client comes back over TCP."""
+def test_ixfr_over_udp_returns_only_the_soa_rfc1995_2() -> None:
+    """RFC 1995 section 2: the client then retries over TCP."""
     query = dns.message.make_query("example.com", "IXFR")
     reply = dns.message.from_wire(answer(query.to_wire(), CLIENT, worker_table(ZONE, plan(), 7)) or b"")
     assert [rrset.rdtype for rrset in reply.answer] == [dns.rdatatype.SOA]
 
 
-def test_a_catalog_of_the_zones_that_may_be_transferred_rfc9432_4() -> None:
+def test_a_catalog_lists_only_transferable_zones_rfc9432_4() -> None:
     """RFC 9432 section 4: version 2, and a PTR record with a label of its own for each member."""
     other = replace(parse_zone(ZONE, "example.org"), transfer=None)
     text = "@ SOA invalid. invalid. 1 60 60 3600 0\n@ NS invalid.\n"
@@ -190,8 +190,8 @@ def test_a_catalog_of_the_zones_that_may_be_transferred_rfc9432_4() -> None:
     assert found[12].rdatas == (b"\7example\3com\0",)
 
 
-def test_a_signed_zone_s_own_serial_rises_each_day_for_secondaries() -> None:
-    """They come back for a higher serial alone, and the signatures that they have end."""
+def test_a_signed_zone_with_secondaries_raises_its_own_serial_daily() -> None:
+    """Secondaries transfer only after a serial increase, and their signatures expire."""
     pairs = [active_pair("example.com")]
 
     def serials(rules: TransferPart | None, *, derived: bool = False) -> list[int]:
@@ -206,8 +206,8 @@ def test_a_signed_zone_s_own_serial_rises_each_day_for_secondaries() -> None:
     assert serials(ALLOW_ALL, derived=True) == [5, 5, 5]
 
 
-async def test_secondaries_hear_of_changes_that_never_pause() -> None:
-    """RFC 1996 section 3.3: changes within a moment are told together, and told."""
+async def test_notify_is_sent_even_while_changes_keep_arriving() -> None:
+    """RFC 1996 section 3.3: close changes share one NOTIFY, but cannot postpone it forever."""
     loop = asyncio.get_running_loop()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as secondary:
         secondary.bind(("127.0.0.1", 0))
@@ -229,8 +229,8 @@ async def test_secondaries_hear_of_changes_that_never_pause() -> None:
         assert message.opcode() == dns.opcode.NOTIFY
 
 
-def test_a_signed_zone_goes_out_with_signatures_and_denials() -> None:
-    """RFC 4035 sections 2.2 and 2.3: what a secondary needs that can't sign: all of it validates."""
+def test_a_signed_transfer_has_valid_signatures_and_a_closed_nsec_chain() -> None:
+    """RFC 4035 sections 2.2 and 2.3: a secondary that cannot sign needs both."""
     pairs = [active_pair("example.com")]
     zones = signed([zone_of(ZONE)], pairs)
     table = AnswerTable.from_bytes(compile_table(zones, plan(), CLIENT_MAP, serial=7).to_bytes())

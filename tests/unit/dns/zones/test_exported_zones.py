@@ -109,7 +109,7 @@ def test_generate_reads_quoted_data_as_fields(generate, plain):
         ("@ MX 10 mail.Shop.Test", "mail.shop.test."),
     ],
 )
-def test_a_name_with_the_origin_twice_names_the_intended_one(line, intended):
+def test_a_name_that_repeats_the_origin_gets_a_warning_with_the_intended_name(line, intended):
     (warning,) = load(f"{BASE}{line}\n").warnings
     assert f"you probably meant {intended}" in warning
 

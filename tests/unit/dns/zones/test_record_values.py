@@ -53,7 +53,7 @@ def record(rtype, value, name="x"):
         (r"\# 2 0161", [b"a"]),
     ],
 )
-def test_txt_values(value, strings):
+def test_quoted_and_unquoted_txt_values_are_served_as_intended(value, strings):
     (zone, _), findings = load(record("TXT", value))
     assert (list(served(zone, "x.shop.test", "TXT").strings), findings) == (strings, [])
 
@@ -92,7 +92,7 @@ def test_a_clear_target_gets_no_warning(target):
         ("dns.team+gtm@shop.test", "dns.team+gtm@shop.test", r"dns\.team+gtm.shop.test."),
     ],
 )
-def test_rname_as_an_email_address(rname, stored, expected):
+def test_the_soa_rname_may_be_an_email_address(rname, stored, expected):
     (zone, _), _ = load({"origin": "Shop.test.", "soa": {**SOA, "rname": rname}})
     assert zone.spec.soa.rname == stored
     assert served(zone, "shop.test", "SOA").rname.to_text() == expected
@@ -120,7 +120,7 @@ def test_numbers_are_seconds_and_are_stored_with_a_unit():
         ({"max": 30}, (20, 30)),
     ],
 )
-def test_a_ttl_limit_moves_the_default_of_the_other(ttl, limits):
+def test_setting_one_ttl_limit_adjusts_the_default_of_the_other(ttl, limits):
     (_, service), _ = load(service={"dns": {"ttl": ttl}})
     assert (service.spec.dns.ttl.min, service.spec.dns.ttl.max) == limits
 

@@ -60,7 +60,7 @@ def test_the_zones_of_one_apply_are_limited_alone_and_together():
         check_zone_sizes([fits] * 3)
 
 
-def test_a_client_map_is_limited():
+def test_a_client_map_with_over_a_million_prefixes_is_rejected():
     locality = {"name": "eu", "locality": {"region": "eu"}, "cidrs": ["10.0.0.0/8"] * 1_000_001}
     with pytest.raises(ValueError, match="1000001 prefixes; the limit is 1000000"):
         client_map.ClientMapSpec.model_validate({"default": "eu", "localities": [locality]})
