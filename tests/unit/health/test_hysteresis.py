@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Probe results turn a state over only when they persist."""
+"""A health state changes only after several consecutive probe results contradict it."""
 
 import pytest
 
@@ -15,30 +15,30 @@ def run(results: str) -> list[bool | None]:
     return seen
 
 
-def test_a_first_success_decides_at_once() -> None:
+def test_the_first_success_marks_an_unknown_target_healthy() -> None:
     assert run("+") == [True]
     assert run("--+") == [None, None, True]
 
 
-def test_first_failures_must_persist_like_later_ones() -> None:
+def test_an_unknown_target_becomes_unhealthy_only_after_three_failures() -> None:
     assert run("---") == [None, None, False]
 
 
-def test_three_failures_in_a_row_make_it_fall() -> None:
+def test_three_consecutive_failures_mark_a_target_unhealthy() -> None:
     assert run("+--+---") == [True, True, True, True, True, True, False]
 
 
-def test_five_successes_in_a_row_make_it_rise() -> None:
+def test_five_consecutive_successes_mark_a_target_healthy() -> None:
     assert run("---++++-+++++")[-2:] == [False, True]
 
 
-def test_agreement_clears_the_streak() -> None:
+def test_a_result_that_matches_the_state_resets_the_counter() -> None:
     assert next_probe_state(
         ProbeState(up=True, results_against_state=2), True, RiseFallThresholds()
     ) == ProbeState(up=True)
 
 
-def test_a_threshold_below_one_is_refused_with_every_fault() -> None:
+def test_each_threshold_below_one_is_a_validation_error() -> None:
     with pytest.raises(ConfigError) as caught:
         RiseFallThresholds(rise=0, fall=-1)
     assert len(caught.value.faults) == 2

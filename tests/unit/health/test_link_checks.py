@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""When the gateways' checks count as a failed link, and what they cost."""
+"""When the gateways' checks mark a link as failed, and how many handshakes they cost."""
 
 import math
 

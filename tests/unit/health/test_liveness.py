@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Silence and plan time are measured by the planner's own clock, and only while it really watches."""
+"""A planner measures heartbeat loss and plan time on its own clock, and only while it watches etcd."""
 
 import pytest
 
@@ -45,11 +45,11 @@ def world(
 def quiet(
     watch: HeartbeatLossWatch, now: World, start: int, seconds: int, connected: bool = True
 ) -> list[int]:
-    """Seconds at which the watch proposed something."""
+    """Return the seconds at which the watch proposed a write."""
     return [s for s in range(start, start + seconds) if watch.observe(now, float(s), connected)]
 
 
-def test_fifteen_seconds_without_a_new_value_are_silence() -> None:
+def test_a_heartbeat_that_is_unchanged_for_15_s_is_recorded_as_lost() -> None:
     watch = HeartbeatLossWatch()
     assert quiet(watch, world(7, beat=3), 0, 16) == [15]
     (write,) = watch.observe(world(7, beat=3), 16.0)
@@ -57,21 +57,21 @@ def test_fifteen_seconds_without_a_new_value_are_silence() -> None:
     assert write.compares == ((LEDGER, 0), (BEAT, 3))
 
 
-def test_a_missing_heartbeat_is_silence_too_and_its_absence_is_compared() -> None:
+def test_a_missing_heartbeat_is_recorded_as_lost_only_if_it_is_still_missing() -> None:
     watch = HeartbeatLossWatch()
     assert quiet(watch, world(None), 0, 16) == [15]
     (write,) = watch.observe(world(None), 16.0)
     assert write.compares == ((LEDGER, 0), (BEAT, 0))
 
 
-def test_a_new_value_starts_anew() -> None:
+def test_a_new_heartbeat_restarts_the_timeout() -> None:
     watch = HeartbeatLossWatch()
     assert not quiet(watch, world(1), 0, 15)
     assert not quiet(watch, world(2), 15, 15)
     assert quiet(watch, world(2), 30, 1) == [30]
 
 
-def test_time_without_a_connection_does_not_count() -> None:
+def test_time_without_an_etcd_connection_does_not_count_towards_the_timeout() -> None:
     watch = HeartbeatLossWatch()
     assert not quiet(watch, world(1), 0, 10)
     assert not quiet(watch, world(1), 10, 600, connected=False)
@@ -79,13 +79,13 @@ def test_time_without_a_connection_does_not_count() -> None:
     assert quiet(watch, world(1), 616, 1) == [616]
 
 
-def test_a_planner_that_stood_still_does_not_blame_the_others() -> None:
+def test_a_paused_planner_records_no_heartbeat_loss() -> None:
     watch = HeartbeatLossWatch()
     assert not watch.observe(world(1), 0.0)
     assert not watch.observe(world(1), 3600.0)
 
 
-def test_a_value_put_after_the_ledger_ends_silence_and_loss() -> None:
+def test_a_heartbeat_newer_than_the_ledger_clears_silent_and_lost() -> None:
     silent = ClusterLedger(
         silent=HeartbeatLoss(at=9.0), lost=Withdrawal(at=9.0), sides={"public": Withdrawal(at=9.0)}
     )
@@ -110,7 +110,9 @@ def test_undeclared_witnesses_are_not_watched() -> None:
         (1, ClusterLedger(lost=Withdrawal(at=1.0)), Liveness.LOST),
     ],
 )
-def test_liveness(beats: int | None, ledger: ClusterLedger | None, expected: Liveness) -> None:
+def test_liveness_follows_the_heartbeat_and_the_ledger(
+    beats: int | None, ledger: ClusterLedger | None, expected: Liveness
+) -> None:
     assert liveness(world(beats, ledger), "a") is expected
 
 
@@ -118,7 +120,7 @@ def clock(value: float, revision: int) -> World:
     return World(clock=value, revisions=Map({keys.CLOCK: revision}))
 
 
-def test_a_standing_clock_advances_by_the_elapsed_time() -> None:
+def test_unchanged_plan_time_is_advanced_by_the_elapsed_time() -> None:
     watch = PlanTimeAdvancer()
     assert watch.observe(clock(50.0, 3), 0.0) is None
     assert watch.observe(clock(50.0, 3), 0.5) is None
@@ -126,7 +128,7 @@ def test_a_standing_clock_advances_by_the_elapsed_time() -> None:
     assert watch.observe(clock(50.0, 3), 1.5) is None
 
 
-def test_the_clock_keeps_pace_with_the_planner_that_moves_it() -> None:
+def test_plan_time_keeps_pace_with_the_planners_clock() -> None:
     watch, value, revision = PlanTimeAdvancer(), 0.0, 1
     for tick in range(201):
         advance = watch.observe(clock(value, revision), tick * 0.5)
@@ -135,7 +137,7 @@ def test_the_clock_keeps_pace_with_the_planner_that_moves_it() -> None:
     assert value >= 98.0
 
 
-def test_another_planners_advance_starts_the_count_anew() -> None:
+def test_another_planners_advance_restarts_the_interval() -> None:
     watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(51.0, 4), 0.9) is None
@@ -143,7 +145,7 @@ def test_another_planners_advance_starts_the_count_anew() -> None:
     assert watch.observe(clock(51.0, 4), 2.0) == ClockAdvance(plan_time=52.1, expected_mod_revision=4)
 
 
-def test_five_seconds_at_most_and_nothing_for_an_outage() -> None:
+def test_plan_time_advances_at_most_5_s_at_once_and_skips_an_etcd_outage() -> None:
     watch = PlanTimeAdvancer()
     watch.observe(clock(50.0, 3), 0.0)
     assert watch.observe(clock(50.0, 3), 60.0) == ClockAdvance(plan_time=55.0, expected_mod_revision=3)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A drill that nobody can renew ends, though plan time stands still."""
+"""A drill's override expires during an etcd outage, although plan time is frozen."""
 
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.model._map import Map
@@ -13,7 +13,7 @@ def override(expires_at: float | None) -> Override:
     )
 
 
-def test_only_drills_end_without_the_store_and_only_once_they_are_over() -> None:
+def test_only_drill_overrides_expire_while_etcd_is_unreachable() -> None:
     expiry = OfflineExpiry()
     overrides = {"drill-1": override(130.0), "drill-2": override(190.0), "drain-eu": override(130.0)}
     world = World(clock=100.0, overrides=Map(overrides))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who is counted, whose vote is valid, and what makes a quorum."""
+"""Which witnesses count, which votes are valid, and when the votes form a quorum."""
 
 import pytest
 
@@ -19,7 +19,7 @@ DEAD = Withdrawal(at=1.0)
 
 
 def world(regions: dict[str, str], **witnesses: tuple[str, str]) -> World:
-    """Clusters by region, other witnesses by (site, region); all beat and reached somebody in round 9."""
+    """Return clusters by region and other witnesses by (site, region), all connected in round 9."""
     documents = [cluster_document(name, region) for name, region in regions.items()]
     others = [
         Witness(metadata=Metadata(name=name), spec=WitnessSpec(site=site, region=region))
@@ -58,7 +58,7 @@ def with_ledger(before: World, name: str, ledger: ClusterLedger) -> World:
 
 
 def ledger_after(now: World, cluster: str) -> ClusterLedger:
-    """What would be recorded of a cluster."""
+    """Return the ledger that the planner would record for a cluster."""
     for write in cluster_ledger_writes(now, view_fleet(now)):
         if write.key == keys.cluster_ledger(cluster):
             assert isinstance(write.record, ClusterLedger)
@@ -84,12 +84,14 @@ SIX_TWO_TWO = {
         ({"a": "r1", "b": "r1", "c": "r2", "d": "r2"}, "d", "ab", False),
     ],
 )
-def test_more_than_half_and_two_regions(regions: dict[str, str], victim: str, voters: str, out: bool) -> None:
+def test_a_quorum_needs_more_than_half_of_the_witnesses_and_two_regions(
+    regions: dict[str, str], victim: str, voters: str, out: bool
+) -> None:
     after = ledger_after(sees(world(regions), victim, *voters), victim)
     assert set(after.sides) == ({"ingress", "public"} if out else set())
 
 
-def test_each_side_and_each_gateway_is_counted_by_itself() -> None:
+def test_each_listener_and_each_gateway_has_its_own_quorum() -> None:
     now = sees(world(THREE), "c", "a", "b", public=True)
     assert set(ledger_after(now, "c").sides) == {"ingress"}
     one_gateway = Vantage(
@@ -100,7 +102,7 @@ def test_each_side_and_each_gateway_is_counted_by_itself() -> None:
     assert (set(after.sides), set(after.gateways)) == (set(), {"c-gw-1/public"})
 
 
-def test_who_reached_nobody_else_in_that_round_has_no_vote() -> None:
+def test_a_witness_that_reached_no_other_site_in_a_round_has_no_vote() -> None:
     now = sees(world(THREE), "c", "a", "b")
     now = now.evolve(heartbeats=now.heartbeats.set("a", beat(9, connected=8)))
     after = ledger_after(now, "c")
@@ -125,24 +127,24 @@ def test_witnesses_at_the_own_site_and_at_lost_sites_are_not_counted() -> None:
 
 
 @pytest.mark.parametrize(("completed", "lost"), [(9, False), (10, False), (11, True), (3, True), (1, False)])
-def test_against_a_silent_cluster_only_rounds_begun_after_the_silence_count(
+def test_only_rounds_that_began_after_the_heartbeat_loss_count_against_a_cluster(
     completed: int, lost: bool
 ) -> None:
-    """Two rounds further; a witness that restarted since counts its rounds anew."""
+    """A witness must complete two more rounds. After a restart, it counts its rounds from zero."""
     now = sees(world(THREE), "c", "a", "b")
     now = now.evolve(heartbeats=Map({"a": beat(completed), "b": beat(completed)}))
     now = with_ledger(now, "c", ClusterLedger(silent=HeartbeatLoss(at=1.0, rounds={"a": 9, "b": 9})))
     assert (ledger_after(now, "c").lost is not None) is lost
 
 
-def test_a_silence_that_is_not_recorded_yet_admits_no_votes() -> None:
+def test_votes_are_ignored_until_the_heartbeat_loss_is_recorded() -> None:
     now = sees(world(THREE), "c", "a", "b")
     now = now.evolve(heartbeats=now.heartbeats.delete("c"))
     after = ledger_after(now, "c")
     assert (after.lost, after.sides, after.gateways) == (None, {}, {})
 
 
-def test_lost_needs_both_sides_and_ends_only_by_a_heartbeat() -> None:
+def test_a_cluster_is_lost_only_if_both_listeners_fail_and_until_its_heartbeat_returns() -> None:
     silent = ClusterLedger(silent=HeartbeatLoss(at=1.0))
     now = with_ledger(sees(world(THREE), "c", "a", "b", public=True), "c", silent)
     assert ledger_after(now, "c").lost is None
@@ -154,7 +156,7 @@ def test_lost_needs_both_sides_and_ends_only_by_a_heartbeat() -> None:
     assert ledger_after(heard, "c").lost is None
 
 
-def test_a_withdrawal_never_ends_because_voters_fell_silent() -> None:
+def test_a_cluster_does_not_return_to_rotation_when_its_voters_go_silent() -> None:
     out = ClusterLedger(sides={"public": DEAD})
     now = with_ledger(world(THREE), "c", out)
     assert ledger_after(now.evolve(heartbeats=Map({"c": beat()})), "c") == out
@@ -162,7 +164,7 @@ def test_a_withdrawal_never_ends_because_voters_fell_silent() -> None:
     assert ledger_after(sees(now, "c", "b", public=True), "c").sides == {}
 
 
-def test_links_are_the_sources_own_agents_votes() -> None:
+def test_the_source_clusters_agent_decides_whether_its_link_is_down() -> None:
     now = sees(world(THREE), "c", "a", public=True)
     assert set(ledger_after(now, "c").links) == {"a"}
     cut = with_ledger(now, "c", ClusterLedger(links={"a": DEAD}))
@@ -186,7 +188,7 @@ def test_a_write_compares_the_ledger_the_voters_vantages_and_a_silent_clusters_h
     )
 
 
-def test_above_fifteen_witnesses_fifteen_probe_each_cluster_evenly_over_regions() -> None:
+def test_a_large_fleet_probes_each_cluster_from_15_witnesses_spread_over_regions() -> None:
     now = world({f"c{i:02}": f"r{i % 3}" for i in range(40)})
     everyone = electorate(now)
     by_region: dict[str, int] = {}
@@ -198,8 +200,8 @@ def test_above_fifteen_witnesses_fifteen_probe_each_cluster_evenly_over_regions(
     assert len({probers(everyone, f"c{i:02}", f"c{i:02}") for i in range(40)}) > 30
 
 
-def test_who_probes_a_cluster_is_the_same_in_every_release() -> None:
-    """Agents of one release probe what managers of another count."""
+def test_the_witnesses_chosen_for_a_cluster_are_the_same_in_every_release() -> None:
+    """Agents and managers of different releases must choose the same witnesses."""
     everyone = electorate(world({f"c{i:02}": f"r{i % 4}" for i in range(40)}, m=("c00", "r9")))
     assert (
         " ".join(w.name for w in probers(everyone, "c00", "c00"))
@@ -207,7 +209,7 @@ def test_who_probes_a_cluster_is_the_same_in_every_release() -> None:
     )
 
 
-def test_below_sixteen_witnesses_everybody_probes_all_other_sites() -> None:
+def test_in_a_small_fleet_each_witness_probes_all_other_sites() -> None:
     now = world(SIX_TWO_TWO)
     assert clusters_probed_by(now, "u0") == tuple(sorted(SIX_TWO_TWO.keys() - {"u0"}))
 
@@ -224,7 +226,7 @@ def test_a_tie_of_valid_votes_ends_a_withdrawal() -> None:
     assert [ends(0, 0), ends(1, 0), ends(1, 1), ends(2, 1), ends(0, 1)] == [False, False, True, False, True]
 
 
-def test_votes_of_nobody_make_no_quorum() -> None:
+def test_there_is_no_quorum_without_witnesses() -> None:
     empty = electorate(World())
     assert not tally(
         empty, (), lambda _: False, is_agent_silent=False, heartbeat_loss=None

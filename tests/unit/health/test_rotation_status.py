@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The truth table, row by row, and the overrides upon it."""
+"""The truth table of rotation status, and the effect of overrides on it."""
 
 import pytest
 
@@ -51,7 +51,7 @@ def reason(found: InRotationStatus) -> Reason | None:
     return found.because.reason if found.because is not None else None
 
 
-def test_fresh_and_healthy_is_in_on_every_access() -> None:
+def test_a_fresh_healthy_cluster_is_in_rotation_on_every_access_path() -> None:
     assert all(
         standing(access) == InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
         for access in AccessPath
@@ -69,7 +69,7 @@ def test_fresh_and_healthy_is_in_on_every_access() -> None:
         (ClusterLedger(silent=SILENT), Reason.STALE, Reason.STALE),
     ],
 )
-def test_votes_decide_before_the_report(
+def test_witness_votes_override_a_healthy_report_except_for_local_callers(
     ledger: ClusterLedger, public: Reason | None, ingress: Reason | None
 ) -> None:
     assert reason(standing(AccessPath.PUBLIC, ledger=ledger)) is public
@@ -78,14 +78,14 @@ def test_votes_decide_before_the_report(
     assert local.is_in_rotation
 
 
-def test_a_cut_link_concerns_its_source_only() -> None:
+def test_a_cut_link_affects_only_its_source_cluster() -> None:
     ledger = ClusterLedger(links={"b": DEAD})
     assert reason(standing(AccessPath.INGRESS, ledger=ledger, source="b")) is Reason.LINK_DOWN
     assert standing(AccessPath.INGRESS, ledger=ledger, source="c").is_in_rotation
     assert standing(AccessPath.PUBLIC, ledger=ledger).is_in_rotation
 
 
-def test_silence_alone_however_long_moves_nothing() -> None:
+def test_a_lost_heartbeat_alone_keeps_a_cluster_in_rotation() -> None:
     for found in (
         standing(AccessPath.PUBLIC, beats=False),
         standing(AccessPath.PUBLIC, ledger=ClusterLedger(silent=SILENT)),
@@ -95,7 +95,9 @@ def test_silence_alone_however_long_moves_nothing() -> None:
 
 
 @pytest.mark.parametrize("silent", [None, SILENT])
-def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
+def test_a_fresh_or_stale_report_without_healthy_endpoints_removes_a_cluster(
+    silent: HeartbeatLoss | None,
+) -> None:
     ledger = ClusterLedger(silent=silent)
     sick = standing(AccessPath.PUBLIC, found=report("a", total=4, healthy=0), ledger=ledger)
     assert (sick.is_in_rotation, sick.is_usable_when_all_down, reason(sick)) == (
@@ -111,13 +113,13 @@ def test_the_report_is_obeyed(silent: HeartbeatLoss | None) -> None:
     )
 
 
-def test_degraded_endpoints_keep_a_cluster_in() -> None:
+def test_degraded_endpoints_keep_a_cluster_in_rotation() -> None:
     listed = LocalityHealth(total=2, healthy=0, degraded=1)
     found = ServiceReport(localities=(listed,), served=report("a").served)
     assert standing(AccessPath.PUBLIC, found=found).is_in_rotation
 
 
-def test_what_cannot_be_addressed_is_out() -> None:
+def test_an_unserved_unexported_inactive_or_gatewayless_cluster_is_out_of_rotation() -> None:
     unserved = ServiceReport(localities=report("a").localities, served=Served(ingress=gateways("a")))
     assert reason(standing(AccessPath.PUBLIC, found=unserved)) is Reason.NOT_SERVED
     assert standing(AccessPath.INGRESS, found=unserved).is_in_rotation
@@ -127,7 +129,7 @@ def test_what_cannot_be_addressed_is_out() -> None:
     assert reason(standing(AccessPath.PUBLIC, gateways_open=False)) is Reason.NO_GATEWAY
 
 
-def test_a_service_served_only_by_a_withdrawn_gateway_is_out() -> None:
+def test_a_service_served_only_by_a_withdrawn_gateway_is_out_of_rotation() -> None:
     found = ServiceReport(
         localities=report("a").localities, served=Served(ingress=("a-gw-1",), public=("a-gw-1",))
     )
@@ -136,12 +138,12 @@ def test_a_service_served_only_by_a_withdrawn_gateway_is_out() -> None:
     assert standing(AccessPath.INGRESS, found=found, ledger=ledger).is_in_rotation
 
 
-def test_the_last_gateway_of_a_side_is_not_withdrawn_alone() -> None:
+def test_withdrawing_every_gateway_individually_keeps_the_listener_in_rotation() -> None:
     ledger = ClusterLedger(gateways={f"{name}/public": DEAD for name in gateways("a")})
     assert standing(AccessPath.PUBLIC, ledger=ledger).is_in_rotation
 
 
-def test_an_agents_own_probe_of_its_gateways_is_obeyed() -> None:
+def test_a_listener_that_fails_its_own_agents_probe_is_out_of_rotation() -> None:
     found = standing(AccessPath.PUBLIC, own_sight=GatewayReachability(ingress=True, public=False))
     assert (found.is_in_rotation, reason(found)) == (False, Reason.UNREACHABLE)
     assert standing(
@@ -159,7 +161,7 @@ def test_force_up_beats_the_report_but_not_the_votes() -> None:
     ).is_in_rotation
 
 
-def test_force_down_is_out_for_everybody_even_itself() -> None:
+def test_force_down_removes_a_cluster_on_every_access_path_despite_force_up() -> None:
     wanted = ActiveOverrides(force_down=FORCE, force_up=FORCE)
     for access in AccessPath:
         found = standing(access, wanted=wanted)
@@ -170,7 +172,7 @@ def test_force_down_is_out_for_everybody_even_itself() -> None:
         )
 
 
-def test_intent_knows_expiry_scope_and_the_latest() -> None:
+def test_the_latest_unexpired_override_that_covers_the_service_applies() -> None:
     def weight(value: int, at: float, service: str = "", until: float | None = None) -> Override:
         return Override(
             cluster="a",

@@ -20,7 +20,7 @@ def _world(*beating: str) -> World:
     return World(documents=Map({doc.key: doc for doc in documents}), heartbeats=Map(beats))
 
 
-def test_of_the_planners_that_are_there_one_is_first_and_all_get_their_turn() -> None:
+def test_each_key_has_one_first_writer_and_keys_are_spread_over_the_live_planners() -> None:
     there = live_planners(_world("m1", "n1", "n2", "eu"))
     assert there == {"m1", "n1", "n2"}, "neither agents nor who has no heartbeat"
     first = Counter(name for key in KEYS for name in NAMES if is_first_writer(name, key, there))
@@ -29,5 +29,5 @@ def test_of_the_planners_that_are_there_one_is_first_and_all_get_their_turn() ->
     assert min(first.values()) > 80
 
 
-def test_who_knows_of_nobody_doesnt_wait() -> None:
+def test_a_planner_that_knows_no_live_planner_writes_first() -> None:
     assert all(is_first_writer(name, KEYS[0], frozenset()) for name in NAMES)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Guard rails, explanations and what-if: each says what the plan would do, from the plan itself."""
+"""Safety checks, explain and whatif, which all derive their output from the plan."""
 
 import msgspec
 import pytest
@@ -33,33 +33,33 @@ def intent(action: Action, cluster: str = "eu", **parts: object) -> Override:
     return Override(cluster=cluster, action=action, **found)  # type: ignore[arg-type]
 
 
-def test_a_drain_that_others_can_carry_is_not_refused() -> None:
+def test_a_drain_is_accepted_if_the_other_clusters_can_carry_the_load() -> None:
     assert check_override(world(), intent(Action.DRAIN)) == []
     assert check_override(world(healthy={"eu": 10, "us": 10}), intent(Action.DRAIN)) == []
 
 
 @pytest.mark.parametrize("action", [Action.DRAIN, Action.FORCE_DOWN])
-def test_taking_the_last_cluster_is_refused_with_the_forecast(action: Action) -> None:
+def test_removing_the_last_cluster_is_rejected_with_a_forecast(action: Action) -> None:
     (refusal,) = check_override(world(healthy={"eu": 10, "us": 0}), intent(action))
     assert "shop/web" in refusal
     assert "removes the last cluster in rotation for clients:default" in refusal
     assert "forecast: " in refusal
 
 
-def test_two_drains_at_once_that_leave_too_little_are_refused() -> None:
+def test_a_second_drain_that_leaves_too_few_endpoints_is_rejected() -> None:
     now = world(overrides=override(Action.DRAIN, "us"))
     (refusal,) = check_override(now, intent(Action.DRAIN))
     assert "leaves 10 healthy of 30 endpoints, fewer than the 15 needed" in refusal
     assert "ap 100 %" in refusal
 
 
-def test_what_does_not_exist_is_refused_by_name() -> None:
+def test_an_override_with_an_unknown_cluster_or_service_or_no_weight_is_rejected() -> None:
     assert "no such cluster" in check_override(world(), intent(Action.DRAIN, "xx"))[0]
     assert "no service a/b" in check_override(world(), intent(Action.DRAIN, service="a/b"))[0]
     assert "needs a weight" in check_override(world(), intent(Action.WEIGHT))[0]
 
 
-def test_force_up_is_never_refused() -> None:
+def test_force_up_of_an_unhealthy_cluster_is_accepted() -> None:
     assert check_override(world(healthy={"eu": 0}), intent(Action.FORCE_UP)) == []
 
 
@@ -74,7 +74,7 @@ def test_without_a_cluster_its_share_goes_to_the_next() -> None:
     assert msgspec.json.encode(found)
 
 
-def test_losing_clusters_from_a_known_plan_is_as_losing_them_from_nothing() -> None:
+def test_an_incremental_loss_forecast_equals_a_full_plan() -> None:
     now = world()
     after, new = without_clusters(now, replan(None, now), ["eu"])
     assert after == without_cluster(now, "eu")
@@ -84,7 +84,7 @@ def test_losing_clusters_from_a_known_plan_is_as_losing_them_from_nothing() -> N
     assert {target.cluster for target in rest.plan.services[str(WEB)].routes[0].targets} == {"ap"}
 
 
-def test_what_if_names_routes_that_find_nothing_in() -> None:
+def test_whatif_reports_routes_with_no_cluster_in_rotation() -> None:
     now = world(Routing(all_down="noData"), healthy={"eu": 10})
     found = compare_plans(compute_plan(now)[0], compute_plan(without_cluster(now, "eu"))[0])
     assert found.outcomes == (
@@ -92,7 +92,7 @@ def test_what_if_names_routes_that_find_nothing_in() -> None:
     )
 
 
-def test_what_if_leaves_the_given_world_alone() -> None:
+def test_whatif_does_not_modify_its_input() -> None:
     now = world()
     before = compute_plan(now)
     with_drain(now, "eu")
@@ -108,7 +108,7 @@ def text(now: World) -> str:
     )
 
 
-def test_an_explanation_goes_from_evidence_to_consequence() -> None:
+def test_explain_lists_evidence_then_eligibility_then_shares_then_the_ttl() -> None:
     now = world(
         healthy={"eu": 5, "us": 10, "ap": 0},
         cluster_ledgers=Map({"us": ClusterLedger(silent=HeartbeatLoss(at=NOW - 30))}),
@@ -131,7 +131,7 @@ def test_an_explanation_goes_from_evidence_to_consequence() -> None:
     assert steps.index("cluster") < steps.index("eligibility") < steps.index("share") < steps.index("ttl")
 
 
-def test_of_a_service_that_nobody_exports_it_says_so() -> None:
+def test_explain_reports_that_no_cluster_exports_the_service() -> None:
     now = world(Routing())
     now = now.evolve(services=now.services.delete(WEB))
     found = explain_service(now, compute_plan(now)[0], WEB)
@@ -149,7 +149,7 @@ def test_an_unknown_service_has_no_explanation() -> None:
 
 
 def loaded(rates: dict[str, float], **healthy: int) -> World:
-    """Callers' demand by cluster; each endpoint of ten carries 10 requests/s."""
+    """Set the callers' demand by cluster. Each of a cluster's ten endpoints serves 10 requests/s."""
     counts = {"ap": 10, "eu": 10, "us": 10} | healthy
     base = world(Routing(), healthy=counts)
     document = base.global_services()[WEB]
@@ -163,7 +163,7 @@ def loaded(rates: dict[str, float], **healthy: int) -> World:
     return base.evolve(documents=base.documents.set(document.key, changed), loads=Map(loads))
 
 
-def test_a_drain_names_loads_limits_and_what_is_unserved() -> None:
+def test_a_drain_forecast_reports_cluster_loads_and_unserved_demand() -> None:
     now = loaded({"ap": 80, "eu": 80, "us": 80})
     found = compare_worlds(now, with_drain(now, "eu"))
     assert [(each.cluster, each.before, each.after) for each in found.totals] == [
@@ -174,7 +174,7 @@ def test_a_drain_names_loads_limits_and_what_is_unserved() -> None:
     assert found.unserved == {"shop/web": 40}
 
 
-def test_demand_that_might_be_replaces_what_is_reported_and_nothing_else() -> None:
+def test_hypothetical_demand_replaces_only_the_named_sources_demand() -> None:
     now = loaded({"ap": 10, "eu": 10, "us": 10})
     more = with_demand(now, {"shop/web": {"cluster:eu": 150}})
     found = compare_worlds(now, more)
@@ -186,13 +186,13 @@ def test_demand_that_might_be_replaces_what_is_reported_and_nothing_else() -> No
     assert not compare_worlds(now, with_demand(more, {"shop/web": {"cluster:eu": 10}})).shares
 
 
-def test_demand_may_be_supposed_where_none_is_reported() -> None:
+def test_hypothetical_demand_applies_without_any_load_report() -> None:
     now = loaded({})
     found = compare_worlds(now, with_demand(now, {"shop/web": {"cluster:eu": 50, "clients:default": 30}}))
     assert sum(each.after for each in found.totals) == 80
 
 
-def test_losses_are_singles_and_pairs() -> None:
+def test_failure_combinations_list_single_clusters_and_pairs() -> None:
     assert failure_combinations(["a", "b", "c"], include_singles=True, include_pairs=False) == [
         ("a",),
         ("b",),
@@ -214,7 +214,7 @@ def told(now: World, source: Source, step: str) -> list[str]:
     return [f"{line.subject}: {line.text}" for line in lines if line.step == step]
 
 
-def test_the_constraint_that_binds_is_named() -> None:
+def test_explain_names_the_binding_constraint() -> None:
     eu = cluster_source("eu")
     assert told(world(Routing()), eu, "constraint") == ["eu: none: the strategy alone decides"]
     full = loaded({"eu": 150, "us": 10})
@@ -223,7 +223,7 @@ def test_the_constraint_that_binds_is_named() -> None:
     assert told(down, eu, "constraint")[0].startswith("eu: eu is forced down by kim")
 
 
-def test_the_next_change_is_named_with_its_time() -> None:
+def test_explain_shows_the_next_scheduled_change_and_its_time() -> None:
     drained = world(Routing(), overrides=override(Action.DRAIN, step=0.5, every_s=10.0))
     (text,) = told(drained, cluster_source("eu"), "next")
     assert text.startswith("shop/web: in 10 s, at 00:16:50 UTC: ")
@@ -231,12 +231,12 @@ def test_the_next_change_is_named_with_its_time() -> None:
     assert told(world(Routing()), cluster_source("eu"), "next") == ["shop/web: no change is scheduled"]
 
 
-def test_what_gateways_do_by_themselves_is_predicted() -> None:
+def test_explain_predicts_the_gateways_own_failover() -> None:
     split = world(Routing(strategy="weighted", weights={"eu": 60, "us": 40}))
     assert told(split, cluster_source("eu"), "gateways") == ["eu: eu 60 %, us 40 %; if all targets fail, ap"]
     assert not told(split, CLIENTS, "gateways")
 
 
-def test_gateways_are_reckoned_with_what_they_are_given() -> None:
+def test_predictions_use_the_gateways_overprovisioning_factor_and_panic_threshold() -> None:
     assert GATEWAY_FACTOR == OVERPROVISIONING
     assert GATEWAY_PANIC_PERCENT == _PANIC_FAIL_OPEN

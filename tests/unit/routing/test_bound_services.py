@@ -63,7 +63,7 @@ def objections(world, cluster):
     }
 
 
-def test_a_bound_service_is_listed_but_decides_nothing():
+def test_a_bound_service_is_listed_but_does_not_block_the_loss_of_its_cluster():
     assert objections(fleet(None), "eu") == {True}
     assert objections(fleet(), "eu") == {False}
     assert [(row.service, row.site, row.problem) for row in status(fleet()).bound_services] == [
@@ -88,7 +88,7 @@ def test_the_declaration_is_ignored_while_another_cluster_serves_too():
 
 
 @pytest.mark.parametrize("world", [fleet(), fleet(eu=4, us=0)])
-def test_a_drain_changes_none_of_its_routes(world):
+def test_a_drain_changes_no_route_of_a_bound_service(world):
     assert compute_plan(with_drain(world, "eu"))[0].services == compute_plan(world)[0].services
 
 
@@ -144,7 +144,7 @@ def test_a_failure_during_a_drain_is_still_an_incident():
     assert kinds(with_drain(fleet(), "eu")) == kinds(fleet()) != []
 
 
-def test_a_recovery_plan_cannot_move_it():
+def test_a_recovery_plan_that_moves_a_bound_service_is_rejected():
     steps = (
         "{clusters: [eu, us], objectives: {dataLoss: 30s, outage: 5m}, steps: [{move: {services: [web]}}]}"
     )

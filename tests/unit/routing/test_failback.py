@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An operator's failback ends the wait, and ignores no failure."""
+"""A manual failback ends the wait, but never returns an unhealthy cluster to rotation."""
 
 import pytest
 

@@ -115,7 +115,7 @@ def test_drain_of_a_cluster_that_already_has_no_endpoints_is_accepted():
     assert rejections(with_failed_links(world, "eu", "us"), "eu") == []
 
 
-def test_report_of_a_silent_agent_counts_nowhere():
+def test_failed_links_reported_by_a_silent_agent_are_ignored():
     world = broken().evolve(cluster_ledgers=Map(eu=ClusterLedger(silent=HeartbeatLoss(at=worlds.NOW))))
     assert (incidents(world), rejections(world, "eu"), outcomes(world, drain=("eu",))) == ([], [], [])
 

@@ -17,7 +17,7 @@ OVER = 10_000
 
 
 def instance(rng: random.Random, load: float) -> FlowSolverInput:
-    """Random costs with gaps, limits and ramps; lognormal demand at `load` of all limits together."""
+    """Return random costs, gaps, limits and ramps, with lognormal demand of `load` times all limits."""
     sources, clusters = rng.randint(1, 12), rng.randint(1, 8)
     dear = rng.choice((OVER, 100 * OVER))
     limits = [rng.randint(0, 2000) for _ in range(clusters)]
@@ -48,7 +48,7 @@ def instance(rng: random.Random, load: float) -> FlowSolverInput:
 
 
 def optimum(found: FlowSolverInput) -> float:
-    """The least cost there is, by linear programming."""
+    """Return the minimum cost, found by linear programming."""
     sources, clusters = found.arc_costs.shape
     total = int(found.supply_by_source.sum())
     easy = found.soft_caps if found.soft_caps is not None else np.full(found.arc_costs.shape, total)
@@ -95,7 +95,7 @@ def _width(easy: float, kept: float, total: int) -> tuple[float, float, float]:
 def of(
     supply: list[int], cost: list[list[int]], limits: list[int], *, more: int = UNLIMITED
 ) -> FlowSolverInput:
-    """Clusters with a limit, and `more` beyond it for a price."""
+    """Return an instance whose clusters can exceed their limit by `more`, at a penalty."""
     return FlowSolverInput(
         supply_by_source=np.array(supply),
         arc_costs=np.array(cost),
@@ -117,7 +117,7 @@ def test_flows_are_optimal(load: float) -> None:
         assert total_cost(found, flows) == pytest.approx(optimum(found), rel=1e-9)
 
 
-def test_the_compiled_part_gives_the_same_flows() -> None:
+def test_the_c_solver_gives_the_same_flows_as_the_python_solver() -> None:
     try:
         FLOW.build()
     except NotBuilt as reason:
@@ -131,11 +131,11 @@ def test_the_compiled_part_gives_the_same_flows() -> None:
         assert native.solve_flow_natively(library, found).tolist() == solve_flow_in_python(found).tolist()
 
 
-def test_nobody_is_spilled_while_there_is_room() -> None:
+def test_no_load_spills_below_the_limits() -> None:
     assert solve_flow(of([100, 50], [[0, 9], [9, 0]], [100, 60])).tolist() == [[100, 0], [0, 50]]
 
 
-def test_what_is_over_goes_where_the_whole_is_cheapest_not_to_the_neighbour() -> None:
+def test_excess_load_minimizes_the_total_cost_instead_of_spilling_greedily() -> None:
     """Greedy spill of the first source would push the second out of its own cluster."""
     found = of([150, 100, 0], [[0, 10, 30], [10, 0, 30], [30, 30, 0]], [100] * 3)
     flows = solve_flow(found)
@@ -143,11 +143,11 @@ def test_what_is_over_goes_where_the_whole_is_cheapest_not_to_the_neighbour() ->
     assert total_cost(found, flows) == 50 * 30
 
 
-def test_what_nobody_may_take_is_unserved() -> None:
+def test_supply_above_all_capacity_is_unserved() -> None:
     assert solve_flow(of([10], [[0]], [4], more=0)).tolist() == [[4]]
 
 
-def test_between_equals_flows_stay_where_they_were() -> None:
+def test_equal_costs_keep_the_previous_flows() -> None:
     found = of([100], [[5, 5, 5]], [200] * 3)
     kept = np.array([[30, 60, 10]])
     assert solve_flow(replace(found, settled_flows=kept, settled_discount=1)).tolist() == kept.tolist()

@@ -173,7 +173,7 @@ async def test_a_cluster_keeps_its_own_leader_while_the_store_lacks_its_report(f
 
 
 @pytest.mark.parametrize("mode", ["manual", "healthCheck"])
-async def test_a_check_that_nothing_would_run_fails_a_safety_check(fleet, mode):
+async def test_a_health_check_that_an_agent_cannot_run_fails_a_safety_check(fleet, mode):
     checked = service(mode, healthCheck={"port": 8008, "path": "/primary"})
     assert not prepare(fleet.world, [checked]).failed_checks
     report = replace(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Absences, returns, ramps and their end: what is proposed, and what takes effect only once recorded."""
+"""Ledger writes for removals, returns and ramps, and the changes that take effect only once recorded."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def failback(value: object) -> Routing:
     return Routing(strategy="failover", order=("eu", "us", "ap"), failback=value)  # type: ignore[arg-type]
 
 
-def test_a_fall_is_recorded_with_its_reason_and_its_evidence() -> None:
+def test_a_failure_is_recorded_with_its_reason_and_compares_its_evidence() -> None:
     now = world(healthy={"eu": 0, "us": 10, "ap": 10}, revisions=Map({f"ledger/{WEB}": 4}))
     write = service_fact(now)
     assert write is not None
@@ -44,7 +44,7 @@ def test_a_fall_is_recorded_with_its_reason_and_its_evidence() -> None:
     assert write.compares == ((f"ledger/{WEB}", 4), (f"clusters/eu/services/{WEB}", 0), ("ledger/eu", 0))
 
 
-def test_what_is_not_in_place_yet_leaves_no_fact() -> None:
+def test_a_service_that_no_gateway_serves_yet_causes_no_ledger_write() -> None:
     now = world()
     bare = now.services[WEB].set("eu", report("other"))  # served by gateways that eu doesn't have
     now = now.evolve(services=Map({WEB: bare}))
@@ -53,7 +53,7 @@ def test_what_is_not_in_place_yet_leaves_no_fact() -> None:
     assert reasons(now)["eu"] == "not-served"
 
 
-def test_a_return_takes_no_share_until_it_is_recorded_and_then_ramps() -> None:
+def test_a_recovered_cluster_gets_no_share_until_its_return_is_recorded_and_then_ramps() -> None:
     now = world(service_ledgers=facts(out=LOST))
     assert shares(now) == {"us": 100}
     assert reasons(now)["eu"] == "return-unrecorded"
@@ -71,13 +71,13 @@ def test_a_ramp_that_is_over_is_cleaned_up_one_max_ttl_later() -> None:
     assert ledger_after(now.evolve(clock=NOW + 105)) == ServiceLedger()
 
 
-def test_where_nothing_else_is_in_a_return_is_whole_at_once() -> None:
+def test_a_cluster_returns_without_a_ramp_if_no_other_is_in_rotation() -> None:
     now = world(failback("manual"), healthy={"eu": 10, "us": 0, "ap": 0}, service_ledgers=facts(out=LOST))
     after = ledger_after(now)
     assert not {"eu/public", "eu/ingress"} & (after.out.keys() | after.returned.keys())
 
 
-def test_manual_failback_is_held_until_forced_up() -> None:
+def test_manual_failback_waits_until_the_cluster_is_forced_up() -> None:
     now = settle_ledgers(world(failback("manual"), service_ledgers=facts(out=LOST)))
     assert now.service_ledgers[WEB].returned["eu/public"] == NOW
     assert shares(now.evolve(clock=NOW + 9999)) == {"us": 100}
@@ -94,7 +94,7 @@ def test_delayed_failback_waits_from_the_return_and_then_ramps() -> None:
     assert shares(due) == {"us": 90, "eu": 10}
 
 
-def test_a_cluster_that_falls_again_while_it_waits_starts_its_wait_anew() -> None:
+def test_a_new_failure_restarts_the_failback_delay() -> None:
     now = settle_ledgers(world(failback(DelayedFailback(after="60s")), service_ledgers=facts(out=LOST)))
     sick = now.services[WEB].set("eu", report("eu", 10, 0))
     fallen = settle_ledgers(now.evolve(services=Map({WEB: sick})))
@@ -103,7 +103,7 @@ def test_a_cluster_that_falls_again_while_it_waits_starts_its_wait_anew() -> Non
 
 
 @pytest.mark.parametrize("policy", ["manual", DelayedFailback(after="1h")])
-def test_failback_policies_do_not_hold_back_what_an_operator_ends(policy: object) -> None:
+def test_an_undrained_cluster_returns_regardless_of_the_failback_policy(policy: object) -> None:
     out = {"eu/public": OutOfRotation(at=900.0, reason="drained")}
     assert shares(settle_ledgers(world(failback(policy), service_ledgers=facts(out=out)))) == {
         "us": 90,
@@ -119,7 +119,7 @@ def test_a_complete_drain_is_recorded_so_that_undrain_ramps() -> None:
     assert shares(undrained) == {"us": 90, "eu": 10}
 
 
-def test_a_silent_clusters_ramp_stands_and_goes_on_later() -> None:
+def test_a_ramp_pauses_while_the_agent_is_silent_and_then_resumes() -> None:
     silent = Map({"eu": ClusterLedger(silent=HeartbeatLoss(at=NOW))})
     ramping = facts(returned={"eu/public": NOW - 10})
     stood = settle_ledgers(world(service_ledgers=ramping, cluster_ledgers=silent).evolve(clock=NOW + 3))
@@ -137,7 +137,7 @@ def test_a_silent_cluster_does_not_start_a_return() -> None:
     assert reasons(now)["eu"] == "awaiting-failback"
 
 
-def test_three_falls_in_a_row_are_damped_until_the_penalty_has_decayed() -> None:
+def test_three_quick_failures_are_damped_until_the_penalty_has_decayed() -> None:
     penalty = None
     for at in (NOW - 20, NOW - 10, NOW):
         penalty = penalty_after_failure(penalty, at)
@@ -153,7 +153,7 @@ def test_three_falls_in_a_row_are_damped_until_the_penalty_has_decayed() -> None
     assert shares(settle_ledgers(now.evolve(clock=due + 0.001))) == {"us": 90, "eu": 10}
 
 
-def test_two_falls_are_not_damped() -> None:
+def test_two_failures_are_not_damped() -> None:
     assert reuse_at(penalty_after_failure(penalty_after_failure(None, 0.0), 1.0)) is None
 
 
@@ -161,7 +161,7 @@ def test_damping_lasts_five_minutes_at_most() -> None:
     assert reuse_at((0.0, 1e9)) == 300.0
 
 
-def test_facts_of_undeclared_clusters_and_services_go() -> None:
+def test_ledger_entries_of_undeclared_clusters_and_services_are_deleted() -> None:
     gone = facts(out={"xx/public": OutOfRotation(at=1.0, reason="lost")})
     assert ledger_after(world(service_ledgers=gone)) == ServiceLedger()
     orphan = ServiceKey("old", "one")
@@ -191,19 +191,19 @@ def test_a_write_whose_evidence_changed_is_not_applied() -> None:
         (0.3, 1, 3, 100),
     ],
 )
-def test_a_staircase_rises_a_step_each_period(step: float, every: float, after: float, percent: int) -> None:
+def test_a_ramp_rises_one_step_each_period(step: float, every: float, after: float, percent: int) -> None:
     assert StepRamp(NOW, step, every).percent(NOW + after) == percent
 
 
 @pytest.mark.parametrize(
     ("step", "every"), [(1.0, 5.0), (0.0, 5.0), (-1.0, 5.0), (float("nan"), 5.0), (0.1, 0.0)]
 )
-def test_a_staircase_without_sense_is_done_at_once(step: float, every: float) -> None:
+def test_a_ramp_with_a_full_or_invalid_step_or_no_period_completes_at_once(step: float, every: float) -> None:
     stairs = StepRamp(NOW, step, every)
     assert (stairs.percent(NOW), stairs.ends_at, stairs.next_step_at(NOW)) == (100, NOW, None)
 
 
-def test_a_staircase_ends_and_resumes_where_it_says() -> None:
+def test_a_ramp_reports_its_end_and_next_step_and_resumes_at_a_given_percent() -> None:
     stairs = StepRamp(NOW, 0.1, 5.0)
     assert (stairs.ends_at, stairs.percent(stairs.ends_at), stairs.percent(stairs.ends_at - 0.1)) == (
         NOW + 45,
@@ -251,7 +251,7 @@ def test_the_ttl_is_min_while_anything_is_stale_or_ramps_or_drains() -> None:
 # drains that end early
 
 
-def test_a_drain_that_is_taken_back_is_undone_from_where_it_stands() -> None:
+def test_a_cancelled_drain_ramps_back_from_its_current_share() -> None:
     drain = override(Action.DRAIN, created_at=NOW)
     now = settle_ledgers(world(overrides=drain)).evolve(clock=NOW + 20)
     assert shares(now) == {"eu": 50, "us": 50}
@@ -263,14 +263,14 @@ def test_a_drain_that_is_taken_back_is_undone_from_where_it_stands() -> None:
         assert shares(recorded.evolve(clock=NOW + 20 + later)).get("eu", 0) == share
 
 
-def test_a_drain_that_expires_halfway_is_undone_the_same() -> None:
+def test_a_drain_that_expires_halfway_ramps_back_from_its_current_share() -> None:
     now = settle_ledgers(world(overrides=override(Action.DRAIN, created_at=NOW, expires_at=NOW + 12)))
     over = settle_ledgers(now.evolve(clock=NOW + 12))
     assert shares(over) == {"eu": 70, "us": 30}
     assert shares(over.evolve(clock=NOW + 22)) == {"eu": 90, "us": 10}
 
 
-def test_a_whole_drain_leaves_an_absence_and_no_drain() -> None:
+def test_a_completed_drain_is_recorded_as_out_of_rotation_and_its_progress_is_deleted() -> None:
     now = settle_ledgers(world(overrides=override(Action.DRAIN, created_at=NOW)))
     assert now.service_ledgers[WEB].drains["eu/public"] == (NOW, 0.1, 5.0)
     gone = settle_ledgers(now.evolve(clock=NOW + 50))

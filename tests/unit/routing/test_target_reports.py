@@ -71,7 +71,7 @@ def test_a_witness_that_cannot_check_a_target_detects_no_loss(mode, unable, dete
 
 
 @pytest.mark.parametrize(("mode", "answer"), [("hold", BOTH), ("localChecks", AT_NYC)])
-def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
+def test_whatif_and_doctor_warn_that_hold_prevents_failover_while_etcd_is_unreachable(mode, answer):
     world = voted(fleet(service({"withoutQuorum": mode})), results())
     old = WitnessHeartbeat(instance="one", sequence=1, wall_time_s=1000)
     world = world.evolve(heartbeats=world.heartbeats.set("w-a", old))
@@ -86,7 +86,7 @@ def test_whatif_and_doctor_while_etcd_is_unreachable(mode, answer):
 
 
 @pytest.mark.parametrize(("mode", "answer"), [("hold", "fra"), ("localChecks", "nyc")])
-def test_whatif_with_agents_at_two_sites(mode, answer):
+def test_whatif_forecasts_failover_between_two_agent_sites_unless_the_mode_is_hold(mode, answer):
     document = service({"withoutQuorum": mode}, targets=None, healthCheck=None, ports=PORTS)
     world = with_agent(with_agent(fleet(document, sites=["nyc"]), "fra", FRA1), "nyc", NYC)
     found, said = without(world, "fra")
@@ -136,7 +136,7 @@ def test_explain_and_the_api_show_each_vote_as_plain_text():
 
 
 @pytest.mark.parametrize("fault", ["drain", "withdraw", "freeze"])
-def test_drills(fault):
+def test_a_cluster_without_an_agent_allows_only_drain_and_withdraw_drills(fault):
     method = [{"type": "action", "name": "it", "provider": {"type": "gtm", "fault": fault, "cluster": "fra"}}]
     probe = {
         "type": "probe",
@@ -177,7 +177,7 @@ def test_drills(fault):
         ),
     ],
 )
-def test_invalid_targets(spec, error):
+def test_invalid_targets_are_rejected(spec, error):
     with pytest.raises(pydantic.ValidationError, match=error):
         service(**spec)
 

@@ -142,7 +142,7 @@ def test_with_affinity_only_the_clients_of_a_drained_address_move():
     ("weights", "expected"),
     [([90, 10], (9, 1)), ([255, 1], (255, 1)), ([1 / 3, 2], (1, 6)), ([255, 255, 1], (128, 128, 1))],
 )
-def test_integer_weights(weights, expected):
+def test_weights_are_reduced_to_small_positive_integers(weights, expected):
     assert integer_weights(weights) == expected
 
 
@@ -166,7 +166,7 @@ def test_invalid_settings_are_rejected(fields):
         service(targets=[target(FRA1) | fields])
 
 
-def test_a_ping_has_no_host():
+def test_a_host_header_is_rejected_for_an_icmp_check():
     with pytest.raises(pydantic.ValidationError, match="sends no Host header"):
         service(targets=[target(FRA1) | {"host": "a.test"}], healthCheck={"protocol": "ICMP"})
 
@@ -181,7 +181,7 @@ def test_one_address_has_a_check_and_a_health_for_each_host():
 
 @pytest.mark.parametrize("address", [FRA1, FRA6, LB])
 @pytest.mark.parametrize("fields", [{}, {"port": 80}, {"host": "a.test:8"}, {"port": 80, "host": "[::1]"}])
-def test_the_name_in_a_key(address, fields):
+def test_the_address_can_be_read_back_from_a_target_key(address, fields):
     assert address_in_target_key(ServiceTargetPart(cluster="fra", address=address, **fields).key) == address
 
 

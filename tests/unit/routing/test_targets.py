@@ -99,12 +99,12 @@ def test_witnesses_at_one_site_count_once():
     assert answers(voted(world, results(FRA1, FRA2), "ab")) == BOTH
 
 
-def test_the_only_witness_does_not_decide_a_service_that_holds():
+def test_a_single_witness_removes_no_target_when_without_quorum_is_hold():
     world = fleet(service({"withoutQuorum": "hold"}), sites="a")
     assert answers(voted(world, results(FRA1, FRA2), "a")) == BOTH
 
 
-def test_a_silent_witness_neither_pins_nor_removes():
+def test_the_vote_of_a_silent_witness_neither_blocks_nor_causes_a_removal():
     healthy = silenced(voted(fleet(sites="abcd"), results(), "abcd"), "cd")
     assert answers(voted(healthy, results(FRA1, FRA2), "ab")) == AT_NYC
     isolated = silenced(voted(fleet(), results(FRA1, FRA2), "a"), "a")
@@ -164,7 +164,7 @@ def test_nearest_uses_the_locality_of_a_cluster_without_an_agent():
     assert answers(fleet(service(), cluster("fra", state="leaving"))) == AT_NYC
 
 
-def test_all_down():
+def test_all_down_selects_fail_open_no_data_or_a_fallback_cname():
     def plan(all_down):
         world = fleet(service({"allDown": all_down}, targets=TARGETS[:3]))
         return compute_plan(voted(world, results(FRA1, FRA2, NYC)))[0].services[str(WEB)]
@@ -178,7 +178,7 @@ def test_all_down():
     )
 
 
-def test_overrides():
+def test_drain_force_down_force_up_and_weight_overrides_apply_to_targets():
     draining = overridden(fleet(), Action.DRAIN, step=0.5, every_s=10)
     assert answers(draining) == {"fra": (50, FRA1, FRA2), "nyc": (50, NYC)}
     assert answers(later(draining, 10)) == AT_NYC
@@ -197,7 +197,7 @@ def recovered(world):
     return voted(voted(world, results(FRA1, FRA2)), results())
 
 
-def test_ramp_failback_and_damping():
+def test_ramps_failback_policies_and_damping_apply_to_targets():
     ramping = recovered(fleet())
     assert answers(ramping)["fra"][0] == 10
     assert answers(later(ramping, 45)) == BOTH
@@ -264,7 +264,7 @@ def test_the_health_check_applies_to_external_gateways():
     assert answers(voted(world, results(FRA1, FRA2, NYC))) == {"nyc": (100, f"gw-{NYC}")}
 
 
-def test_wanted_checks():
+def test_a_witness_gets_each_targets_key_port_and_host_to_check():
     targets = [
         {"cluster": "fra", "address": "2001:DB8::1", "port": 8443},
         {"cluster": "fra", "address": "lb.example", "check": False},

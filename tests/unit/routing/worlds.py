@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Small worlds for tests of routing: one service, some clusters, everything fresh unless said otherwise."""
+"""Small states for routing tests: one service and a few clusters, all fresh by default."""
 
 from typing import Any
 
@@ -84,7 +84,7 @@ def cluster_source(name: str) -> Source:
 
 
 def reasons(now: World, source: Source = CLIENTS) -> dict[str, str]:
-    """Reason of every cluster on the clients' route, wherever it stands."""
+    """Return each cluster's reason on the route, whether it is a target, a fallback or excluded."""
     found = route(now, source)
     listed = (*found.targets, *found.fallbacks, *found.excluded)
     return {each.cluster: each.because.reason.value for each in listed}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The wait period between switches: whom it holds up, for how long, and what may be done at once."""
+"""The wait period between traffic switches: which changes it blocks, and for how long."""
 
 from typing import Any
 
@@ -29,11 +29,11 @@ def drain(cluster: str, at: float = NOW, **parts: Any) -> Override:
 
 
 def switched(at: float, **parts: Any) -> World:
-    """eu is drained since then."""
+    """Return a state in which eu has been drained since the given time."""
     return world(ROUTING, overrides=Map({"x": drain("eu", at, **parts)}))
 
 
-def test_the_next_cluster_waits_until_the_last_switch_is_old_enough() -> None:
+def test_draining_a_second_cluster_is_rejected_until_the_wait_period_ends() -> None:
     (told,) = check_wait(switched(NOW - 60), (), [drain("us")])
     assert told.startswith(
         "shop/web: wait 4 min more: eu was switched 60 s ago, its waitPeriod is 5m; forecast"
@@ -44,14 +44,14 @@ def test_the_next_cluster_waits_until_the_last_switch_is_old_enough() -> None:
     assert check_wait(world(Routing(), overrides=switched(NOW).overrides), (), [drain("us")]) == []
 
 
-def test_what_was_just_done_can_be_corrected() -> None:
+def test_the_last_switched_cluster_can_be_changed_again_without_waiting() -> None:
     now = switched(NOW - 60)
     assert check_wait(now, ["x"], ()) == []
     assert check_wait(now, (), [drain("eu", action=Action.WEIGHT, weight=5)]) == []
     assert check_wait(now, ["x"], [drain("us")]), "another one is touched as well"
 
 
-def test_bringing_back_another_cluster_waits_too() -> None:
+def test_undraining_another_cluster_is_rejected_during_the_wait_period() -> None:
     old, new = drain("us", NOW - 4000), drain("eu", NOW - 10)
     now = world(ROUTING, overrides=Map({"old": old, "new": new}))
     (told,) = check_wait(now, ["old"], ())
@@ -59,7 +59,7 @@ def test_bringing_back_another_cluster_waits_too() -> None:
     assert check_wait(now, ["old", "new"], ()), "us wasn't switched last"
 
 
-def test_an_override_that_ended_is_a_switch_as_well() -> None:
+def test_an_expired_or_removed_override_starts_the_wait_period() -> None:
     expired = switched(NOW - 4000, expires_at=NOW - 20)
     assert "eu was switched 20 s ago" in check_wait(expired, (), [drain("us")])[0]
     records = override_end_records(switched(NOW - 4000), ["x"])
@@ -71,14 +71,14 @@ def test_an_override_that_ended_is_a_switch_as_well() -> None:
     )
 
 
-def test_an_old_override_that_was_restored_just_now_counts_from_now() -> None:
+def test_restoring_an_old_override_starts_the_wait_period() -> None:
     old = switched(NOW - 3600)
     assert check_wait(old, (), [drain("us")]) == []
     records = override_restore_records(old, list(old.overrides.values()))
     assert "eu was switched 0 s ago" in check_wait(old.evolve(cleared=Map(records)), (), [drain("us")])[0]
 
 
-def test_what_moves_nothing_needs_no_wait() -> None:
+def test_an_override_that_moves_none_of_the_services_traffic_needs_no_wait() -> None:
     now = switched(NOW - 60)
     assert check_wait(now, (), [drain("us", action=Action.FORCE_UP)]) == []
     assert check_wait(now, (), [drain("us", service="shop/other")]) == []
@@ -87,7 +87,7 @@ def test_what_moves_nothing_needs_no_wait() -> None:
 
 
 @pytest.mark.parametrize(("since", "waits"), [(60, True), (400, False)])
-def test_no_drill_begins_meanwhile_and_drills_hold_nobody_up(since: float, waits: bool) -> None:
+def test_the_wait_period_blocks_drills_but_drills_do_not_start_it(since: float, waits: bool) -> None:
     spec = read_drill_scenario("title: t\nmethod: [{name: f, provider: {fault: drain, cluster: us}}]").spec
     now = world(ROUTING, cleared=Map({"eu": ClearedOverrides(at={"": NOW - since})}))
     assert any("wait 4 min more" in each for each in check_drill(now, spec, forecast(now, spec))) is waits

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What sources ask: clients by locality wherever they land, frozen where nobody is heard, or senseless."""
+"""Demand per source: summed over clusters, kept when reports stop, and bounded when it is invalid."""
 
 import math
 from typing import Any
@@ -40,7 +40,7 @@ LOST = ClusterLedger(silent=HeartbeatLoss(at=NOW), lost=Withdrawal(at=NOW))
 
 
 def reports(**rows: dict[str, float]) -> Map[str, Map[str, LoadReport]]:
-    """Load reports: by cluster, requests per second by source; `own` is the cluster itself."""
+    """Return load reports from requests per second by cluster and source. `own` is the cluster itself."""
     return Map(
         {
             cluster: Map(
@@ -63,7 +63,7 @@ def reports(**rows: dict[str, float]) -> Map[str, Map[str, LoadReport]]:
 
 
 def shop(capacity: CapacityPart | None = None, **changes: Any) -> World:
-    """Ten endpoints in each of three regions that carry 100 requests/s; clients in `eu` and `us`."""
+    """Return three regions whose ten endpoints serve 100 requests/s, with clients in `eu` and `us`."""
     now = world(Routing(), **changes)
     (document,) = now.global_services().values()
     found = capacity or CapacityPart(requests_per_second_per_endpoint=10, target_utilisation=1)
@@ -78,7 +78,7 @@ def clients(name: str) -> Source:
     return Source(SourceKind.CLIENTS, name)
 
 
-def test_what_clients_ask_is_the_sum_of_what_lands_anywhere() -> None:
+def test_a_localitys_demand_is_the_sum_of_its_load_in_all_clusters() -> None:
     now = shop(loads=reports(eu={"own": 5.0, "eu": 40.0}, us={"eu": 20.0, "us": 7.0}))
     found = offered_load(demand_of(now), str(WEB))
     assert found == {"cluster:eu": 5.0, "cluster:us": 0.0, "clients:eu": 60.0, "clients:us": 7.0}
@@ -86,7 +86,7 @@ def test_what_clients_ask_is_the_sum_of_what_lands_anywhere() -> None:
     assert not knows_clients({"cluster:eu": 5.0})
 
 
-def test_clients_whose_demand_is_known_are_planned_with_the_rest() -> None:
+def test_client_demand_and_caller_demand_share_a_clusters_capacity() -> None:
     now = shop(loads=reports(eu={"own": 50.0, "eu": 100.0}, us={"own": 0.0}))
     assert shares(now, cluster_source("eu")) == {"eu": 100}
     assert shares(now, clients("eu"))["eu"] == 50
@@ -95,18 +95,18 @@ def test_clients_whose_demand_is_known_are_planned_with_the_rest() -> None:
     assert next(part.load for part in loads.clusters if part.cluster == "eu") <= 101
 
 
-def test_a_client_locality_that_asks_nothing_yet_is_sent_where_there_is_room() -> None:
+def test_a_locality_without_demand_is_routed_to_spare_capacity() -> None:
     now = shop(loads=reports(eu={"eu": 100.0, "own": 0.0}))
     assert shares(now, clients("us")) == {"us": 100}
 
 
-def test_a_cluster_may_not_speak_for_another() -> None:
+def test_load_reported_for_another_clusters_callers_is_ignored() -> None:
     odd = ServiceLoad(service=str(WEB), source="cluster:us", requests_per_second=9.0)
     now = shop(loads=Map({"eu": Map({"0": LoadReport(loads=(odd,))})}))
     assert offered_load(demand_of(now), str(WEB)) == {}
 
 
-def test_a_lost_report_freezes_demand() -> None:
+def test_a_silent_or_lost_cluster_keeps_its_last_reported_demand() -> None:
     heard = reports(eu={"own": 30.0, "eu": 40.0}, us={"own": 1.0})
     for ledgers in (Map(), Map({"eu": ClusterLedger(silent=HeartbeatLoss(at=NOW))}), Map({"eu": LOST})):
         now = shop(loads=heard, cluster_ledgers=ledgers)
@@ -114,7 +114,7 @@ def test_a_lost_report_freezes_demand() -> None:
         assert (found["cluster:eu"], found["clients:eu"]) == (30.0, 40.0)
 
 
-def test_clients_of_a_cluster_that_is_lost_for_long_are_counted_where_they_landed() -> None:
+def test_a_lost_clusters_client_demand_expires_if_another_cluster_reports_those_clients() -> None:
     heard = reports(eu={"own": 30.0, "eu": 40.0}, us={"own": 1.0, "eu": 38.0})
     now = shop(loads=heard, cluster_ledgers=Map({"eu": LOST}))
     assert offered_load(demand_of(now), str(WEB))["clients:eu"] == 78.0
@@ -134,8 +134,8 @@ def test_clients_of_a_cluster_that_is_lost_for_long_are_counted_where_they_lande
     assert offered_load(demand_of(alone), str(WEB))["clients:eu"] == 40.0
 
 
-def test_callers_of_a_cluster_that_is_lost_for_long_hold_no_capacity() -> None:
-    """What they asked is free for others again; when the cluster is back, its report counts as it stands."""
+def test_a_lost_clusters_caller_demand_expires_and_frees_its_capacity() -> None:
+    """When the cluster returns, its last report counts again."""
     heard = reports(eu={"own": 90.0}, us={"own": 100.0}, ap={"own": 60.0})
     now = shop(loads=heard, cluster_ledgers=Map({"eu": LOST}))
     assert offered_load(demand_of(now), str(WEB))["cluster:eu"] == 90.0
@@ -155,7 +155,7 @@ def test_callers_of_a_cluster_that_is_lost_for_long_hold_no_capacity() -> None:
 # capacity
 
 
-def test_a_clusters_own_figure_counts_for_all_its_endpoints_together() -> None:
+def test_a_per_cluster_capacity_scales_with_the_fraction_of_healthy_endpoints() -> None:
     capacity = CapacityPart(requests_per_second={"eu": 40, "us": 400}, target_utilisation=1)
     now = shop(capacity, loads=reports(eu={"own": 100.0}, us={"own": 0.0}))
     (loads,) = plan_loads(now, compute_plan(now)[0]).values()
@@ -165,7 +165,7 @@ def test_a_clusters_own_figure_counts_for_all_its_endpoints_together() -> None:
     assert shares(half, cluster_source("eu"))["eu"] == 20
 
 
-def test_a_figure_of_a_cluster_that_exports_nothing_says_nothing() -> None:
+def test_a_capacity_for_a_cluster_that_does_not_export_the_service_is_ignored() -> None:
     capacity = CapacityPart(requests_per_second={"mars": 40})
     now = shop(capacity, loads=reports(eu={"own": 100.0}))
     assert plan_loads(now, compute_plan(now)[0]) == {}
@@ -188,7 +188,7 @@ def test_a_figure_of_a_cluster_that_exports_nothing_says_nothing() -> None:
         {"requestsPerSecondPerEndpoint": 1, "limits": {"eu": {"atLeast": 5, "atMost": 4}}},
     ],
 )
-def test_a_senseless_capacity_is_refused(capacity: dict[str, Any]) -> None:
+def test_an_invalid_capacity_is_rejected(capacity: dict[str, Any]) -> None:
     with pytest.raises(ValidationError):
         CapacityPart.model_validate(capacity)
 
@@ -198,7 +198,7 @@ def test_a_senseless_capacity_is_refused(capacity: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("each", [1e-9, 1.0, 1e9])
 @pytest.mark.parametrize("rate", [1e-9, 0.001, 1.0, 1e9, 1e300])
-def test_any_demand_against_any_capacity_is_planned(each: float, rate: float) -> None:
+def test_extreme_demand_and_capacity_still_give_a_valid_plan(each: float, rate: float) -> None:
     capacity = CapacityPart(requests_per_second_per_endpoint=each)
     healthy = {"ap": 10, "eu": 10, "us": 0}
     now = shop(capacity, loads=reports(eu={"own": rate, "us": rate}, us={"own": rate}), healthy=healthy)
@@ -209,8 +209,8 @@ def test_any_demand_against_any_capacity_is_planned(each: float, rate: float) ->
     assert explain_service(now, plan, WEB)
 
 
-def test_reports_may_be_of_any_time() -> None:
-    """Reports carry no time, plan time is one key: machines whose clocks are an hour apart plan alike."""
+def test_load_reports_give_the_same_plan_at_any_plan_time() -> None:
+    """Load reports have no timestamp, so clock skew cannot change the plan."""
     now = shop(loads=reports(eu={"own": 200.0}, us={"own": 1.0}))
     for clock in (NOW - 3600, NOW + 3600):
         assert compute_plan(now.evolve(clock=clock))[0].digest() == compute_plan(now)[0].digest()

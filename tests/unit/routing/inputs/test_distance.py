@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is near: measured, configured, by distance; rings, prices, policy; and senseless figures of each."""
+"""Ranking by round trip, distance, latency ring, egress price and policy, including invalid values."""
 
 import math
 from typing import Any
@@ -68,7 +68,7 @@ def places(**found: Coordinates) -> Map[str, ClusterProfile]:
 
 
 def with_table(now: World, *pairs: tuple[Any, ...], worth: str = "1s") -> World:
-    """`pairs`: source, destination, round trip, price."""
+    """Add a RegionTable. Each pair is (source, destination, round trip, price)."""
     found = tuple(
         RegionPairPart(source=a, destination=b, round_trip=t, egress_price=p) for a, b, t, p in pairs
     )
@@ -79,18 +79,18 @@ def with_table(now: World, *pairs: tuple[Any, ...], worth: str = "1s") -> World:
 
 
 def from_eu(now: World) -> tuple[str, ...]:
-    """All clusters, nearest to `eu` first."""
+    """Return all clusters, nearest to `eu` first."""
     found = route(now, cluster_source("eu"))
     return (*(each.cluster for each in found.targets), *(each.cluster for each in found.fallbacks))
 
 
-def test_a_millisecond_moves_nothing_a_ring_does() -> None:
+def test_round_trips_change_the_order_only_across_latency_rings() -> None:
     assert from_eu(world(Routing(), vantages=measured(us=30.0, ap=31.0))) == ("eu", "ap", "us")
     assert from_eu(world(Routing(), vantages=measured(us=31.0, ap=30.0))) == ("eu", "ap", "us")
     assert from_eu(world(Routing(), vantages=measured(us=30.0, ap=60.0))) == ("eu", "us", "ap")
 
 
-def test_measured_counts_before_configured_before_distance() -> None:
+def test_a_measured_round_trip_overrides_the_region_table_which_overrides_distance() -> None:
     spots = places(eu=FRANKFURT, ap=PARIS, us=NEW_YORK)
     assert from_eu(world(Routing(), profiles=spots)) == ("eu", "ap", "us")
     told = with_table(world(Routing(), profiles=spots), ("eu", "ap", "150ms", None))
@@ -98,21 +98,21 @@ def test_measured_counts_before_configured_before_distance() -> None:
     assert from_eu(told.evolve(vantages=measured(ap=12.0))) == ("eu", "ap", "us")
 
 
-def test_nothing_is_faster_than_light() -> None:
-    """A proxy in between answers; the packets still go the whole way."""
+def test_a_round_trip_too_short_for_the_distance_does_not_make_a_cluster_nearer() -> None:
+    """A nearby proxy can respond to the probe, but requests still travel the whole distance."""
     now = world(Routing(), profiles=places(eu=FRANKFURT, us=NEW_YORK), vantages=measured(us=1.0, ap=30.0))
     assert from_eu(now) == ("eu", "ap", "us")
 
 
 @pytest.mark.parametrize("senseless", [-1.0, math.nan, math.inf, -math.inf, 1e300])
-def test_a_senseless_round_trip_is_none(senseless: float) -> None:
+def test_an_invalid_round_trip_counts_as_unknown(senseless: float) -> None:
     now = world(Routing(), vantages=measured(us=40.0, ap=senseless))
     assert from_eu(now) == ("eu", "us", "ap")
     assert latency_ring_cost(senseless) == FAR
 
 
 @pytest.mark.parametrize("senseless", [math.nan, math.inf, 1e300])
-def test_senseless_coordinates_are_none(senseless: float) -> None:
+def test_invalid_coordinates_give_bounded_costs(senseless: float) -> None:
     nowhere = Coordinates(senseless, senseless)
     now = world(Routing(), profiles=places(eu=FRANKFURT, ap=nowhere, us=NEW_YORK))
     assert from_eu(now)[0] == "eu"
@@ -123,13 +123,13 @@ def test_senseless_coordinates_are_none(senseless: float) -> None:
             assert 0 <= tie <= 1
 
 
-def test_prices_rise_with_the_ring() -> None:
+def test_the_cost_rises_with_each_latency_ring() -> None:
     prices = [latency_ring_cost(below - 0.1) for below, _ in RINGS_MS]
     assert prices == sorted(prices)
     assert prices[-1] < FAR
 
 
-def test_egress_costs_as_much_as_it_is_worth() -> None:
+def test_egress_prices_change_the_order_by_their_latency_equivalent() -> None:
     near = world(Routing(), vantages=measured(us=30.0, ap=60.0))
     dear = with_table(near, ("eu", "us", None, 0.09))
     assert from_eu(dear) == ("eu", "ap", "us")
@@ -138,7 +138,7 @@ def test_egress_costs_as_much_as_it_is_worth() -> None:
     assert from_eu(with_table(near, ("eu", "*", None, 0.09), ("eu", "us", None, 0.01))) == ("eu", "us", "ap")
 
 
-def test_the_most_exact_pair_counts_and_the_way_back_where_none_is_said_for_the_way_there() -> None:
+def test_the_most_specific_region_pair_applies_and_round_trips_fall_back_to_the_reverse_pair() -> None:
     pairs = [("*", "*", "100ms", 1.0), ("a", "b", "50ms", None), ("b", "a/1", "5ms", None)]
     spec = RegionTableSpec(
         pairs=tuple(
@@ -155,7 +155,7 @@ def test_the_most_exact_pair_counts_and_the_way_back_where_none_is_said_for_the_
     assert found.egress_ms(Locality(), Locality("a")) == 0
 
 
-def test_one_measurement_changes_one_entry_and_the_plan_of_those_that_stand_in_another_order() -> None:
+def test_a_new_round_trip_changes_one_cost_and_replans_only_if_the_order_changes() -> None:
     now = world(Routing(), vantages=measured(us=30.0, ap=60.0))
     memory = replan(None, now).plan_cache
     assert (
@@ -187,7 +187,7 @@ def test_one_measurement_changes_one_entry_and_the_plan_of_those_that_stand_in_a
         {"pairs": [{"source": "a", "destination": "b", "roundTrip": "1ms"}] * 2},
     ],
 )
-def test_a_senseless_region_table_is_refused(spec: dict[str, Any]) -> None:
+def test_an_invalid_region_table_is_rejected(spec: dict[str, Any]) -> None:
     with pytest.raises(ValidationError):
         RegionTableSpec.model_validate(spec)
 
@@ -201,7 +201,7 @@ def test_a_senseless_region_table_is_refused(spec: dict[str, Any]) -> None:
         ({"allowedRegions": ["us"], "residency": {"eu": ["eu"]}}, "residency[eu]: none of its regions"),
     ],
 )
-def test_a_contradictory_policy_is_refused(policy: dict[str, Any], fault: str) -> None:
+def test_a_contradictory_policy_is_rejected(policy: dict[str, Any], fault: str) -> None:
     with pytest.raises(ValidationError, match=fault.replace("[", r"\[").replace("]", r"\]")):
         PolicyPart.model_validate(policy)
 
@@ -213,7 +213,7 @@ def under(policy: PolicyPart, **changes: Any) -> World:
     return world(Routing(policy=policy), **changes)
 
 
-def test_a_cluster_that_may_not_serve_gets_nothing_whatever_happens() -> None:
+def test_a_forbidden_cluster_gets_no_traffic_even_in_an_outage_or_when_forced_up() -> None:
     eu_only = PolicyPart(allowed_regions=("eu",))
     now = under(eu_only)
     assert shares(now, cluster_source("us")) == {"eu": 100}
@@ -225,13 +225,13 @@ def test_a_cluster_that_may_not_serve_gets_nothing_whatever_happens() -> None:
     assert shares(forced, cluster_source("us")) == {"eu": 100}
 
 
-def test_where_nobody_may_serve_nothing_is_answered() -> None:
+def test_a_route_has_no_target_if_the_policy_forbids_every_cluster() -> None:
     now = under(PolicyPart(allowed_regions=("mars",)))
     assert route(now, CLIENTS).targets == ()
     assert route(now, CLIENTS).outcome is not None
 
 
-def test_requests_of_a_region_stay_where_they_may() -> None:
+def test_residency_keeps_a_regions_requests_in_its_allowed_regions() -> None:
     now = under(PolicyPart(residency={"eu": ("eu", "ap")}))
     assert reasons(now, cluster_source("eu")) == {"eu": "local", "ap": "fallback", "us": "forbidden"}
     assert reasons(now, cluster_source("us"))["eu"] == "fallback"
@@ -240,8 +240,8 @@ def test_requests_of_a_region_stay_where_they_may() -> None:
     assert reasons(down, cluster_source("eu"))["eu"] == "fail-open"
 
 
-def test_a_penalty_on_crossing_keeps_requests_in_their_region() -> None:
-    """`us` and `ap` are in one region; egress within it is dearer than to eu."""
+def test_a_region_crossing_penalty_prefers_a_fallback_in_the_same_region() -> None:
+    """`us` and `ap` share a region, and egress within it costs more than egress to `eu`."""
     regions = {"eu": "x", "us": "y", "ap": "y"}
     pairs = ("y", "y", None, 0.1), ("y", "x", "3ms", None)
     plain = with_table(world(Routing(), regions=regions), *pairs)
@@ -253,7 +253,7 @@ def test_a_penalty_on_crossing_keeps_requests_in_their_region() -> None:
 # dwell times and minimum clusters
 
 
-def test_who_is_out_stays_out_for_the_dwell_time() -> None:
+def test_a_cluster_stays_out_of_rotation_for_the_dwell_time_unless_it_is_the_last_one() -> None:
     routing = Routing(dwell="2m", strategy="failover", order=("eu", "us", "ap"))
     gone = facts(
         out={f"eu/{side}": OutOfRotation(at=NOW - 50, reason="lost") for side in ("local", "public")}
@@ -268,26 +268,26 @@ def test_who_is_out_stays_out_for_the_dwell_time() -> None:
     assert any("at once" in write.reason for write in compute_plan(alone)[1])
 
 
-def test_an_override_may_not_leave_fewer_clusters_than_the_service_wants() -> None:
+def test_an_override_that_violates_minimum_clusters_is_rejected() -> None:
     now = world(Routing(minimum_clusters=3))
     (refusal,) = check_override(now, override(Action.FORCE_DOWN, "us")["x"])
     assert "leaves 2 of 3 clusters in rotation (ap, eu), fewer than its minimumClusters 3" in refusal
     assert check_override(world(Routing(minimum_clusters=2)), override(Action.FORCE_DOWN, "us")["x"]) == []
 
 
-def test_budgets_have_bounds() -> None:
+def test_an_out_of_range_change_budget_is_rejected() -> None:
     for senseless in ({"most": 0}, {"most": 2}, {"every": "0s"}, {"most": math.nan}):
         with pytest.raises(ValidationError):
             ChangeBudgetPart.model_validate(senseless)
 
 
-def test_a_service_that_nobody_exports_has_a_plan_and_a_reason() -> None:
+def test_an_unexported_service_has_no_target_and_gives_a_reason() -> None:
     now = world(Routing(), services=Map())
     assert route(now, CLIENTS).targets == ()
     assert str(route(now, CLIENTS).outcome) == "no cluster is in rotation; DNS answers with no data"
 
 
-def test_reports_of_undeclared_clusters_count_for_nothing() -> None:
+def test_reports_of_undeclared_clusters_are_ignored() -> None:
     now = world(Routing())
     other = now.evolve(services=now.services.set(WEB, now.services[WEB].set("mars", report("mars", 9, 9))))
     assert compute_plan(other)[0].digest() == compute_plan(now)[0].digest()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where demand and capacity are known: limits before nearness, one optimum for all, plain about a lack."""
+"""Planning with known demand and capacity: limits outrank proximity, and overload is reported."""
 
 import math
 from typing import Any
@@ -34,7 +34,7 @@ def loads(**rates: float) -> Map[str, Map[str, LoadReport]]:
 
 
 def loaded(routing: Routing | None = None, capacity: CapacityPart | None = None, /, **changes: Any) -> World:
-    """Ten endpoints a cluster that carry 10 requests/s each, 80 of these 100 by default."""
+    """Each cluster has ten endpoints of 10 requests/s each, and by default a limit of 80 requests/s."""
     now = world(routing or Routing(), **({"regions": REGIONS} | changes))
     (key,) = (key for key in now.documents if key.kind == "GlobalService")
     document = now.documents[key]
@@ -48,32 +48,32 @@ def from_all(now: World) -> dict[str, dict[str, int]]:
     return {name: shares(now, cluster_source(name)) for name in ("ap", "eu", "us")}
 
 
-def test_below_all_limits_everybody_stays_at_home() -> None:
+def test_below_all_limits_every_caller_uses_its_local_cluster() -> None:
     now = loaded(loads=loads(eu=80, us=10, ap=79))
     assert from_all(now) == {"ap": {"ap": 100}, "eu": {"eu": 100}, "us": {"us": 100}}
     assert reasons(now, cluster_source("us"))["us"] == "local"
 
 
-def test_what_is_over_a_limit_goes_to_the_nearest_that_has_room() -> None:
+def test_excess_load_spills_to_the_nearest_cluster_with_spare_capacity() -> None:
     now = loaded(loads=loads(eu=10, us=100, ap=20))
     assert from_all(now) == {"ap": {"ap": 100}, "eu": {"eu": 100}, "us": {"us": 80, "ap": 20}}
     assert reasons(now, cluster_source("us")) == {"us": "at-limit", "ap": "spill", "eu": "fallback"}
 
 
 def test_spill_never_pushes_a_neighbour_over_its_limit() -> None:
-    """The neighbour is full by its own demand, so what is over goes further away."""
+    """The neighbour's own demand fills it, so the excess goes to a more distant cluster."""
     now = loaded(loads=loads(eu=10, us=100, ap=80))
     assert from_all(now)["ap"] == {"ap": 100}
     assert from_all(now)["us"] == {"us": 80, "eu": 20}
 
 
-def test_with_too_little_in_all_every_cluster_is_filled_alike_and_says_so() -> None:
+def test_demand_above_the_total_capacity_is_spread_evenly_and_marked_overloaded() -> None:
     now = loaded(loads=loads(eu=480, us=0, ap=0))
     assert sorted(from_all(now)["eu"].values()) == [33, 33, 34]
     assert set(reasons(now, cluster_source("eu")).values()) == {"overloaded"}
 
 
-def test_without_demand_or_without_capacity_the_waterfall_stands() -> None:
+def test_without_demand_or_capacity_the_waterfall_applies() -> None:
     assert shares(loaded(), cluster_source("us")) == {"us": 100}
     plain = world(Routing(), regions=REGIONS, loads=loads(us=10_000))
     assert shares(plain, cluster_source("us")) == {"us": 100}
@@ -86,12 +86,12 @@ def test_clients_and_callers_that_never_reported_use_the_waterfall() -> None:
     assert shares(now, CLIENTS) == {"ap": 100}
 
 
-def test_a_caller_without_demand_is_sent_where_there_is_room() -> None:
+def test_a_caller_without_demand_is_routed_to_spare_capacity() -> None:
     now = loaded(loads=loads(us=80, ap=0, eu=0))
     assert shares(now, cluster_source("ap")) == {"ap": 100}
 
 
-def test_fewer_endpoints_are_a_lower_limit() -> None:
+def test_fewer_healthy_endpoints_lower_the_limit() -> None:
     now = loaded(loads=loads(us=80, ap=10, eu=0), healthy={"ap": 10, "eu": 10, "us": 5})
     assert shares(now, cluster_source("us")) == {"ap": 50, "us": 50}
 
@@ -103,25 +103,25 @@ def test_a_ramp_bounds_the_share_of_each_caller_and_the_limit() -> None:
     assert reasons(now, cluster_source("us"))["us"] == "ramping"
 
 
-def test_what_is_out_or_unrecorded_gets_nothing() -> None:
+def test_a_cluster_gets_no_share_until_its_return_is_recorded() -> None:
     out = facts(out={f"us/{side}": OutOfRotation(at=1.0, reason="lost") for side in ("local", "ingress")})
     now = loaded(loads=loads(us=200, ap=10, eu=10), service_ledgers=out)
     assert all("us" not in found for found in from_all(now).values())
 
 
-def test_a_drain_takes_its_part() -> None:
+def test_a_partial_drain_reduces_the_optimized_share() -> None:
     now = loaded(loads=loads(us=20), overrides=override(Action.DRAIN, "us", created_at=NOW - 20))
     assert shares(now, cluster_source("us")) == {"ap": 50, "us": 50}
 
 
-def test_floors_and_ceilings() -> None:
+def test_shares_respect_at_least_and_at_most() -> None:
     limits = {"eu": LimitPart(at_least=10), "us": LimitPart(at_most=40)}
     bounded = CapacityPart(requests_per_second_per_endpoint=10, limits=limits)
     now = loaded(Routing(), bounded, loads=loads(us=100, ap=0, eu=0))
     assert shares(now, cluster_source("us")) == {"ap": 50, "us": 40, "eu": 10}
 
 
-def test_the_configured_order_with_limits() -> None:
+def test_failover_fills_clusters_to_their_limits_in_the_configured_order() -> None:
     ordered = Routing(strategy="failover", order=("eu", "ap"))
     now = loaded(ordered, loads=loads(us=100, ap=20, eu=20))
     found = from_all(now)
@@ -133,7 +133,7 @@ def test_the_configured_order_with_limits() -> None:
     assert total["us"] == 0
 
 
-def test_weights_with_limits() -> None:
+def test_weights_apply_until_a_cluster_reaches_its_limit() -> None:
     weighted = Routing(strategy="weighted", weights={"eu": 3, "us": 1})
     assert shares(loaded(weighted, loads=loads(us=80)), cluster_source("us")) == {"eu": 75, "us": 25}
     full = loaded(weighted, loads=loads(us=140))
@@ -141,7 +141,7 @@ def test_weights_with_limits() -> None:
     assert reasons(full, cluster_source("us"))["eu"] == "at-limit"
 
 
-def test_zone_fills_the_near_clusters_alike() -> None:
+def test_zone_fills_the_near_clusters_evenly_before_it_spills() -> None:
     near = loaded(Routing(strategy="zone"), loads=loads(us=60, ap=0, eu=0))
     assert shares(near, cluster_source("us"))["ap"] == pytest.approx(50, abs=4)
     assert "eu" not in shares(near, cluster_source("us"))
@@ -155,7 +155,7 @@ def test_spray_gives_every_source_the_same_split() -> None:
 
 
 @pytest.mark.parametrize("strategy", ["spray", "zone"])
-def test_spray_and_zone_without_capacity_go_by_endpoints(strategy: Any) -> None:
+def test_spray_and_zone_without_capacity_split_by_healthy_endpoints(strategy: Any) -> None:
     healthy = {"ap": 10, "eu": 10, "us": 5}
     now = world(Routing(strategy=strategy), regions=REGIONS, healthy=healthy)
     expected = {"spray": {"ap": 37, "eu": 37, "us": 26}, "zone": {"ap": 59, "us": 41}}
@@ -166,7 +166,7 @@ def test_spray_and_zone_without_capacity_go_by_endpoints(strategy: Any) -> None:
 # demand
 
 
-def test_a_cluster_speaks_for_its_own_callers_only() -> None:
+def test_a_cluster_reports_demand_only_for_its_own_callers() -> None:
     now = World(loads=Map({"us": load("us", 5.0, source="cluster:eu"), "eu": load("eu", 7.0)}))
     assert offered_load(demand_of(now), str(WEB)) == {"cluster:eu": 7.0, "cluster:us": 0.0}
 
@@ -174,7 +174,7 @@ def test_a_cluster_speaks_for_its_own_callers_only() -> None:
 @pytest.mark.parametrize(
     ("rate", "expected"), [(-5.0, 0.0), (1e12, MAX_REQUEST_RATE), (math.inf, 0.0), (math.nan, 0.0)]
 )
-def test_senseless_rates_are_bounded(rate: float, expected: float) -> None:
+def test_invalid_request_rates_count_as_zero_and_huge_ones_are_capped(rate: float, expected: float) -> None:
     now = World(loads=Map({"eu": load("eu", rate), "us": load("us", 1.0)}))
     assert offered_load(demand_of(now), str(WEB)) == {"cluster:eu": expected, "cluster:us": 1.0}
 
@@ -192,7 +192,7 @@ def test_demand_is_read_again_only_where_reports_changed() -> None:
 # what a plan puts on each cluster
 
 
-def test_a_comparison_tells_load_limit_and_what_is_unserved() -> None:
+def test_a_comparison_reports_load_limits_and_unserved_demand() -> None:
     now = loaded(loads=loads(eu=10, us=150, ap=90))
     found = compare_worlds(now, without_cluster(now, "eu"))
     assert found.unserved == {str(WEB): pytest.approx(40, abs=1)}
@@ -207,12 +207,12 @@ def test_a_comparison_tells_load_limit_and_what_is_unserved() -> None:
     assert compare_worlds(now, now).is_empty
 
 
-def test_there_are_no_figures_where_demand_is_unknown() -> None:
+def test_no_loads_are_forecast_without_known_demand() -> None:
     now = loaded()
     assert plan_loads(now, compute_plan(now)[0]) == {}
 
 
-def test_an_explanation_tells_the_load_and_the_limit_that_binds() -> None:
+def test_explain_shows_the_load_and_the_binding_limit() -> None:
     now = loaded(loads=loads(eu=10, us=100, ap=20))
     plan = compute_plan(now)[0]
     lines = [line.text for line in explain_service(now, plan, WEB, cluster_source("us"))]

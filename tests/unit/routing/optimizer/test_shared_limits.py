@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ceilings that services share: kept while anything else has room, alike on every replica."""
+"""Cluster-wide limits that services share hold while any other cluster has spare capacity."""
 
 from typing import Any
 
@@ -28,7 +28,7 @@ NAMES = ("ap", "eu", "us")
 
 
 def shop(asked: dict[str, dict[str, float]], limits: dict[str, dict[str, float]], **changes: Any) -> World:
-    """Two services whose ten endpoints a cluster carry 100 requests/s; `asked` by service and caller."""
+    """Two services, each with 100 requests/s of capacity per cluster. `asked` is by service and caller."""
     now = world(Routing(), **changes)
     (web,) = now.global_services().values()
     capacity = CapacityPart(requests_per_second_per_endpoint=10, target_utilisation=1)
@@ -60,7 +60,7 @@ def shop(asked: dict[str, dict[str, float]], limits: dict[str, dict[str, float]]
 
 
 def total(now: World, cluster: str) -> float:
-    """What all services together put on a cluster."""
+    """Return the load of all services on a cluster."""
     found = plan_loads(now, compute_plan(now)[0])
     return sum(part.load for each in found.values() for part in each.clusters if part.cluster == cluster)
 
@@ -71,12 +71,12 @@ def shares(now: World, service: ServiceKey, caller: str) -> dict[str, int]:
     return {target.cluster: target.weight for target in route.targets}
 
 
-def test_without_a_ceiling_everybody_stays_at_home() -> None:
+def test_without_a_cluster_limit_all_load_stays_local() -> None:
     now = shop({"web": {"eu": 80}, "cart": {"eu": 80}}, {})
     assert total(now, "eu") == 160
 
 
-def test_a_ceiling_holds_for_all_services_together_and_says_so() -> None:
+def test_a_cluster_limit_caps_the_sum_of_all_services() -> None:
     now = shop({"web": {"eu": 80}, "cart": {"eu": 80}}, {"eu": {"requests_per_second": 100}})
     assert 97 <= total(now, "eu") <= 102
     route = compute_plan(now)[0].services[str(WEB)].route(cluster_source("eu"))
@@ -85,8 +85,8 @@ def test_a_ceiling_holds_for_all_services_together_and_says_so() -> None:
     assert told.get("eu", "") in ("", "eu is at its cluster-wide limit of 100 requests/s")
 
 
-def test_ingress_has_a_ceiling_of_its_own() -> None:
-    """`ap` asks more than its own ten endpoints carry; `eu` is nearest, and its gateway is narrow."""
+def test_an_ingress_limit_caps_only_requests_from_other_clusters() -> None:
+    """`ap`'s demand exceeds its own capacity. `eu` is nearest, but has a low ingress limit."""
     near = Map({"ap": Map({"eu": Vantage(round_trip_ms=10.0), "us": Vantage(round_trip_ms=70.0)})})
     asked = {"web": {"ap": 180.0, "eu": 10.0}, "cart": {"eu": 10.0}}
     free = shop(asked, {}, vantages=near)
@@ -97,19 +97,19 @@ def test_ingress_has_a_ceiling_of_its_own() -> None:
 
 
 def inward(now: World) -> float:
-    """Requests/s that `ap` sends through `eu`'s gateways, of its 180."""
+    """Return how many of its 180 requests/s `ap` sends through `eu`'s gateways."""
     return 180 * shares(now, WEB, "ap").get("eu", 0) / 100
 
 
 def narrow_gateways(now: World, **most: float) -> World:
-    """Each of `eu`'s two gateways says what it takes at most."""
+    """Give each of `eu`'s two gateways a limit."""
     known = now.profiles["eu"]
     gateways = tuple(replace(each, limits=GatewayLimits(**most)) for each in known.gateways)
     return now.evolve(profiles=now.profiles.set("eu", replace(known, gateways=gateways)))
 
 
 def weighing(now: World, kilobytes: float) -> World:
-    """Every service's requests and answers are this large."""
+    """Set the size of every service's requests and responses."""
     documents = now.documents
     for document in now.global_services().values():
         capacity = document.spec.capacity
@@ -120,7 +120,7 @@ def weighing(now: World, kilobytes: float) -> World:
     return now.evolve(documents=documents)
 
 
-def test_gateways_limits_count_together_and_the_document_wins() -> None:
+def test_gateway_limits_add_up_unless_the_cluster_resource_sets_a_limit() -> None:
     near = Map({"ap": Map({"eu": Vantage(round_trip_ms=10.0), "us": Vantage(round_trip_ms=70.0)})})
     asked = {"web": {"ap": 180.0}, "cart": {"eu": 10.0}}
     free = shop(asked, {}, vantages=near)
@@ -130,7 +130,7 @@ def test_gateways_limits_count_together_and_the_document_wins() -> None:
     assert 45 <= inward(narrow_gateways(told, requests_per_second=15)) <= 53
 
 
-def test_bandwidth_counts_by_what_requests_weigh() -> None:
+def test_a_bandwidth_limit_applies_only_when_the_request_size_is_known() -> None:
     """250 kB are 2 Mbit: gateways of 30 Mbit/s each carry 30 requests/s together."""
     near = Map({"ap": Map({"eu": Vantage(round_trip_ms=10.0), "us": Vantage(round_trip_ms=70.0)})})
     free = shop({"web": {"ap": 180.0}, "cart": {"eu": 10.0}}, {}, vantages=near)
@@ -144,14 +144,14 @@ def test_bandwidth_counts_by_what_requests_weigh() -> None:
 
 
 @pytest.mark.parametrize("senseless", [0.0, -5.0, float("nan"), float("inf")])
-def test_a_gateways_senseless_limit_is_none(senseless: float) -> None:
+def test_an_invalid_gateway_limit_is_ignored(senseless: float) -> None:
     free = shop({"web": {"ap": 180.0}, "cart": {}}, {})
     assert compute_plan(narrow_gateways(free, requests_per_second=senseless))[0].services == (
         compute_plan(free)[0].services
     )
 
 
-def test_where_nothing_has_room_ceilings_yield_before_anything_goes_unserved() -> None:
+def test_cluster_limits_are_exceeded_rather_than_leave_demand_unserved() -> None:
     bounds = {name: {"requests_per_second": 10.0} for name in NAMES}
     now = shop({"web": {"eu": 90}, "cart": {"us": 90}}, bounds)
     for found in plan_loads(now, compute_plan(now)[0]).values():
@@ -160,7 +160,7 @@ def test_where_nothing_has_room_ceilings_yield_before_anything_goes_unserved() -
 
 
 @pytest.mark.parametrize("senseless", [0, -1, float("nan"), float("inf"), 1e10])
-def test_a_senseless_ceiling_is_refused(senseless: float) -> None:
+def test_an_invalid_cluster_limit_is_rejected(senseless: float) -> None:
     with pytest.raises(ValidationError):
         ClusterLimitsPart(requests_per_second=senseless)
 
@@ -183,7 +183,7 @@ bounds = st.fixed_dictionaries(
 
 @SOME
 @given(rates, rates, bounds)
-def test_demand_is_conserved_and_a_ceiling_is_passed_only_where_all_are_tight(
+def test_demand_is_conserved_and_limits_hold_while_capacity_is_ample(
     web: dict[str, float], cart: dict[str, float], limits: dict[str, dict[str, float]]
 ) -> None:
     now = shop({"web": web, "cart": cart}, limits)
@@ -205,7 +205,7 @@ def test_demand_is_conserved_and_a_ceiling_is_passed_only_where_all_are_tight(
 
 @SOME
 @given(rates, rates, bounds, rates, bounds, st.booleans())
-def test_planning_again_under_ceilings_is_planning_anew(
+def test_incremental_planning_with_cluster_limits_equals_a_full_plan(
     web: dict[str, float],
     cart: dict[str, float],
     limits: dict[str, dict[str, float]],
@@ -225,8 +225,8 @@ def test_planning_again_under_ceilings_is_planning_anew(
 
 
 @pytest.mark.parametrize("ap_limit", [1000, 10])
-def test_every_exceeded_ceiling_gets_a_price(ap_limit: int) -> None:
-    """`cart` runs only in `us` and fills its ceiling, so `web` must leave, whatever happens in `ap`."""
+def test_each_of_several_exceeded_cluster_limits_moves_load_away(ap_limit: int) -> None:
+    """`cart` runs only in `us` and fills its limit, so `web` must leave, whatever happens in `ap`."""
     near = Map({name: Map({"eu": Vantage(round_trip_ms=10.0)}) for name in ("ap", "us")})
     limits = {"ap": {"requests_per_second": float(ap_limit)}, "us": {"requests_per_second": 39.0}}
     now = shop({"web": {"ap": 20, "us": 40}, "cart": {"us": 40}}, limits, vantages=near)
@@ -234,7 +234,7 @@ def test_every_exceeded_ceiling_gets_a_price(ap_limit: int) -> None:
     assert total(now, "us") == 40
 
 
-def test_an_ingress_ceiling_holds_for_a_failover_service_with_public_requests():
+def test_an_ingress_limit_holds_for_a_failover_service_with_public_requests():
     now = shop({"web": {"eu": 40, "us": 40}}, {"eu": {"ingress_requests_per_second": 10}})
     web = now.global_services()[WEB]
     spec = web.spec.model_copy(update={"routing": Routing(strategy="failover", order=("eu", "us"))})

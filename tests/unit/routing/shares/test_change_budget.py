@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A change budget: what fails leaves at once, everything else moves in recorded steps of bounded size."""
+"""With a change budget, failed clusters leave at once, and other changes move in bounded, recorded steps."""
 
 import math
 from typing import Any
@@ -33,7 +33,7 @@ def rerouted(now: World, routing: Routing) -> World:
 
 
 def after(now: World, seconds: float) -> World:
-    """The world so much later, with the facts recorded that its plan proposes."""
+    """Advance plan time, and record the ledger writes that the plan proposes."""
     now = now.evolve(clock=now.clock + seconds)
     return apply_ledger_writes(now, compute_plan(now)[1])
 
@@ -42,7 +42,7 @@ def settled_world() -> World:
     return settle_ledgers(world(weighted(eu=90, us=10)))
 
 
-def test_the_first_plan_settles_as_it_is() -> None:
+def test_the_first_plan_is_recorded_without_steps() -> None:
     now = settled_world()
     assert shares(now) == {"eu": 90, "us": 10}
     assert compute_plan(now)[1] == ()
@@ -51,7 +51,7 @@ def test_the_first_plan_settles_as_it_is() -> None:
     assert found.shares["clients:default"] == {"eu": 9000, "us": 1000}
 
 
-def test_a_small_change_is_made_whole_once_the_period_since_the_last_one_is_over() -> None:
+def test_a_change_within_the_budget_applies_in_one_step_after_the_period() -> None:
     now = rerouted(settled_world(), weighted(eu=80, us=20))
     assert shares(now) == {"eu": 90, "us": 10}
     assert plan(now).next_change_at == NOW + 30
@@ -79,7 +79,7 @@ def test_a_large_change_is_made_in_steps_each_recorded_before_it_takes_effect() 
     assert plan(now).next_change_at is None
 
 
-def test_what_fails_leaves_at_once_and_its_part_goes_where_it_is_wanted() -> None:
+def test_a_failed_cluster_loses_its_share_at_once() -> None:
     now = settled_world()
     reports = now.services[WEB].set("eu", report("eu", 10, 0))
     gone = now.evolve(services=now.services.set(WEB, reports))
@@ -87,7 +87,7 @@ def test_what_fails_leaves_at_once_and_its_part_goes_where_it_is_wanted() -> Non
     assert shares(settle_ledgers(gone)) == {"us": 100}
 
 
-def test_what_is_drained_or_overridden_leaves_at_its_own_pace() -> None:
+def test_drains_and_force_down_bypass_the_budget() -> None:
     now = settled_world()
     drained = now.evolve(overrides=override(Action.DRAIN, "eu", created_at=NOW - 10, step=0.2, every_s=5))
     assert shares(drained)["eu"] == 36
@@ -95,7 +95,7 @@ def test_what_is_drained_or_overridden_leaves_at_its_own_pace() -> None:
     assert shares(down) == {"us": 100}
 
 
-def test_a_budget_that_is_taken_back_is_forgotten() -> None:
+def test_removing_the_budget_applies_the_target_shares_and_clears_the_ledger() -> None:
     now = rerouted(settled_world(), weighted(None, eu=50, us=50))
     assert shares(now) == {"eu": 50, "us": 50}
     (write,) = compute_plan(now)[1]
@@ -103,7 +103,7 @@ def test_a_budget_that_is_taken_back_is_forgotten() -> None:
     assert apply_ledger_writes(now, [write]).service_ledgers[WEB] == ServiceLedger()
 
 
-def test_senseless_facts_hold_nothing_up_for_ever() -> None:
+def test_invalid_recorded_shares_do_not_block_convergence() -> None:
     for at in (math.nan, math.inf, 1e300, -math.inf, NOW + 1e9):
         senseless = BudgetedShares(
             at=at, shares={"clients:default": {"eu": -7, "us": 10**9, "gone": 5}, "x": {}}
@@ -121,7 +121,7 @@ splits = st.fixed_dictionaries({name: st.integers(0, 100) for name in ("ap", "eu
 
 @SOME
 @given(splits, splits, st.integers(12, 50), st.integers(1, 20))
-def test_no_step_moves_more_than_the_budget_and_all_of_it_ends(
+def test_no_step_exceeds_the_budget_and_the_shares_converge(
     first: dict[str, int], second: dict[str, int], percent: int, every: int
 ) -> None:
     budget = ChangeBudgetPart(most=percent / 100, every=f"{every}s")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Services of one group leave a cluster together, come back to it together, and never end up nowhere."""
+"""The services of a group leave a cluster and return together, but none loses its last cluster."""
 
 from gtm.model._map import Map
 from gtm.model.document import DelayedFailback, GlobalService, Routing
@@ -19,7 +19,7 @@ ORDERED = Routing(strategy="failover", order=("eu", "us", "ap"))
 def shop(
     *, web: dict[str, int], cart: dict[str, int], routing: Routing = ORDERED, group: str = "shop"
 ) -> World:
-    """Two services of one group, each with so many healthy endpoints of ten."""
+    """Return two services of one group, with the given healthy endpoints out of ten."""
     now = world(routing, healthy=web)
     (document,) = now.global_services().values()
     documents = {}
@@ -62,7 +62,7 @@ def test_services_of_other_groups_stay() -> None:
     assert shares(settle_ledgers(shop(web=FINE, cart=SICK, group="other")), WEB) == {"eu": 100}
 
 
-def test_the_group_comes_back_at_one_pace() -> None:
+def test_the_group_fails_back_with_the_same_ramp() -> None:
     routing = ORDERED.model_copy(update={"failback": DelayedFailback(after="60s")})
     now = settle_ledgers(shop(web=FINE, cart=SICK, routing=routing))
     back = settle_ledgers(now.evolve(services=now.services.set(CART, reports(FINE))))
@@ -73,7 +73,7 @@ def test_the_group_comes_back_at_one_pace() -> None:
         assert shares(later, WEB) == shares(later, CART) == expected
 
 
-def test_a_drain_of_one_drains_the_group() -> None:
+def test_draining_one_service_drains_its_group() -> None:
     drain = override(Action.DRAIN, created_at=NOW - 20, service=str(CART))
     now = settle_ledgers(shop(web=FINE, cart=FINE).evolve(overrides=drain))
     assert shares(now, WEB) == shares(now, CART) == {"eu": 50, "us": 50}
@@ -81,7 +81,7 @@ def test_a_drain_of_one_drains_the_group() -> None:
     assert shares(gone, WEB) == shares(gone, CART) == {"us": 100}
 
 
-def test_nobody_is_pulled_into_nowhere() -> None:
+def test_a_group_never_removes_a_services_last_cluster() -> None:
     strict = ORDERED.model_copy(update={"all_down": "noData"})  # which never panics
     web, cart = {"eu": 10, "us": 0, "ap": 0}, {"eu": 0, "us": 10, "ap": 0}
     now = settle_ledgers(shop(web=web, cart=cart, routing=strict))
@@ -89,13 +89,13 @@ def test_nobody_is_pulled_into_nowhere() -> None:
     assert shares(now, CART) == {"us": 100}
 
 
-def test_a_service_that_is_in_nowhere_pulls_nobody() -> None:
+def test_a_service_that_is_down_everywhere_does_not_move_its_group() -> None:
     now = settle_ledgers(shop(web=FINE, cart={"eu": 0, "us": 0, "ap": 0}))
     assert shares(now, WEB) == {"eu": 100}
 
 
-def test_a_service_whose_reports_are_doubted_pulls_nobody() -> None:
-    """A bad probe of one service mustn't press all others of its group into what is left of it."""
+def test_a_service_in_panic_mode_does_not_move_its_group() -> None:
+    """One service's broken health check must not push the whole group into its remaining cluster."""
     doubted = {"eu": 0, "us": 0, "ap": 10}
     now = settle_ledgers(shop(web=doubted, cart=FINE))
     assert shares(now, WEB).keys() == FINE.keys(), "panic"
@@ -104,7 +104,7 @@ def test_a_service_whose_reports_are_doubted_pulls_nobody() -> None:
     assert "eu" not in shares(alone, CART), "one that isn't doubted pulls"
 
 
-def test_the_whole_group_is_planned_again() -> None:
+def test_a_report_of_one_service_replans_the_whole_group() -> None:
     now = settle_ledgers(shop(web=FINE, cart=FINE))
     memory = replan(None, now).plan_cache
     assert replan(

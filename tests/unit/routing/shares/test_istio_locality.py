@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Istio's locality settings, by Istio's own documented examples, and what only works here."""
+"""Istio's locality settings, tested with the examples in Istio's documentation, and gtm's extensions."""
 
 from typing import Any
 
@@ -46,7 +46,9 @@ def distributed(*rules: tuple[str, dict[str, int]]) -> tuple[DistributePart, ...
         ("third/z/s", "other", 4),
     ],
 )
-def test_levels_of_localities(place: str, failover_to: str | None, level: int) -> None:
+def test_the_priority_level_follows_region_zone_and_subzone(
+    place: str, failover_to: str | None, level: int
+) -> None:
     assert locality_level(spot("r/z/s"), spot(place), failover_to) == level
 
 
@@ -55,8 +57,8 @@ def numbered(routing: Routing, source: ClusterTopology, *places: ClusterTopology
     return [found[str(index)] for index in range(len(places))]
 
 
-def test_the_task_of_istios_documentation() -> None:
-    """Locality failover: region1.zone1 calls; region1 fails over to region2; levels close up."""
+def test_locality_failover_matches_istios_documented_example() -> None:
+    """The caller is in region1/zone1, region1 fails over to region2, and empty levels are skipped."""
     routing = Routing(strategy=ISTIO, locality_failover={"region1": "region2"})
     places = [
         ClusterTopology(spot(text))
@@ -71,8 +73,8 @@ def test_the_task_of_istios_documentation() -> None:
     assert numbered(routing, places[0], *places) == [0, 1, 2, 3]
 
 
-def test_prioritised_load_balancing_of_istios_documentation() -> None:
-    """A proxy in us-west/zone2: its zone, then its region, then all else."""
+def test_prioritised_load_balancing_matches_istios_documented_example() -> None:
+    """A proxy in us-west/zone2 prefers its zone, then its region, then all other regions."""
     places = ["us-west/zone2", "us-west/zone1", "us-west/zone3", "us-east/zone1", "eu-west/zone1"]
     found = numbered(
         Routing(strategy=ISTIO),
@@ -96,8 +98,8 @@ SOURCE = {"key": "k", LABELS[1]: "n1", LABELS[2]: "c1"}
         ({}, 3),
     ],
 )
-def test_levels_of_labels(labels: dict[str, str], level: int) -> None:
-    """A later label counts only while all before it agree."""
+def test_the_priority_level_follows_the_leading_labels_that_match(labels: dict[str, str], level: int) -> None:
+    """A label counts only if all earlier labels match."""
     assert label_level(LABELS, SOURCE, labels) == level
 
 
@@ -107,7 +109,7 @@ def test_a_label_with_a_value_compares_with_that_value() -> None:
     assert label_level(("version",), {}, {}) == 0
 
 
-def test_levels_close_up_where_nobody_shares_the_first_label() -> None:
+def test_empty_priority_levels_are_skipped_when_no_cluster_matches_the_labels() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=LABELS)
     places = [ClusterTopology(spot("a"), {"key": "x"}), ClusterTopology(spot("b"), {"key": "y"})]
     assert numbered(routing, ClusterTopology(spot("a"), SOURCE), *places) == [0, 0]
@@ -124,7 +126,7 @@ def test_labels_come_before_regions_where_both_are_set() -> None:
     assert numbered(routing, ClusterTopology(spot("a"), SOURCE), *places) == [2, 1, 0, 3]
 
 
-def test_a_source_without_labels_isnt_told_apart_by_them() -> None:
+def test_a_source_without_labels_ranks_all_clusters_equally() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=("key",))
     assert numbered(
         routing, ClusterTopology(spot("a")), ClusterTopology(spot("a"), SOURCE), ClusterTopology(spot("b"))
@@ -156,12 +158,14 @@ def test_a_cluster_has_istios_topology_labels() -> None:
         ("q", "r/z/s", False),
     ],
 )
-def test_patterns(pattern: str, place: str, is_fitting: bool) -> None:
+def test_a_locality_matches_only_the_patterns_that_cover_it(
+    pattern: str, place: str, is_fitting: bool
+) -> None:
     assert matches_locality(spot(place), pattern) is is_fitting
 
 
-def test_the_distribution_of_istios_documentation() -> None:
-    """Locality weighted distribution: 70 at home, 20 next door, 10 in region3; region4 gets none."""
+def test_distribute_matches_istios_documented_example() -> None:
+    """The local zone gets 70, the next zone 20, region3 gets 10, and region2 nothing."""
     rules = distributed(
         ("region1/zone1/*", {"region1/zone1/*": 70, "region1/zone2/*": 20, "region3/zone4/*": 10})
     )
@@ -175,13 +179,13 @@ def test_the_distribution_of_istios_documentation() -> None:
     assert distribute_weights(rules, spot("region2/zone3"), places) is None
 
 
-def test_a_percentage_for_several_places_goes_by_endpoints_rounded_up() -> None:
+def test_a_percentage_for_several_clusters_is_split_by_endpoints_and_rounded_up() -> None:
     rules = distributed(("*", {"us/*": 80, "eu": 20}))
     places = {"a": (spot("us/1"), 1), "b": (spot("us/2"), 2), "c": (spot("eu"), 7)}
     assert distribute_weights(rules, spot("anywhere"), places) == {"a": 27, "b": 54, "c": 20}
 
 
-def test_the_closest_entry_counts_for_a_place() -> None:
+def test_the_most_specific_distribute_entry_applies_to_a_cluster() -> None:
     rules = distributed(("*", {"*": 10, "us/*": 20, "us/1": 70}))
     places = {"a": (spot("us/1"), 5), "b": (spot("us/2"), 5), "c": (spot("eu"), 5)}
     assert distribute_weights(rules, spot("us"), places) == {"a": 70, "b": 20, "c": 10}
@@ -202,14 +206,14 @@ def fallbacks(routing: Routing, source: str = "eu", **healthy: int) -> list[str]
     return [each.cluster for each in found.fallbacks]
 
 
-def test_a_level_shares_alike_and_spills_to_the_region_that_follows() -> None:
+def test_a_priority_level_splits_evenly_and_spills_to_the_failover_region() -> None:
     routing = Routing(strategy=ISTIO, locality_failover={"europe": "asia"})
     assert planned(routing) == {"eu": 50, "eu2": 50}
     assert fallbacks(routing) == ["ap", "us"]
     assert planned(routing, eu=0, eu2=6) == {"ap": 58, "eu2": 42}
 
 
-def test_labels_choose_the_level() -> None:
+def test_failover_priority_labels_select_the_priority_level() -> None:
     routing = Routing(strategy=ISTIO, failover_priority=("topology.istio.io/cluster",))
     assert planned(routing) == {"eu": 100}
     assert planned(routing, eu=0) == {"ap": 34, "eu2": 33, "us": 33}
@@ -218,7 +222,7 @@ def test_labels_choose_the_level() -> None:
 DISTRIBUTE = distributed(("europe", {"europe": 80, "asia": 20}))
 
 
-def test_distribute_shares_and_leaves_the_others_out() -> None:
+def test_distribute_splits_among_the_listed_clusters_and_excludes_the_rest() -> None:
     routing = Routing(strategy=ISTIO, distribute=DISTRIBUTE)
     assert planned(routing) == {"eu": 40, "eu2": 40, "ap": 20}
     found = route(world(routing, healthy=FINE, regions=REGIONS), cluster_source("eu"))
@@ -228,13 +232,13 @@ def test_distribute_shares_and_leaves_the_others_out() -> None:
     assert planned(routing, "us") == {"us": 100}
 
 
-def test_distribute_with_nobody_left_offers_what_it_names() -> None:
+def test_distribute_fails_open_to_the_listed_clusters_when_all_are_down() -> None:
     routing = Routing(strategy=ISTIO, distribute=DISTRIBUTE)
     assert planned(routing, eu=0, eu2=0, ap=0).keys() == {"eu", "eu2", "ap"}
 
 
-def test_distribute_and_failover_together() -> None:
-    """Which Istio refuses: shares first, and the others take over in order."""
+def test_distribute_with_failover_uses_unlisted_clusters_as_fallbacks() -> None:
+    """Istio rejects this combination."""
     routing = Routing(strategy=ISTIO, distribute=DISTRIBUTE, locality_failover={"europe": "america"})
     assert planned(routing) == {"eu": 40, "eu2": 40, "ap": 20}
     assert fallbacks(routing) == ["us"]
@@ -282,14 +286,14 @@ def test_a_rule_that_names_the_service_sets_its_locality(host: str) -> None:
     assert shares(with_rules(now, rule(FAILOVER, host)), cluster_source("eu")) == {"ap": 100}
 
 
-def test_a_rule_about_another_host_or_for_another_strategy_isnt_read() -> None:
+def test_a_rule_for_another_host_or_strategy_is_ignored() -> None:
     now = world(Routing(strategy=ISTIO), healthy=FINE | {"eu": 0, "eu2": 0}, regions=REGIONS)
     assert shares(with_rules(now, rule(FAILOVER, "api.shop")), cluster_source("eu")) == {"ap": 50, "us": 50}
     other = world(Routing(strategy="spray"), healthy=FINE, regions=REGIONS)
     assert shares(with_rules(other, rule(FAILOVER)), cluster_source("eu")) == dict.fromkeys(REGIONS, 25)
 
 
-def test_the_closest_host_wins_and_the_services_own_settings_win_over_all() -> None:
+def test_the_most_specific_host_wins_and_service_settings_override_all_rules() -> None:
     away = rule({"failover": [{"from": "europe", "to": "america"}]}, "*.shop.global", "wide")
     now = world(Routing(strategy=ISTIO), healthy=FINE | {"eu": 0, "eu2": 0}, regions=REGIONS)
     assert shares(with_rules(now, away, rule(FAILOVER)), cluster_source("eu")) == {"ap": 100}
@@ -298,14 +302,14 @@ def test_the_closest_host_wins_and_the_services_own_settings_win_over_all() -> N
     assert shares(with_rules(now, rule(FAILOVER)), cluster_source("eu")) == {"us": 100}
 
 
-def test_a_rule_may_switch_localities_off() -> None:
+def test_a_rule_that_disables_locality_spreads_traffic_evenly() -> None:
     now = world(Routing(strategy=ISTIO), healthy=FINE, regions=REGIONS)
     found = shares(with_rules(now, rule({"enabled": False})), cluster_source("eu"))
     assert found == dict.fromkeys(REGIONS, 25)
 
 
-def test_sources_that_see_the_same_clusters_in_one_order_may_still_differ() -> None:
-    """Neither caller exports; one stands in the region of a, the other nowhere near."""
+def test_sources_with_the_same_cluster_order_can_get_different_zone_shares() -> None:
+    """Neither caller exports the service. One is in the region of a, and the other in a third region."""
     regions = {"a": "one", "b": "two"}
     now = world(Routing(strategy="zone"), healthy=dict.fromkeys(regions, 10), regions=regions)
     callers = {"near": "one", "off": "three"}
@@ -343,7 +347,9 @@ def settings(draw: st.DrawFn) -> Routing:
 
 
 @given(settings(), st.fixed_dictionaries(dict.fromkeys(REGIONS, st.integers(0, 10))))
-def test_shares_are_whole_and_everybody_stands_somewhere(routing: Routing, healthy: dict[str, int]) -> None:
+def test_shares_sum_to_100_and_every_cluster_is_listed_once(
+    routing: Routing, healthy: dict[str, int]
+) -> None:
     now = world(routing, healthy=healthy, regions=REGIONS)
     for found in plan(now).routes:
         assert sum(target.weight for target in found.targets) in (0, 100)

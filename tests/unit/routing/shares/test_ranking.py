@@ -12,7 +12,7 @@ from tests.benchmarks.routing_worlds import Size, large_world
 
 @pytest.mark.parametrize("clusters", [1, 3, 6])
 @pytest.mark.parametrize("crossing", ["0s", "80ms"])
-def test_lists_and_arrays_rank_alike(clusters, crossing):
+def test_ranking_with_lists_equals_ranking_with_arrays(clusters, crossing):
     world = large_world(Size(services=1, clusters=clusters, presence=0.8))
     ((key, resource),) = world.global_services().items()
     routing = Routing.model_validate({"policy": {"regionCrossing": crossing}})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Strategies: who gets how much, in which order others follow, and what happens when nothing is in."""
+"""Each strategy's shares and fallback order, and the result when no cluster is in rotation."""
 
 from typing import Any, Literal
 
@@ -43,7 +43,7 @@ WEIGHTED = Routing(strategy="weighted", weights={"eu": 60, "us": 40})
         ({"eu": 1, "us": 1, "ap": 1}, {"eu": 34, "us": 33, "ap": 33}),
     ],
 )
-def test_failover_is_a_waterfall_of_what_each_can_carry(
+def test_failover_spills_to_the_next_cluster_as_health_drops(
     healthy: dict[str, int], expected: dict[str, int]
 ) -> None:
     assert shares(world(healthy=healthy)) == expected
@@ -68,7 +68,9 @@ def test_one_healthy_endpoint_of_a_thousand_still_counts() -> None:
         ({"eu": 0, "us": 0, "ap": 10}, {"ap": 100}),
     ],
 )
-def test_weights_and_failover_together(healthy: dict[str, int], expected: dict[str, int]) -> None:
+def test_weighted_shares_follow_health_and_spill_to_the_fallback(
+    healthy: dict[str, int], expected: dict[str, int]
+) -> None:
     assert shares(world(WEIGHTED, healthy=healthy)) == expected
 
 
@@ -88,7 +90,7 @@ def nearest(**changes: object) -> World:
     return world(Routing(), regions={"eu": "europe", "us": "america", "ap": "america"}, **changes)  # type: ignore[arg-type]
 
 
-def test_nearest_is_oneself_then_the_same_region_then_by_name() -> None:
+def test_nearest_prefers_the_local_cluster_then_its_region_then_name_order() -> None:
     now = nearest()
     assert shares(now, cluster_source("us")) == {"us": 100}
     assert [each.cluster for each in route(now, cluster_source("us")).fallbacks] == ["ap", "eu"]
@@ -99,7 +101,7 @@ def test_nearest_is_oneself_then_the_same_region_then_by_name() -> None:
     }
 
 
-def test_distance_counts_before_the_measured_round_trip_and_that_before_the_name() -> None:
+def test_distance_outranks_an_implausible_round_trip_and_round_trip_outranks_name() -> None:
     def places(**found: Coordinates) -> Map[str, ClusterProfile]:
         return Map(
             {
@@ -133,7 +135,7 @@ def test_client_localities_have_their_own_routes() -> None:
     assert plan(now).route(CLIENTS) is None
 
 
-def test_order_is_the_order_of_fallbacks_for_any_strategy() -> None:
+def test_order_sets_the_fallback_order_of_the_nearest_strategy_too() -> None:
     now = world(Routing(order=("us", "eu")))
     assert shares(now, cluster_source("ap")) == {"ap": 100}
     assert [each.cluster for each in route(now, cluster_source("ap")).fallbacks] == ["us", "eu"]
@@ -147,14 +149,14 @@ def test_a_cut_link_moves_only_its_source() -> None:
     assert shares(now) == {"eu": 100}
 
 
-def test_a_withdrawn_side_leaves_the_other_and_the_own_callers() -> None:
+def test_a_withdrawn_ingress_listener_affects_neither_clients_nor_local_callers() -> None:
     now = world(cluster_ledgers=Map({"eu": ClusterLedger(sides={"ingress": DEAD})}))
     assert shares(now) == {"eu": 100}
     assert shares(now, cluster_source("us")) == {"us": 100}
     assert shares(now, cluster_source("eu")) == {"eu": 100}
 
 
-def test_configured_clusters_that_export_nothing_are_listed_as_such() -> None:
+def test_a_configured_cluster_without_the_service_is_listed_as_not_exported() -> None:
     now = world(Routing(strategy="failover", order=("eu", "us")), healthy={"eu": 10, "us": 10})
     now = now.evolve(services=Map({key: found.delete("eu") for key, found in now.services.items()}))
     assert reasons(now) == {"us": "ordered", "eu": "not-exported"}
@@ -203,14 +205,16 @@ def test_a_weight_override_replaces_the_configured_weight() -> None:
     assert shares(only) == {"us": 100}
 
 
-def test_a_weight_override_without_weights_bounds_what_a_cluster_takes() -> None:
+def test_a_weight_override_caps_the_share_in_an_unweighted_strategy() -> None:
     assert shares(world(overrides=override(Action.WEIGHT, weight=25))) == {"us": 75, "eu": 25}
     alone = world(healthy={"eu": 10}, overrides=override(Action.WEIGHT, weight=0))
     assert shares(alone) == {"eu": 100}
 
 
 @pytest.mark.parametrize("strategy", ["zone", "istioLocality", "spray"])
-def test_a_weight_override_bounds_a_step_of_locality_too(strategy: Literal["zone", "spray"]) -> None:
+def test_a_weight_override_caps_the_share_in_the_zone_and_spray_strategies(
+    strategy: Literal["zone", "spray"],
+) -> None:
     routing, regions = Routing(strategy=strategy), {"eu": "europe", "us": "america", "ap": "america"}
     caller = Source(SourceKind.CLUSTER, "eu")
 
@@ -230,7 +234,7 @@ def test_a_weight_override_bounds_a_step_of_locality_too(strategy: Literal["zone
 ALL_SICK = {"ap": 0, "eu": 0, "us": 0}
 
 
-def test_fail_open_offers_what_lists_endpoints_but_never_the_lost() -> None:
+def test_fail_open_uses_unhealthy_clusters_but_not_a_lost_one() -> None:
     lost = Map({"eu": ClusterLedger(lost=DEAD)})
     assert shares(world(healthy=ALL_SICK, cluster_ledgers=lost)) == {"us": 100}, "failover keeps its order"
     now = world(Routing(strategy="nearest"), healthy=ALL_SICK, cluster_ledgers=lost)
@@ -240,7 +244,7 @@ def test_fail_open_offers_what_lists_endpoints_but_never_the_lost() -> None:
     assert found.outcome.reason.value == "fail-open"
 
 
-def test_no_data_and_fallback_answer_nothing_from_clusters() -> None:
+def test_no_data_and_fallback_addresses_route_to_no_cluster_when_all_are_down() -> None:
     quiet = route(world(Routing(strategy="failover", order=("eu",), all_down="noData"), healthy=ALL_SICK))
     assert (quiet.targets, quiet.outcome and quiet.outcome.reason.value) == ((), "all-down-no-data")
     spare = Routing(all_down=AllDownFallback(addresses=("192.0.2.1",)))
@@ -250,7 +254,7 @@ def test_no_data_and_fallback_answer_nothing_from_clusters() -> None:
     assert plan(now).fallback_addresses == ("192.0.2.1",)
 
 
-def test_fail_open_prefers_what_is_healthy_but_not_recorded_as_back() -> None:
+def test_fail_open_prefers_a_healthy_cluster_whose_return_is_not_yet_recorded() -> None:
     out = facts(out={"us/public": OutOfRotation(at=1.0, reason="lost")})
     assert shares(world(healthy={"ap": 0, "eu": 0, "us": 10}, service_ledgers=out)) == {"us": 100}
 
@@ -258,7 +262,7 @@ def test_fail_open_prefers_what_is_healthy_but_not_recorded_as_back() -> None:
 # panic
 
 
-def test_two_falls_within_five_minutes_that_leave_too_little_panic() -> None:
+def test_two_failures_within_five_minutes_trigger_panic_if_too_few_endpoints_remain() -> None:
     sick = {"ap": 0, "eu": 10, "us": 1}
     assert shares(world(healthy=sick)) == {"eu": 100}
     panicked = world(healthy=sick, service_ledgers=facts(declined={"ap": 900.0, "us": 990.0}))
@@ -268,7 +272,7 @@ def test_two_falls_within_five_minutes_that_leave_too_little_panic() -> None:
     assert shares(apart) == {"eu": 100}
 
 
-def test_no_panic_while_the_rest_can_carry_or_for_no_data() -> None:
+def test_there_is_no_panic_with_enough_healthy_endpoints_or_with_no_data() -> None:
     fell = facts(declined={"ap": 900.0, "us": 990.0})
     enough = {"ap": 0, "us": 0, "eu": 10, "b": 10}
     assert "panic" not in reasons(world(Routing(), healthy=enough, service_ledgers=fell)).values()
@@ -277,7 +281,7 @@ def test_no_panic_while_the_rest_can_carry_or_for_no_data() -> None:
     assert shares(world(strict, healthy=sick, service_ledgers=fell)) == {"eu": 100}
 
 
-def test_the_lost_and_the_drained_get_no_panic_share() -> None:
+def test_a_lost_cluster_gets_no_share_in_panic_mode() -> None:
     now = world(
         healthy={"ap": 0, "eu": 0, "us": 0, "b": 10},
         service_ledgers=facts(declined={"ap": 900.0, "us": 990.0, "eu": 990.0}),

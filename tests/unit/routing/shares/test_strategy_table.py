@@ -22,6 +22,6 @@ def test_an_unknown_strategy_is_rejected():
     assert [error["type"] for error in raised.value.errors()] == ["literal_error"]
 
 
-def test_a_strategy_that_bypassed_validation_has_no_row():
+def test_an_unknown_strategy_that_bypassed_validation_raises_key_error():
     with pytest.raises(KeyError):
         allows_fast_path(Routing().model_copy(update={"strategy": "random"}))

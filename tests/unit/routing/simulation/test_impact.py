@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a change means for those who ask: how much moves, how far, at what price."""
+"""The forecast impact of a change: moved traffic, added latency and egress cost."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ PAIRS = [
 
 
 def fleet(rates: dict[str, float], **capacity: Any) -> World:
-    """Each cluster's own callers ask at these rates; ten endpoints carry 10 requests/s each."""
+    """Each cluster's callers send at the given rate, and its ten endpoints serve 10 requests/s each."""
     base = world(Routing())
     document = base.global_services()[WEB]
     part = CapacityPart(requests_per_second_per_endpoint=10, target_utilisation=1, **capacity)
@@ -44,7 +44,7 @@ def look(before: World, after: World) -> Outlook:
     )
 
 
-def test_a_drain_tells_what_moves_how_far_and_what_it_costs() -> None:
+def test_a_drain_forecast_reports_moved_traffic_added_latency_and_egress_cost() -> None:
     now = fleet({"eu": 50, "us": 30, "ap": 20}, kilobytes_per_request=1000)
     found = look(now, with_drain(now, "eu")).impact
     assert found.moved.per_second == 50
@@ -66,7 +66,7 @@ def test_a_ttl_of_zero_leaves_no_stale_answers():
     assert outlook.impact.stale == ()
 
 
-def test_what_isnt_known_has_no_figure() -> None:
+def test_rates_and_egress_cost_are_omitted_when_their_inputs_are_unknown() -> None:
     now = fleet({})
     found = look(now, with_drain(now, "eu")).impact
     assert found.moved.percent > 0
@@ -75,7 +75,7 @@ def test_what_isnt_known_has_no_figure() -> None:
     assert look(fleet({"eu": 50}), with_drain(fleet({"eu": 50}), "eu")).impact.egress_after is None
 
 
-def test_a_cut_link_moves_what_went_over_it_and_nothing_else() -> None:
+def test_a_cut_link_moves_only_the_traffic_that_used_it() -> None:
     now = with_drain(fleet({"eu": 50, "us": 30, "ap": 20}), "eu")
     found = look(now, without_links(now, [("eu", "us")]))
     assert [(each.source, each.cluster, each.before, each.after) for each in found.shares] == [
@@ -86,7 +86,7 @@ def test_a_cut_link_moves_what_went_over_it_and_nothing_else() -> None:
     assert not look(now, without_links(now, [("us", "ap")])).shares
 
 
-def test_a_limit_is_passed_only_beyond_what_rounding_explains() -> None:
+def test_a_limit_is_reported_as_exceeded_only_beyond_rounding_error() -> None:
     now = fleet({"eu": 90, "us": 60, "ap": 60})
     assert not look(now, now).impact.over_limit
     found = look(now, with_drain(now, "eu"))
