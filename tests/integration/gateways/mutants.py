@@ -111,8 +111,8 @@ def stored(specs: dict[str, Any]) -> list[Document] | None:
 
 
 @dataclass
-class Taster(Site):
-    """A site whose gateway is given everything at once, with nothing to stand in for what it refuses."""
+class ValidatingGateway(Site):
+    """A site whose gateway gets the whole configuration at once, with no fallback for a NACK."""
 
     heard: asyncio.Event = field(default_factory=asyncio.Event)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who gets through an ingress, and whom an egress side believes."""
+"""Which clients an ingress listener admits, and which servers an egress listener trusts."""
 
 import asyncio
 import contextlib
@@ -35,7 +35,7 @@ READY = "/.gtm/ready"
 
 
 def client_context(identity: IdentityFiles | None) -> ssl.SSLContext:
-    """A client that believes any server (these tests look at what the server believes)."""
+    """Return a client that trusts any server, because these tests check the server's validation."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -53,7 +53,7 @@ async def through_ingress(
     host: str = "web.shop.global",
     path: str = "/",
 ) -> int | None:
-    """Status of one request over TLS to a site's ingress; None where the connection was closed."""
+    """Return the status of a TLS request to a site's ingress listener, or None if it is closed."""
     try:
         async with session.get(
             f"https://{site.address}:{site.ports['ingress']}{path}",
@@ -82,7 +82,7 @@ async def test_only_federated_gateways_reach_services(
     assert await through_ingress(session, eu, issue(impostor, "us", tmp_path / "us2")) is None
 
 
-async def test_trusted_identities_that_are_no_gateways_get_the_readiness_answer_only(
+async def test_a_trusted_identity_that_is_not_a_gateway_reaches_only_the_readiness_path(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:
     eu = mesh.sites["eu"]
@@ -92,7 +92,7 @@ async def test_trusted_identities_that_are_no_gateways_get_the_readiness_answer_
 
 
 @pytest.mark.parametrize("allows_drill_faults", [True])
-async def test_a_cut_refuses_gateways_and_witnesses_of_one_cluster_alone(
+async def test_an_injected_partition_rejects_only_that_clusters_gateways_and_witnesses(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:
     eu, us = mesh.sites["eu"], mesh.sites["us"]
@@ -118,7 +118,7 @@ async def test_a_cut_refuses_gateways_and_witnesses_of_one_cluster_alone(
     await until_answered(partial(served_by, "eu"))
 
 
-async def test_a_second_uri_name_impersonates_nobody(
+async def test_a_certificate_with_a_second_uri_san_cannot_impersonate_a_gateway(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki, tmp_path: Path
 ) -> None:
     eu = mesh.sites["eu"]
@@ -130,10 +130,10 @@ async def test_a_second_uri_name_impersonates_nobody(
     assert await through_ingress(session, eu, identity) == 403
 
 
-async def test_an_egress_side_believes_only_the_peer_it_meant(
+async def test_an_egress_listener_rejects_a_peer_with_another_clusters_identity(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
-    """us's address presents us's identity; as a third cluster's address it is refused, and nothing leaks."""
+    """ap's address points to us's gateway, which must receive no request."""
     eu, us = mesh.sites["eu"], mesh.sites["us"]
     domains = {**mesh.fleet.domains, "ap": "control.gtm.internal"}
     gateways = {
@@ -154,7 +154,7 @@ async def test_an_egress_side_believes_only_the_peer_it_meant(
     assert not any(backend.requests for backend in us.backends["shop/web"])
 
 
-async def test_withdrawn_anchors_count_for_the_next_request_and_the_next_connection(
+async def test_removing_a_trust_bundle_rejects_new_connections_and_requests_on_open_ones(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:
     eu = mesh.sites["eu"]
@@ -174,7 +174,7 @@ async def test_withdrawn_anchors_count_for_the_next_request_and_the_next_connect
         assert await through_ingress(fresh, eu, pki.manager(), path=READY) == 200
 
 
-async def test_clients_come_with_tls_1_2_and_forward_secrecy_gateways_with_1_3_alone(
+async def test_public_tls_1_2_needs_ecdhe_and_aead_and_the_ingress_listener_needs_tls_1_3(
     mesh: Mesh, pki: LabPki
 ) -> None:
     eu = mesh.sites["eu"]
@@ -211,11 +211,10 @@ async def test_clients_come_with_tls_1_2_and_forward_secrecy_gateways_with_1_3_a
     assert await agreed("ingress", new, "ECDHE") == "TLSv1.3"
 
 
-async def test_no_request_nor_probe_fails_while_leaves_intermediates_and_roots_are_replaced(
+async def test_no_request_or_probe_fails_while_leaves_intermediates_and_roots_are_replaced(
     mesh: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
-    """Gateways and witnesses get new certificates, at last from new roots; eu's callers notice nothing, and
-    no witness takes a gateway for dead."""
+    """Gateways and witnesses get new certificates, and the last ones come from new roots."""
     eu, us = mesh.sites["eu"], mesh.sites["us"]
     mesh.route("shop/web", route("eu", {"us": 100}), route("us", {"us": 100}))
     own = make_pki(tmp_path / "own", ["eu", "us"])
@@ -224,7 +223,7 @@ async def test_no_request_nor_probe_fails_while_leaves_intermediates_and_roots_a
     probes: list[WitnessProbeResult] = []
 
     async def publish() -> None:
-        """New keys and anchors, as agents and managers would have them reach every gateway."""
+        """Send the new keys and trust bundles to every gateway, as agents and managers would."""
         for site in (eu, us):
             site.pki = own
         mesh.publish(bundles=own.bundles())
@@ -253,7 +252,7 @@ async def test_no_request_nor_probe_fails_while_leaves_intermediates_and_roots_a
 
 @contextlib.asynccontextmanager
 async def witnessed(site: Site, own: LabPki, outcomes: list[WitnessProbeResult]) -> AsyncIterator[None]:
-    """A witness probes the site's ingress all the while, each time by a new handshake."""
+    """Probe the site's ingress listener continuously, with a new handshake for each probe."""
 
     async def keep_probing() -> None:
         while True:
@@ -281,7 +280,7 @@ def _has(answers: Sized, count: int) -> bool:
 
 @contextlib.asynccontextmanager
 async def loaded(session: aiohttp.ClientSession, site: Site, answers: list[int]) -> AsyncIterator[None]:
-    """Callers ask all the while; each status is noted."""
+    """Send requests continuously, and record each status."""
 
     async def keep_asking() -> None:
         while True:
@@ -298,7 +297,7 @@ async def loaded(session: aiohttp.ClientSession, site: Site, answers: list[int])
 
 
 async def shown(site: Site, asking: IdentityFiles) -> int:
-    """Serial number of the certificate that an ingress shows to a new connection."""
+    """Return the serial number of the certificate that an ingress listener presents."""
     context, name = client_context(asking), f"{site.name}.gateway.gtm.internal"
     _, writer = await asyncio.open_connection(
         site.address, site.ports["ingress"], ssl=context, server_hostname=name
@@ -308,9 +307,7 @@ async def shown(site: Site, asking: IdentityFiles) -> int:
     return load_certificate(der).serial_number
 
 
-async def test_a_gateway_follows_the_renewal_of_its_identity_towards_the_agent(
-    tmp_path: Path, pki: LabPki
-) -> None:
+async def test_a_gateway_reloads_its_renewed_xds_client_certificate(tmp_path: Path, pki: LabPki) -> None:
     domain = cluster_trust_domain("eu")
     authority = pki.clusters["eu"]
     site = Site("eu", "127.0.61.9", OneGateway(pki, issue(authority, "eu", tmp_path / "own")), tmp_path / "e")  # type: ignore[arg-type]
@@ -335,7 +332,7 @@ async def test_a_gateway_follows_the_renewal_of_its_identity_towards_the_agent(
 
 
 class OneGateway:
-    """A PKI whose one gateway identity lies elsewhere."""
+    """A PKI whose gateway identity is in a separate directory."""
 
     def __init__(self, pki: LabPki, identity: IdentityFiles) -> None:
         self._identity = identity
@@ -359,7 +356,7 @@ def issue(authority: Authority, cluster: str, folder: Path) -> IdentityFiles:
 
 
 def two_names(authority: Authority, uris: list[str], folder: Path) -> IdentityFiles:
-    """A leaf that breaks the standard: two SPIFFE IDs, signed by a known authority."""
+    """Return a leaf from a trusted CA with the given URI SANs. The standard allows only one."""
     chain, key = forge(authority.directory, Leaf(uris=tuple(uris)))
     folder.mkdir()
     (folder / "svid.pem").write_bytes(chain)
@@ -367,7 +364,7 @@ def two_names(authority: Authority, uris: list[str], folder: Path) -> IdentityFi
     return IdentityFiles(folder)
 
 
-async def test_before_any_gateway_is_known_the_ingress_lets_nobody_in_and_refuses_no_configuration(
+async def test_without_gateway_bundles_the_ingress_serves_only_readiness_and_sends_no_nack(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:
     eu = mesh.sites["eu"]

@@ -11,7 +11,7 @@ import pytest
 from gtm.model.document import KINDS
 from gtm.policy.load import load_documents
 from gtm.store import codec, keys
-from tests.integration.gateways.mutants import SEEDS, Taster, changed, mutants, stored, written
+from tests.integration.gateways.mutants import SEEDS, ValidatingGateway, changed, mutants, stored, written
 from tests.support.effort import tries
 from tests.support.pki import LabPki
 from tests.support.ports import free_port
@@ -79,7 +79,7 @@ def _short(value: object) -> str:
 
 
 @pytest.fixture
-async def validating_gateway(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taster]:
+async def validating_gateway(tmp_path: Path, pki: LabPki) -> AsyncIterator[ValidatingGateway]:
     # Mutated values become host names that Envoy looks up. Keep those queries on loopback.
     cares = {
         "@type": "type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig",
@@ -87,7 +87,7 @@ async def validating_gateway(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taste
     }
     resolver = {"name": "envoy.network.dns_resolver.cares", "typed_config": cares}
     arguments = ("--drain-time-s", "0", "--config-yaml", json.dumps({"typed_dns_resolver_config": resolver}))
-    site = Taster("eu", "127.0.61.1", pki, tmp_path, arguments=arguments)
+    site = ValidatingGateway("eu", "127.0.61.1", pki, tmp_path, arguments=arguments)
     await site.start_server()
     site.offer([])
     await site.start_envoy()
@@ -102,7 +102,7 @@ async def validating_gateway(tmp_path: Path, pki: LabPki) -> AsyncIterator[Taste
 
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_gateways_accept_every_mutated_resource_that_passes_validation(
-    validating_gateway: Taster, seed: str
+    validating_gateway: ValidatingGateway, seed: str
 ) -> None:
     assert stored(SEEDS[seed])
     # Gateways alone judge keys, and agents exchange an issuer that is refused.
@@ -117,7 +117,7 @@ async def test_gateways_accept_every_mutated_resource_that_passes_validation(
             raise
 
 
-async def test_gateways_accept_values_at_the_validation_limits(validating_gateway: Taster) -> None:
+async def test_gateways_accept_values_at_the_validation_limits(validating_gateway: ValidatingGateway) -> None:
     for case in AT_THE_BOUNDS:
         documents = stored(changed(*case))
         assert documents, case
@@ -125,7 +125,9 @@ async def test_gateways_accept_values_at_the_validation_limits(validating_gatewa
         assert await validating_gateway.verdict() == [], case
 
 
-async def test_a_nack_truncated_inside_a_utf8_character_is_still_reported(validating_gateway: Taster) -> None:
+async def test_a_nack_truncated_inside_a_utf8_character_is_still_reported(
+    validating_gateway: ValidatingGateway,
+) -> None:
     validating_gateway.offer(stored(changed("limits", {"prefix": "/a"}, {"exact": "😀" * 8192})) or [])
     assert (await validating_gateway.verdict())[0].startswith("regex '😀")
 

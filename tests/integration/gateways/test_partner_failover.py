@@ -217,7 +217,7 @@ async def test_a_forwarded_call_keeps_its_verified_claims(fleets: Fleets) -> Non
     assert "authorization" not in seen["headers"]
 
 
-async def test_callers_cannot_state_an_identity(fleets: Fleets) -> None:
+async def test_only_the_fleets_own_gateways_can_assert_a_forwarded_identity(fleets: Fleets) -> None:
     await fleets.serve_from("us", only_from(TILL))
     await fleets.expect(403)
     forged, pki = forwarding_headers(TILL), fleets.pki

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two owners, each with a fleet, a trust domain and documents of its own: who reaches what of the other."""
+"""Which services two federated fleets, each with its own trust domain and resources, can call."""
 
 import asyncio
 import contextlib
@@ -30,19 +30,19 @@ EU_GATEWAY, US_GATEWAY = f"spiffe://{EU}/gtm/gateway/eu", f"spiffe://{US}/gtm/ga
 
 
 def federation(name: str, domain: str, **spec: object) -> Federation:
-    """A document whose bundle comes from elsewhere."""
+    """Return a Federation whose bundle is supplied separately."""
     handed_over = {"trustDomain": domain, "bundle": json.dumps({"keys": []})}
     return Federation.model_validate({"metadata": {"name": name}, "spec": {**handed_over, **spec}})
 
 
 def us_at_eu(**spec: object) -> Federation:
-    """At eu's owner: us's gateways may call shop/web."""
+    """Return the Federation in eu's fleet, which lets us's gateways call shop/web."""
     inbound = [{"callers": [US_GATEWAY], "services": ["shop/web"]}]
     return federation("partner", US, **{"inbound": inbound, **spec})
 
 
 def eu_at_us(site: Site, **spec: object) -> Federation:
-    """At us's owner: two services of eu's owner."""
+    """Return the Federation in us's fleet, which imports two services from eu's fleet."""
     services = [
         {"namespace": "shop", "name": "web", "furtherPorts": [ADMIN]},
         {"namespace": "shop", "name": "secret"},
@@ -69,7 +69,7 @@ async def owner(root: Path, pki: LabPki, name: str) -> AsyncIterator[Mesh]:
 
 @pytest.fixture
 async def owners(tmp_path: Path, pki: LabPki) -> AsyncIterator[tuple[Mesh, Mesh]]:
-    """eu's owner, who lets us's gateways call shop/web, and us's owner, who wants more than that."""
+    """eu's fleet allows us's gateways to call only shop/web, and us's fleet imports shop/secret too."""
     async with owner(tmp_path / "eu", pki, "eu") as eu, owner(tmp_path / "us", pki, "us") as us:
         bundles = pki.bundles()
         eu.publish(policies=(us_at_eu(),), partners={US: bundles[US]})
@@ -79,10 +79,10 @@ async def owners(tmp_path: Path, pki: LabPki) -> AsyncIterator[tuple[Mesh, Mesh]
         yield eu, us
 
 
-async def test_callers_reach_what_both_documents_allow_and_nothing_else(
+async def test_a_partner_reaches_only_the_services_that_both_federation_resources_allow(
     owners: tuple[Mesh, Mesh], session: aiohttp.ClientSession
 ) -> None:
-    """SPIFFE Federation 3: each direction is agreed on by itself."""
+    """SPIFFE Federation 3: each direction is configured separately."""
     eu, us = owners[0].sites["eu"], owners[1].sites["us"]
     status, headers, seen = await ask(session, us, host="web.shop.acme.global")
     assert (status, seen["backend"]) == (200, "eu/shop/web/0")
@@ -106,7 +106,7 @@ async def test_callers_reach_what_both_documents_allow_and_nothing_else(
     assert not eu.backends["shop/secret"][0].requests
 
 
-async def test_further_ports_are_reached_by_their_number(
+async def test_a_partner_selects_a_service_port_by_the_host_header_only(
     owners: tuple[Mesh, Mesh], session: aiohttp.ClientSession
 ) -> None:
     mesh, us = owners[0], owners[1].sites["us"]
@@ -128,7 +128,7 @@ async def test_further_ports_are_reached_by_their_number(
     assert found == {"": first, ":80": first, f":{ADMIN}": (200, "admin"), ":7": first}
 
 
-async def test_only_the_listed_identity_passes_and_only_under_its_own_name(
+async def test_only_a_listed_identity_is_admitted_and_only_with_its_federated_sni(
     owners: tuple[Mesh, Mesh], session: aiohttp.ClientSession, pki: LabPki, tmp_path: Path
 ) -> None:
     eu, name = owners[0].sites["eu"], federated_server_name(US)
@@ -153,7 +153,7 @@ async def test_only_the_listed_identity_passes_and_only_under_its_own_name(
     assert not eu.backends["shop/secret"][0].requests
 
 
-async def test_policies_tell_workloads_apart_that_call_with_certificates_of_their_own(
+async def test_policies_distinguish_partner_workloads_by_their_certificates(
     session: aiohttp.ClientSession, pki: LabPki, tmp_path: Path
 ) -> None:
     ids = {
@@ -192,7 +192,7 @@ async def test_policies_tell_workloads_apart_that_call_with_certificates_of_thei
                 await until_let_in(wanted, f"{action} {rule}")
 
 
-async def test_removal_counts_at_once_on_open_connections_and_ends_them(
+async def test_removing_a_federation_rejects_requests_on_its_open_connections_and_closes_them(
     owners: tuple[Mesh, Mesh], pki: LabPki
 ) -> None:
     """SPIFFE Federation 4.3."""
@@ -226,7 +226,7 @@ async def test_removal_counts_at_once_on_open_connections_and_ends_them(
 async def status_of(
     stream: tuple[asyncio.StreamReader, asyncio.StreamWriter], host: str = "web.shop.global"
 ) -> int | None:
-    """Status of one request on an open connection; None where it is closed."""
+    """Return the status of a request on an open connection, or None if it is closed."""
     reader, writer = stream
     writer.write(f"GET / HTTP/1.1\r\nhost: {host}\r\n\r\n".encode())
     try:
@@ -239,7 +239,7 @@ async def status_of(
 
 
 async def _handshakes(site: Site, count: int) -> None:
-    """Wait until the site's gateway has opened so many more connections to its partner."""
+    """Wait until the site's gateway has opened that many more connections to its partner."""
     assert site.envoy is not None
     envoy, name = site.envoy, "cluster.acme|partner.upstream_cx_total"
     # Envoy lists the counter only once the cluster has been used.
@@ -251,11 +251,14 @@ async def _handshakes(site: Site, count: int) -> None:
     await eventually(there, f"{count} new connections")
 
 
-async def test_either_authority_is_replaced_under_load_without_a_failed_request(
+async def test_either_ca_is_replaced_under_load_without_a_failed_request(
     owners: tuple[Mesh, Mesh], pki: LabPki, tmp_path: Path
 ) -> None:
-    """SPIFFE Trust Domain and Bundle 4.1.1. Each side in turn: publish old and new, switch the leaves, drop
-    the old. Connections live for a second, so that each step has handshakes of its own."""
+    """SPIFFE Trust Domain and Bundle 4.1.1.
+
+    Each partner in turn publishes both roots, switches its leaves, and drops the old root. Connections last
+    one second, so that each step has new handshakes.
+    """
     eu, us = owners
     eu.publish(policies=(us_at_eu(reconnect="1s"),))
     us.publish(policies=(eu_at_us(eu.sites["eu"], reconnect="1s"),))

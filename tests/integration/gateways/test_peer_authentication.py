@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Callers without a certificate at real ingresses: who is let in, as whom, and whom it disturbs."""
+"""Plaintext callers at real ingress listeners: admission, identity, and the effect on other callers."""
 
 import asyncio
 import contextlib
@@ -86,7 +86,7 @@ async def hold(mesh: Mesh, *texts: str) -> None:
 async def plain(
     site: Site, host: str = "web.shop.global", headers: dict[str, str] | None = None, method: str = "GET"
 ) -> int | str | None:
-    """Who answers a caller without a certificate; a status where nobody does, None without any answer."""
+    """Return the backend that serves a plaintext call, else the status, or None without a response."""
     async with aiohttp.ClientSession() as session:
         try:
             status, _, body = await gateways.ask(
@@ -116,7 +116,7 @@ FIRST, SECOND = "eu/shop/web/0", "admin"
         ([peers(f"{WEB}, mtls: {{mode: STRICT}}"), peers(f"{WEB}, {LAX}", "two")], (CLOSED, CLOSED)),
     ],
 )
-async def test_only_a_document_that_names_a_service_opens_it_and_nothing_else(
+async def test_plaintext_reaches_only_the_ports_that_a_policy_with_a_selector_opens(
     running: Mesh, eu: Site, pki: LabPki, texts: list[str], wanted: tuple[int | str | None, int | str | None]
 ) -> None:
     await hold(running, *texts)
@@ -130,7 +130,7 @@ async def test_only_a_document_that_names_a_service_opens_it_and_nothing_else(
         assert (status, body["backend"]) == (200, FIRST), "gateways go on using mutual TLS"
 
 
-async def test_who_proves_nothing_is_nobody_whatever_his_headers_say(running: Mesh, eu: Site) -> None:
+async def test_identity_headers_are_ignored_without_a_client_certificate(running: Mesh, eu: Site) -> None:
     await hold(running, peers(f"{WEB}, {LAX}"))
     forged = {
         "x-gtm-service": "secret.shop.global",
@@ -155,7 +155,7 @@ async def test_who_proves_nothing_is_nobody_whatever_his_headers_say(running: Me
     assert kept == {"x-gtm-source": "eu"}
 
 
-async def test_policies_hold_for_somebody_unknown(running: Mesh, eu: Site) -> None:
+async def test_authorization_policies_apply_to_unauthenticated_callers(running: Mesh, eu: Site) -> None:
     opened, us = peers(f"{WEB}, {LAX}"), "us.cluster.gtm.internal/gtm/gateway/us"
     get = "to: [{operation: {methods: [GET]}}]"
     for rules, action, wanted in (
@@ -175,7 +175,9 @@ async def test_policies_hold_for_somebody_unknown(running: Mesh, eu: Site) -> No
     assert [await plain(eu), await plain(eu, f"web.shop.global:{ADMIN}")] == [403, 403]
 
 
-async def test_tokens_limits_and_logs_are_as_for_others(running: Mesh, eu: Site) -> None:
+async def test_jwt_validation_rate_limits_and_access_logs_apply_to_plaintext_callers(
+    running: Mesh, eu: Site
+) -> None:
     issuer = Issuer("https://issuer.test")
     tokens = f"""
 apiVersion: security.istio.io/v1
@@ -208,7 +210,7 @@ spec: {accessLogging: [{providers: [{name: stdout-json}]}]}
         await running.settle()
 
 
-async def test_a_drained_cluster_serves_who_comes_late_in_plaintext_too(running: Mesh, eu: Site) -> None:
+async def test_a_drained_cluster_still_serves_new_plaintext_requests(running: Mesh, eu: Site) -> None:
     await hold(running, peers(f"{WEB}, {LAX}"))
     running.publish(drained=("eu",))
     try:
@@ -219,7 +221,7 @@ async def test_a_drained_cluster_serves_who_comes_late_in_plaintext_too(running:
         await running.settle()
 
 
-async def test_modes_change_under_load_without_a_failure_and_count_on_open_connections(
+async def test_a_mode_change_applies_to_open_plaintext_connections_and_fails_no_mtls_request(
     running: Mesh, eu: Site, pki: LabPki
 ) -> None:
     context, answers, done = client_context(pki.gateway("us")), list[int | None](), asyncio.Event()

@@ -27,12 +27,12 @@ class TlsEtcd:
 
     @property
     def endpoint(self) -> str:
-        """The first member's."""
+        """The first member's endpoint."""
         return self.cluster.endpoints[0]
 
     @contextlib.asynccontextmanager
     async def channel(self, files: IdentityFiles | None) -> AsyncIterator[grpc.aio.Channel]:
-        """A channel that shows this identity; None shows no certificate."""
+        """Return a channel that presents this identity, or no certificate for None."""
         if files is None:
             anchors = self.pki.etcd_root().bundle_path.read_bytes()
             credentials = grpc.ssl_channel_credentials(anchors)

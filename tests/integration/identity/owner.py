@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A whole fleet of one owner, small: etcd, manager, agent, gateway and a backend, all processes of their own.
+"""One owner's small fleet: etcd, a manager, an agent, a gateway and a backend, as separate processes.
 
-Its trust domains are its own. Those of its cluster live for seconds and are issued anew all the while, as
-`gtm ca issue --keep` does it."""
+The fleet has its own trust domains. The cluster's certificates last seconds and are renewed continuously, as
+by `gtm ca issue --keep`.
+"""
 
 import asyncio
 import os
@@ -38,8 +39,11 @@ IDENTITY_S = 30.0
 
 @dataclass
 class Owner:
-    """One owner with one cluster. `domain` is the end of its trust domains, `services` are `namespace/name`,
-    answered by one backend, and `web` is what browsers believe here."""
+    """An owner with one cluster.
+
+    `domain` is the suffix of its trust domains. One backend serves all `services` (`namespace/name`). `web`
+    is the PKI that stands in for the public CAs.
+    """
 
     root: Path
     domain: str
@@ -57,12 +61,12 @@ class Owner:
 
     @property
     def trust_domain(self) -> str:
-        """Of the cluster."""
+        """The cluster's trust domain."""
         return f"{self.cluster}.{self.domain}"
 
     @property
     def authority(self) -> Path:
-        """The folder that signs for the cluster's trust domain."""
+        """The CA directory of the cluster's trust domain."""
         return self.root / "ca" / self.cluster
 
     def at(self, port: str) -> str:
@@ -70,7 +74,7 @@ class Owner:
         return f"127.0.0.1:{self.ports[port]}"
 
     def identity(self, name: str) -> Path:
-        """A folder of an identity."""
+        """Return an identity's directory."""
         return self.root / "id" / name
 
     async def apply(self, text: str, name: str = "documents") -> None:
@@ -100,7 +104,7 @@ class Owner:
         await until_answered(so, 60.0)
 
     def issue(self) -> None:
-        """Trust domains, and the control plane's identities."""
+        """Create the trust domains and the control plane's identities."""
         control = self.root / "ca" / "control"
         init_trust_domain(control, f"control.{self.domain}")
         init_trust_domain(self.authority, self.trust_domain)
@@ -109,7 +113,7 @@ class Owner:
         issue_identity(control, "agent", self.cluster, self.identity("agent") / "control")
 
     def configure(self) -> None:
-        """Settings, once it is known where etcd and the backend are."""
+        """Write the settings, once the addresses of etcd and the backend are known."""
         write_file(self.root / "manager.yaml", yaml.safe_dump(self._manager()))
         write_file(self.root / "agent.yaml", yaml.safe_dump(self._agent()))
         services = [
@@ -203,7 +207,7 @@ def _document(kind: str, metadata: dict[str, str], spec: dict[str, Any]) -> dict
 
 @asynccontextmanager
 async def running_owner(owner: Owner) -> AsyncIterator[Owner]:
-    """Everything started; callers inside reach the owner's own services."""
+    """Start all processes, and wait until local callers reach the owner's services."""
     async with AsyncExitStack() as stack:
         await owner.backend.start()
         stack.push_async_callback(owner.backend.close)

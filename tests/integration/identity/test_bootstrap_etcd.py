@@ -29,7 +29,7 @@ async def refused(call: object) -> str:
     return f"{caught.value.code().name}: {caught.value.details()}"
 
 
-async def test_an_agent_writes_only_what_is_its_own(etcd: TlsEtcd) -> None:
+async def test_an_agent_can_write_only_its_own_keys(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu", "us")
     eu = etcd.pki.agent("eu")
     await etcd.put(eu, "/gtm/v1/clusters/eu/profile")
@@ -47,7 +47,7 @@ async def test_an_agent_writes_only_what_is_its_own(etcd: TlsEtcd) -> None:
     assert "permission denied" in await refused(etcd.read(eu, "/other/key"))
 
 
-async def test_every_user_has_its_part(etcd: TlsEtcd) -> None:
+async def test_dns_nodes_managers_and_operators_can_write_only_their_roles_keys(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu")
     pki = etcd.pki
     for key in ("ledger/eu", "clock", "epoch", "witnesses/d1/heartbeat"):
@@ -78,7 +78,9 @@ async def test_an_etcd_that_is_still_starting_is_waited_for(etcd: TlsEtcd) -> No
             assert "authentication switched on" in (await made).change_messages
 
 
-async def test_strangers_are_refused(etcd: TlsEtcd, tmp_path: Path) -> None:
+async def test_missing_forged_and_unregistered_certificates_are_rejected(
+    etcd: TlsEtcd, tmp_path: Path
+) -> None:
     await etcd.bootstrap("eu")
     assert "UNAVAILABLE" in await refused(etcd.put(None, "/gtm/v1/clock"))
 
@@ -96,7 +98,7 @@ async def test_strangers_are_refused(etcd: TlsEtcd, tmp_path: Path) -> None:
 
 
 async def put_with_raw_files(etcd: TlsEtcd, files: IdentityFiles) -> None:
-    """As an intruder would: without the checks that IdentityFiles makes of its own files."""
+    """Write with a certificate directly, bypassing the validation in IdentityFiles."""
     credentials = grpc.ssl_channel_credentials(
         files.bundle_path.read_bytes(), files.key_path.read_bytes(), files.svid_path.read_bytes()
     )
@@ -129,7 +131,7 @@ async def test_bootstrap_is_idempotent_and_adds_and_removes_agents_later(etcd: T
     await etcd.put(etcd.pki.agent("eu"), "/gtm/v1/clusters/eu/profile")
 
 
-async def test_only_root_may_bootstrap_and_nobody_logs_in_by_password(etcd: TlsEtcd) -> None:
+async def test_only_root_can_bootstrap_and_password_login_fails(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu")
     async with etcd.channel(etcd.pki.agent("eu")) as channel:
         with pytest.raises(ConfigError, match=r"permission denied.*`root`"):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every channel to and from the control plane while all certificates are replaced under traffic.
+"""Every control plane connection keeps working while all certificates are replaced under load.
 
-Gateways' own channels are in tests/integration/gateways/test_identity.py.
+tests/integration/gateways/test_identity.py covers the gateways' connections.
 """
 
 import asyncio
@@ -68,7 +68,7 @@ def store_of(etcd: TlsEtcd, files: IdentityFiles) -> EtcdStore:
 
 
 async def shown_at(address: str, asking: IdentityFiles) -> int:
-    """Serial number of the certificate that a server shows to a new connection."""
+    """Return the serial number of the certificate that a server presents to a new connection."""
     context = client_ssl_context(asking)
     host, _, port = address.rpartition(":")
     _, writer = await asyncio.open_connection(host, int(port), ssl=context, server_hostname="x.invalid")
@@ -95,7 +95,7 @@ class World:
 
 @pytest.fixture
 async def world(etcd: TlsEtcd, tmp_path: Path) -> AsyncIterator[World]:
-    """A manager on an etcd that knows users, with two clusters declared."""
+    """A manager on an etcd with authentication, and two declared clusters."""
     await etcd.bootstrap("eu", "us")
     files = etcd.pki.manager()
     tls = {"ca": files.bundle_path, "certificate": files.svid_path, "key": files.key_path}
@@ -141,7 +141,7 @@ async def background(*work: Awaitable[object]) -> AsyncIterator[None]:
 
 
 def writing(store: EtcdStore, key: str) -> Callable[[], Awaitable[None]]:
-    """Writes of one key, each on what the last one left: so the loss of a member is no doubt about them."""
+    """Write one key repeatedly. Each write compares the last one, so it is safe to retry."""
     revision = 0
 
     async def write() -> None:
@@ -153,7 +153,7 @@ def writing(store: EtcdStore, key: str) -> Callable[[], Awaitable[None]]:
 
 @asynccontextmanager
 async def busy(world: World) -> AsyncIterator[Callable[[], Awaitable[None]]]:
-    """Requests on every channel all the while, none of which fails; yields how to wait for some more."""
+    """Send requests on every channel, and require success. Yield a function that waits for more."""
     etcd, pki = world.etcd, world.etcd.pki
     users = {"agent": pki.agent("eu"), "manager": pki.manager(), "dns": pki.dns("d1")}
     places = {"agent": "clusters/eu/load/0", "manager": "config/x", "dns": "witnesses/d1/x"}
@@ -191,7 +191,7 @@ async def busy(world: World) -> AsyncIterator[Callable[[], Awaitable[None]]]:
 
 
 def everybody(pki: LabPki) -> tuple[IdentityFiles, ...]:
-    """Whose identities the control plane's authority has issued."""
+    """Return all identities that the control plane's CA has issued."""
     return pki.agent("eu"), pki.manager(), pki.dns("d1"), pki.operator(), pki.etcd()
 
 
@@ -210,8 +210,7 @@ async def test_no_request_fails_while_every_certificate_is_replaced(world: World
 async def test_no_request_fails_while_the_control_planes_root_is_replaced(
     world: World, tmp_path: Path
 ) -> None:
-    """One command, then etcd's members one at a time, because they read their trusted
-    CA at start alone."""
+    """etcd reads its trusted CAs only at startup, so its members restart one at a time."""
     pki, control = world.etcd.pki, world.etcd.pki.control.directory
     former = pki.control.bundle().x509_authorities
     async with busy(world) as answered:
@@ -230,8 +229,8 @@ async def test_no_request_fails_while_the_control_planes_root_is_replaced(
     assert set(former).isdisjoint(pki.manager().load().bundle.x509_authorities)
 
 
-async def test_servers_learn_by_the_next_connection_who_a_client_has_become(world: World) -> None:
-    """A folder that gets another's identity makes its process that other one: nothing is remembered."""
+async def test_servers_use_a_clients_new_identity_from_its_next_connection(world: World) -> None:
+    """Replacing the identity in a process's directory changes its rights, because nothing is cached."""
     etcd, pki, authority = world.etcd, world.etcd.pki, world.etcd.pki.root / "authorities" / CONTROL
     agent, operator = pki.agent("eu"), pki.operator("op")
     taken: list[XdsSnapshot] = []

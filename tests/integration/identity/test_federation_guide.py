@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""docs/guides/federation.md, followed by two owners who each have a whole fleet; only addresses differ."""
+"""Two owners, each with a whole fleet, follow docs/guides/federation.md. Only the addresses differ."""
 
 import asyncio
 import re
@@ -44,7 +44,7 @@ async def owners(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tupl
 
 
 def document(name: str, owners: tuple[Owner, Owner], bundle: str = "") -> str:
-    """A Federation as the guide has it, with these owners' addresses."""
+    """Return a Federation from the guide, with these owners' addresses."""
     blocks = re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.S)
     text: str = next(block for block in blocks if f"metadata: {{name: {name}}}" in block)
     acme, partner = owners
@@ -60,7 +60,7 @@ def document(name: str, owners: tuple[Owner, Owner], bundle: str = "") -> str:
 
 
 async def agree(owners: tuple[Owner, Owner], **more: dict[str, Any]) -> None:
-    """Follow the guide; `more` are further fields of `spec` by document."""
+    """Follow the guide. `more` has additional `spec` fields for each resource."""
     acme, partner = owners
     handed = await acme.gtm("federation", "bundle", acme.trust_domain)
     assert handed.code == 0, handed
@@ -71,8 +71,8 @@ async def agree(owners: tuple[Owner, Owner], **more: dict[str, Any]) -> None:
     await partner.until_called(ORDERS, 200)
 
 
-async def test_the_guide_leads_to_what_it_says(owners: tuple[Owner, Owner]) -> None:
-    """Each command with the exit code and the answer that the text gives."""
+async def test_the_guides_commands_federate_two_fleets(owners: tuple[Owner, Owner]) -> None:
+    """Each command has the exit code and the output that the guide describes."""
     acme, partner = owners
     file = acme.root / "first.yaml"
     file.write_text(document("partner", owners))
@@ -89,7 +89,9 @@ async def test_the_guide_leads_to_what_it_says(owners: tuple[Owner, Owner]) -> N
         assert shown.code == 0, shown
 
 
-async def test_calls_go_both_ways_as_far_as_namespaces_are_open(owners: tuple[Owner, Owner]) -> None:
+async def test_calls_work_in_both_directions_but_only_to_allowed_namespaces(
+    owners: tuple[Owner, Owner],
+) -> None:
     acme, partner = owners
     caller = f"spiffe://{acme.trust_domain}/gtm/gateway/eu"
     out = {
@@ -143,7 +145,7 @@ async def test_a_pem_bundle_works_and_revoke_asks_before_it_closes_connections(
 
 
 async def test_a_root_is_replaced_by_one_command_and_no_call_fails(owners: tuple[Owner, Owner]) -> None:
-    """Connections live for a second, so that handshakes go on all the while."""
+    """Connections last one second, so that handshakes happen throughout the rotation."""
     acme, partner = owners
     await agree(owners, partner={"reconnect": "1s"}, acme={"reconnect": "1s"})
     former = Authority.open(acme.authority).bundle().x509_authorities
@@ -163,14 +165,14 @@ async def test_a_root_is_replaced_by_one_command_and_no_call_fails(owners: tuple
 
 
 def under(owner: Owner, bundle: Bundle, but: tuple[bytes, ...]) -> bool:
-    """Whether what the owner's gateways show leads to the new root alone."""
+    """Return whether the certificate of the owner's gateways chains only to the new root."""
     new = [load_certificate(der) for der in bundle.x509_authorities if der not in but]
     files = IdentityFiles(owner.identity("agent") / "gateway")
     return chains_to_anchor(load_pem_chain(files.load().chain_pem), new)
 
 
 async def known_to(owner: Owner, bundle: Bundle) -> None:
-    """Wait until the owner has fetched exactly this bundle; it needn't wait for its turn."""
+    """Wait until the owner has fetched exactly this bundle, ahead of its refresh interval."""
 
     async def so() -> bool:
         await owner.gtm("federation", "refresh", "acme")
@@ -182,7 +184,7 @@ async def known_to(owner: Owner, bundle: Bundle) -> None:
 
 @asynccontextmanager
 async def calling(owner: Owner, host: str) -> AsyncIterator[list[tuple[int, str]]]:
-    """What callers get who ask all the while, each over one connection."""
+    """Call the host continuously over persistent connections, and yield the results."""
     answers: list[tuple[int, str]] = []
 
     async def ask() -> None:
@@ -199,7 +201,7 @@ async def calling(owner: Owner, host: str) -> AsyncIterator[list[tuple[int, str]
         await asyncio.gather(*callers, return_exceptions=True)
 
 
-async def test_deleting_the_document_ends_their_connections_and_no_others(
+async def test_deleting_a_federation_closes_only_the_partners_connections(
     owners: tuple[Owner, Owner],
 ) -> None:
     acme, partner = owners

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fetching bundles from real TLS servers that do everything an endpoint shouldn't."""
+"""Fetching trust bundles from real TLS servers, including misbehaving ones."""
 
 import asyncio
 import ssl
@@ -27,19 +27,19 @@ ID = SpiffeId.parse(f"spiffe://{THEIRS}/gtm/bundle/endpoint")
 
 @pytest.fixture(scope="module")
 def theirs(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    """Another owner's authority."""
+    """A partner's CA."""
     return Authority.create(tmp_path_factory.mktemp("theirs") / "ca", THEIRS)
 
 
 @pytest.fixture(scope="module")
 def web(tmp_path_factory: pytest.TempPathFactory) -> WebPki:
-    """What browsers trust."""
+    """The PKI that stands in for the public CAs."""
     return make_web_pki(tmp_path_factory.mktemp("web") / "pki")
 
 
 @pytest.fixture(scope="module")
 def endpoint_identity(theirs: Authority, tmp_path_factory: pytest.TempPathFactory) -> IdentityFiles:
-    """The SVID that the endpoint shows by https_spiffe."""
+    """The SVID that the endpoint presents with the https_spiffe profile."""
     folder = tmp_path_factory.mktemp("endpoint") / "identity"
     issue_identity(theirs.directory, "bundle", "endpoint", folder)
     return IdentityFiles(folder)
@@ -48,7 +48,7 @@ def endpoint_identity(theirs: Authority, tmp_path_factory: pytest.TempPathFactor
 def at(
     server: BundleServer, spiffe_id: SpiffeId | None = None, *, follow: bool = True
 ) -> BundleEndpointConfig:
-    """The server as a document would name it."""
+    """Return the server's endpoint configuration, as in a Federation."""
     return BundleEndpointConfig(
         trust_domain=THEIRS, url=server.url, spiffe_id=spiffe_id, follow_redirects=follow
     )
@@ -57,13 +57,13 @@ def at(
 async def refused(
     endpoint: BundleEndpointConfig, proof: Bundle | None, web: WebPki, within_s: float = 45.0
 ) -> str:
-    """Why a fetch fails."""
+    """Return the error of a fetch that must fail."""
     with pytest.raises(FetchFailed) as caught:
         await fetch_bundle(endpoint, proof, web_context=web.client(), timeout_s=within_s)
     return str(caught.value)
 
 
-async def test_both_profiles_bring_the_bundle_of_our_own_endpoint(
+async def test_each_profile_fetches_from_gtms_endpoint_and_rejects_the_others_certificate(
     theirs: Authority, web: WebPki, endpoint_identity: IdentityFiles
 ) -> None:
     """SPIFFE Federation 5.1 and 5.2."""
@@ -108,7 +108,7 @@ async def _drip(writer: asyncio.StreamWriter) -> None:
 
 
 async def _flood(writer: asyncio.StreamWriter) -> None:
-    """100 MB, if anybody reads them."""
+    """Send 100 MB, if the client keeps reading."""
     writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 104857600\r\n\r\n")
     for _ in range(1600):
         writer.write(b" " * 65536)
@@ -142,13 +142,15 @@ async def _flood(writer: asyncio.StreamWriter) -> None:
         ),
     ],
 )
-async def test_a_bad_answer_is_no_bundle(web: WebPki, server: BundleServer, reason: str) -> None:
+async def test_a_slow_oversized_or_malformed_response_is_rejected(
+    web: WebPki, server: BundleServer, reason: str
+) -> None:
     """SPIFFE Federation 7: time, size, depth and form are bounded."""
     async with bundle_server(web.server(), server):
         assert reason in await refused(at(server), None, web, within_s=0.5 if "within" in reason else 45)
 
 
-async def test_redirects_are_followed_under_the_same_rules_and_never_remembered(
+async def test_a_redirect_target_is_authenticated_like_the_endpoint_and_not_cached(
     theirs: Authority, web: WebPki, endpoint_identity: IdentityFiles, tmp_path: Path
 ) -> None:
     """SPIFFE Federation 5.1."""
@@ -189,7 +191,7 @@ def _wrong_domain(theirs: Authority, folder: Path) -> tuple[Path, Authority]:
 
 
 @pytest.mark.parametrize("make", [_wrong_id, _wrong_authority, _wrong_domain])
-async def test_https_spiffe_takes_exactly_the_agreed_identity(
+async def test_https_spiffe_rejects_an_endpoint_without_the_configured_identity(
     theirs: Authority,
     web: WebPki,
     tmp_path: Path,
@@ -208,7 +210,7 @@ async def test_https_spiffe_takes_exactly_the_agreed_identity(
         assert server.requests == 0
 
 
-async def test_a_renewed_web_certificate_is_taken_up_and_a_broken_one_is_not(
+async def test_the_endpoint_loads_a_renewed_web_certificate_and_ignores_a_broken_one(
     theirs: Authority, web: WebPki, tmp_path: Path
 ) -> None:
     old, new = make_web_pki(tmp_path / "old"), make_web_pki(tmp_path / "new")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Good and bad client certificates at every door, with a real manager, agent and gateway behind them."""
+"""Valid and invalid client certificates at every TLS server of a real manager, agent and gateway."""
 
 import asyncio
 import ssl
@@ -39,21 +39,21 @@ EU = cluster_trust_domain("eu")
 
 
 @dataclass(frozen=True, slots=True)
-class Door:
-    """A server: who may come in, by which trust domain, and how one tries with a chain and its key."""
+class TlsServer:
+    """A server, the identity that it admits, and a function that connects with a chain and a key."""
 
     friend: SpiffeId
     enter: Callable[[Path, Path], Awaitable[bool]]
 
     @property
     def stranger(self) -> str:
-        """Another trust domain that the fleet knows, whose authority vouches for nobody here."""
+        """Another trust domain of the fleet, whose CA must not be trusted for this identity."""
         return EU if self.friend.trust_domain != EU else US
 
 
 @dataclass
 class World:
-    """All doors of a small fleet, and where its secrets could have leaked to."""
+    """A small fleet's TLS servers, and the places that could leak its secrets."""
 
     stage: Stage
     app: ManagerApp
@@ -61,14 +61,14 @@ class World:
     bundles: str
     state: Path
 
-    def doors(self) -> dict[str, Door]:
-        """By name."""
+    def tls_servers(self) -> dict[str, TlsServer]:
+        """Return the servers by name."""
         return {
-            "gateway ingress": Door(SpiffeId.of(US, "gateway", "us"), self.through_ingress),
-            "manager xDS": Door(SpiffeId.of(CONTROL, "agent", "eu"), self._as_agent),
-            "agent xDS": Door(SpiffeId.of(EU, "gateway", "eu"), self._as_gateway),
-            "API": Door(SpiffeId.of(CONTROL, "operator", "op"), self._as_operator),
-            "bundle endpoint": Door(SpiffeId.of(CONTROL, "manager", "m2"), self._as_partner),
+            "gateway ingress": TlsServer(SpiffeId.of(US, "gateway", "us"), self.through_ingress),
+            "manager xDS": TlsServer(SpiffeId.of(CONTROL, "agent", "eu"), self._as_agent),
+            "agent xDS": TlsServer(SpiffeId.of(EU, "gateway", "eu"), self._as_gateway),
+            "API": TlsServer(SpiffeId.of(CONTROL, "operator", "op"), self._as_operator),
+            "bundle endpoint": TlsServer(SpiffeId.of(CONTROL, "manager", "m2"), self._as_partner),
         }
 
     async def through_ingress(self, chain: Path, key: Path, starting: bool = False) -> bool:
@@ -97,7 +97,7 @@ class World:
 
 
 def _careless(chain: Path, key: Path) -> ssl.SSLContext:
-    """A client that believes anybody: what the servers believe is looked at."""
+    """Return a client that trusts any server, because these tests check the servers' validation."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -121,7 +121,7 @@ async def _asks(url, chain, key, name="localhost", host="localhost", starting=Fa
 
 
 async def _shakes_hands(target: str, context: ssl.SSLContext) -> bool:
-    """Whether a gRPC server speaks to this client. gRPC's own client wouldn't even show some certificates."""
+    """Return whether a gRPC server accepts this client. gRPC's client cannot send some certificates."""
     context.set_alpn_protocols(["h2"])
     host, _, port = target.rpartition(":")
     reader, writer = await asyncio.open_connection(host, int(port), ssl=context)
@@ -154,8 +154,7 @@ async def _is_served(channel: grpc.aio.Channel, node: str, type_url: str) -> boo
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World]:
-    """Cluster eu whole: manager, agent, gateway and backends. Of us only identities and documents are
-    there."""
+    """Cluster eu has a manager, an agent, a gateway and backends. us has only identities and resources."""
     folder = tmp_path_factory.mktemp("matrix")
     async with AsyncExitStack() as stack:
         made = await stack.enter_async_context(stage(folder))
@@ -194,12 +193,16 @@ async def world(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[World
 SERVER_ONLY = (ExtendedKeyUsageOID.SERVER_AUTH,)
 
 
-def certificates(door: Door, stranger: Path) -> dict[str, tuple[str | Path, Leaf]]:
-    """By case: whose authority signs (a trust domain, or a folder), and the leaf. Only the first is right."""
-    own, friend, other = door.friend.trust_domain, str(door.friend), f"spiffe://{door.stranger}/gtm/agent/x"
+def certificates(tls_server: TlsServer, stranger: Path) -> dict[str, tuple[str | Path, Leaf]]:
+    """Return each case's CA (a trust domain or a directory) and leaf. Only the first is valid."""
+    own, friend, other = (
+        tls_server.friend.trust_domain,
+        str(tls_server.friend),
+        f"spiffe://{tls_server.stranger}/gtm/agent/x",
+    )
     return {
         "valid": (own, Leaf(uris=(friend,))),
-        "forged by another trust domain's authority": (door.stranger, Leaf(uris=(friend,))),
+        "forged by another trust domain's authority": (tls_server.stranger, Leaf(uris=(friend,))),
         "of a trust domain that nobody knows": (stranger, Leaf(uris=("spiffe://mars.test/gtm/agent/x",))),
         "signed by a namesake of the authority": (stranger, Leaf(uris=(friend,))),
         "another trust domain's ID": (own, Leaf(uris=(other,))),
@@ -216,27 +219,29 @@ def certificates(door: Door, stranger: Path) -> dict[str, tuple[str | Path, Leaf
     }
 
 
-async def test_every_door_opens_to_the_right_certificate_alone(world: World, tmp_path: Path) -> None:
+async def test_every_mtls_server_rejects_invalid_client_certificates(world: World, tmp_path: Path) -> None:
     Authority.create(tmp_path / "stranger", "mars.test")
     authorities = world.stage.pki.root / "authorities"
     found: dict[str, list[str]] = {}
-    for name, door in world.doors().items():
+    for name, tls_server in world.tls_servers().items():
         found[name] = []
-        for case, (signer, leaf) in certificates(door, tmp_path / "stranger").items():
+        for case, (signer, leaf) in certificates(tls_server, tmp_path / "stranger").items():
             chain, key = forge(authorities / signer, leaf)
             (tmp_path / "chain.pem").write_bytes(chain)
             (tmp_path / "key.pem").write_bytes(key)
-            if await door.enter(tmp_path / "chain.pem", tmp_path / "key.pem"):
+            if await tls_server.enter(tmp_path / "chain.pem", tmp_path / "key.pem"):
                 found[name].append(case)
-    expected = {name: ["valid"] for name in world.doors()}
+    expected = {name: ["valid"] for name in world.tls_servers()}
     # Envoy's SPIFFE validator doesn't look at purposes. The certificate is that gateway's own all the same.
     expected["gateway ingress"].append("for servers only")
     # Trust anchors are for everybody: an endpoint must ask for no certificate.
-    expected["bundle endpoint"] = list(certificates(world.doors()["bundle endpoint"], tmp_path))
+    expected["bundle endpoint"] = list(certificates(world.tls_servers()["bundle endpoint"], tmp_path))
     assert found == expected
 
 
-async def test_an_agent_gets_no_other_clusters_assignment_whatever_it_says(world: World) -> None:
+async def test_an_agents_certificate_selects_its_assignment_regardless_of_its_node_metadata(
+    world: World,
+) -> None:
     pki, target = world.stage.pki, f"127.0.0.1:{world.stage.manager_port}"
 
     async def served(cluster: str) -> str:
@@ -257,7 +262,7 @@ async def test_an_agent_gets_no_other_clusters_assignment_whatever_it_says(world
     await eventually(each_its_own, "each agent is served its cluster's assignment")
 
 
-async def test_no_private_key_is_in_etcd_or_with_a_manager(world: World) -> None:
+async def test_no_private_key_is_in_etcd_assignments_or_a_managers_state(world: World) -> None:
     stored = (await world.app.store.list()).entries
     assert {entry.key for entry in stored} >= {keys.bundle("eu"), keys.profile("eu")}
     saved = world.state / "world"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a stolen agent can do to the fleet through etcd: speak for its own cluster, and nothing else."""
+"""A compromised agent can change only its own cluster's records in etcd."""
 
 import asyncio
 import inspect
@@ -43,7 +43,7 @@ SAMPLES: dict[str, object] = {
 
 
 def foreign_keys() -> set[str]:
-    """One key of every sort that the store knows, none of them cluster eu's."""
+    """Return one key of every kind in the store. None belongs to cluster eu."""
     made = {keys.CLOCK, keys.EPOCH, keys.CONFIRM, keys.OVERRIDES_REVISION, "config/", "anything"}
     for function_name, spell in inspect.getmembers(keys, inspect.isfunction):
         if function_name == "__getattr__":  # added by the alias table
@@ -79,7 +79,7 @@ async def test_an_agent_changes_no_key_outside_its_own_prefixes(etcd: TlsEtcd) -
         await eu.commit([], [own])
 
 
-async def test_an_agent_ends_no_others_lease_and_gives_itself_no_rights(etcd: TlsEtcd) -> None:
+async def test_an_agent_cannot_revoke_another_agents_lease_or_grant_itself_permissions(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu", "us")
     beat = keys.heartbeat("us")
     async with store_as(etcd, etcd.pki.agent("us")) as us, etcd.channel(etcd.pki.agent("eu")) as channel:
@@ -99,7 +99,7 @@ async def test_an_agent_ends_no_others_lease_and_gives_itself_no_rights(etcd: Tl
         assert (await us.list(beat)).entries
 
 
-async def test_a_bundle_counts_for_the_own_trust_domain_whatever_it_says(etcd: TlsEtcd) -> None:
+async def test_an_agents_bundle_applies_only_to_its_own_trust_domain(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu", "us")
     pki, us = etcd.pki, cluster_trust_domain("us")
     forged = Authority.create(pki.root / "forged", us)
@@ -124,7 +124,7 @@ async def test_a_bundle_counts_for_the_own_trust_domain_whatever_it_says(etcd: T
     assert anchors[cluster_trust_domain("eu")] == forged.bundle().pem().decode()  # its own callers suffer
 
 
-async def test_a_late_write_after_a_takeover_is_refused(etcd: TlsEtcd) -> None:
+async def test_a_late_write_after_a_takeover_is_rejected(etcd: TlsEtcd) -> None:
     await etcd.bootstrap("eu")
     files = etcd.pki.agent("eu")
     async with store_as(etcd, files) as old_store, store_as(etcd, files) as new_store:

@@ -40,8 +40,8 @@ async def spire_has(spire: Spire, bundle: Bundle) -> None:
 
 
 @pytest.mark.parametrize("profile", ["https_web", "https_spiffe"])
-async def test_bundles_go_both_ways_between_spire_and_us(profile: str, tmp_path: Path) -> None:
-    """SPIFFE Federation 5.2.1 and 5.2.2, with the implementation that others run."""
+async def test_gtm_and_spire_fetch_each_others_bundles(profile: str, tmp_path: Path) -> None:
+    """SPIFFE Federation 5.2.1 and 5.2.2, against the reference implementation."""
     web, authority = make_web_pki(tmp_path / "web"), Authority.create(tmp_path / "ca", OURS)
     issue_identity(tmp_path / "ca", "bundle", "endpoint", tmp_path / "endpoint")
     served = {OURS: Bundle(OURS, authority.bundle().x509_authorities, 1, 60)}

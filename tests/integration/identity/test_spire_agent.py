@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An agent and its gateway live on what a real SPIRE agent gives them, and on what it gives them next."""
+"""An agent and its gateway get their identities and renewals from a real SPIRE agent."""
 
 import asyncio
 import shutil
@@ -52,7 +52,7 @@ class Node:
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[Node]:
-    """The authority of cluster eu's trust domain, and its agent here."""
+    """A SPIRE server for cluster eu's trust domain, and a local SPIRE agent."""
     async with (
         running_spire(tmp_path / "spire", cluster_trust_domain("eu")) as spire,
         running_agent(spire, tmp_path / "node") as socket,
@@ -65,12 +65,12 @@ def leaf(folder: Path) -> x509.Certificate:
 
 
 def serial(folder: Path) -> str:
-    """As Envoy writes it."""
+    """Return the serial number in Envoy's format."""
     return f"{leaf(folder).serial_number:x}"
 
 
 def live_on(socket: Path, prepared: Stage) -> Path:
-    """Take the agent its cluster's identities, and name the socket instead; returns the gateway's folder."""
+    """Replace the agent's cluster identities with the SPIRE socket. Return the gateway's directory."""
     own = prepared.pki.agent_folder("eu")
     for name in ("cluster", "gateway"):
         shutil.rmtree(own / name)
@@ -80,9 +80,10 @@ def live_on(socket: Path, prepared: Stage) -> Path:
     return own / "gateway"
 
 
-async def test_an_agent_and_its_gateway_follow_what_spire_issues(node: Node, tmp_path: Path) -> None:
-    """Each renewal reaches the ingress by itself, and no caller notices. Once its first identity has ended,
-    the gateway still gets through to an agent that starts anew."""
+async def test_an_agent_and_its_gateway_use_spires_renewals_without_a_failed_request(
+    node: Node, tmp_path: Path
+) -> None:
+    """After its first certificate has expired, the gateway still connects to a restarted agent."""
     await node.spire.register("/gtm/agent/eu", "-dns", "agent.gtm.internal", *SHORT)
     await node.spire.register("/gtm/gateway/eu", *SHORT)
     async with AsyncExitStack() as stack:
@@ -107,8 +108,10 @@ async def test_an_agent_and_its_gateway_follow_what_spire_issues(node: Node, tmp
             await prepared.answered_by("b0")
 
 
-async def test_a_gateway_believes_nobody_else_of_its_trust_domain(node: Node, tmp_path: Path) -> None:
-    """SPIRE gives it anchors for all of them."""
+async def test_a_gateway_rejects_an_xds_server_with_another_identity_of_its_trust_domain(
+    node: Node, tmp_path: Path
+) -> None:
+    """SPIRE's bundle covers the whole trust domain, so only the SAN check rejects this server."""
     await node.spire.register("/gtm/gateway/eu")
     await node.spire.register("/gtm/agent/us")
     other, admin = tmp_path / "other", f"127.0.0.1:{free_port()}"
@@ -141,7 +144,7 @@ async def keep_asking(prepared: Stage, answers: list[str | int]) -> None:
 
 
 async def renewed(gateway: Path, envoy: Envoy) -> None:
-    """Wait until the folder has another identity, and Envoy shows that one."""
+    """Wait until the directory has a new identity and Envoy presents it."""
     before = serial(gateway)
     await eventually(lambda: serial(gateway) != before, "another identity from SPIRE")
 
@@ -153,7 +156,7 @@ async def renewed(gateway: Path, envoy: Envoy) -> None:
 
 
 async def test_all_identities_of_an_agent_may_come_from_spire(node: Node, tmp_path: Path) -> None:
-    """That of the control plane's trust domain by another SPIRE agent on the same machine."""
+    """A second SPIRE agent on the same machine issues the control plane identity."""
     await node.spire.register("/gtm/agent/eu", "-dns", "agent.gtm.internal")
     await node.spire.register("/gtm/gateway/eu")
     async with (

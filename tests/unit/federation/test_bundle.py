@@ -37,7 +37,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.fixture(scope="module")
 def anchors(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, str]:
-    """Two anchors as an x5c carries them."""
+    """Two CA certificates, base64-encoded as in `x5c`."""
     other = Authority.create(tmp_path_factory.mktemp("other") / "a", DOMAIN)
     first, second = (a.bundle().x509_authorities[0] for a in (authority, other))
     return base64.b64encode(first).decode(), base64.b64encode(second).decode()
@@ -59,14 +59,14 @@ def test_rendered_bundles_are_read_back(authority: Authority) -> None:
     assert [len(element["x5c"]) for element in document["keys"]] == [1]
 
 
-def test_anchors_agree_with_the_oracle(authority: Authority) -> None:
+def test_pem_bundles_parse_as_in_py_spiffe(authority: Authority) -> None:
     bundle = authority.bundle()
     oracle = X509Bundle.parse(TrustDomain(DOMAIN), bundle.pem())
     assert {load_pem_chain(bundle.pem())[0]} == oracle.x509_authorities
     assert bundle_from_pem(bundle.pem(), DOMAIN, bundle.sequence, bundle.refresh_hint_s) == bundle
 
 
-def test_an_empty_list_revokes_all_but_a_missing_one_refuses() -> None:
+def test_an_empty_key_list_revokes_trust_and_a_missing_one_is_rejected() -> None:
     assert parse().trusts_nobody
     for text in ("{}", '{"keys": null}', '{"keys": {}}', "[]", "null", "", "{"):
         with pytest.raises(WireError):
@@ -89,7 +89,9 @@ def test_an_empty_list_revokes_all_but_a_missing_one_refuses() -> None:
     ],
     ids=str,
 )
-def test_unknown_elements_are_skipped_alone(anchors: tuple[str, str], change: dict[str, object]) -> None:
+def test_an_unknown_key_is_skipped_without_affecting_the_others(
+    anchors: tuple[str, str], change: dict[str, object]
+) -> None:
     first, second = anchors
     bundle = parse(key(first, **change), key(second))
     assert bundle.x509_authorities == (base64.b64decode(second),)
@@ -102,7 +104,9 @@ def test_only_the_first_certificate_of_a_key_is_used(anchors: tuple[str, str]) -
     assert parse(key(first), key(first)).x509_authorities == (base64.b64decode(first),)
 
 
-def test_sequence_hint_and_unknown_members(anchors: tuple[str, str]) -> None:
+def test_the_sequence_is_kept_the_refresh_interval_is_clamped_and_unknown_members_are_ignored(
+    anchors: tuple[str, str],
+) -> None:
     bundle = parse(key(anchors[0]), spiffe_sequence=2**64, spiffe_refresh_hint=5, other={"x": 1})
     assert (bundle.sequence, bundle.refresh_hint_s, bundle.refresh_s) == (2**64, 5, 60)
     bundle = parse(key(anchors[0]))
@@ -133,7 +137,7 @@ def test_sequence_hint_and_unknown_members(anchors: tuple[str, str]) -> None:
         lambda first, leaf: b'\xff{"keys": []}',
     ],
 )
-def test_broken_documents_are_refused_whole(
+def test_a_malformed_bundle_is_rejected_entirely(
     authority: Authority, anchors: tuple[str, str], break_it: Callable[[str, str], str | bytes]
 ) -> None:
     issued = authority.issue(SpiffeId(DOMAIN, "/x"))
@@ -146,7 +150,7 @@ def replace_pem(chain_pem: bytes) -> bytes:
     return base64.b64decode(b"".join(chain_pem.split(b"-----END")[0].splitlines()[1:]))
 
 
-def test_a_newer_sequence_replaces_and_an_older_one_never(authority: Authority) -> None:
+def test_a_newer_sequence_replaces_the_bundle_and_an_older_one_is_ignored(authority: Authority) -> None:
     stored = replace(authority.bundle(), sequence=5)
     emptied = replace(stored, x509_authorities=())
     assert classify_bundle_update(None, emptied) is BundleUpdate.REPLACE

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which leaves and which authorities are believed, with py-spiffe as an oracle where it has an opinion."""
+"""Validation of leaf and CA certificates, compared with py-spiffe where it checks the same rule."""
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -61,7 +61,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("case", BAD_LEAVES)
-def test_bad_leaves_are_refused(authority: Path, case: str) -> None:
+def test_invalid_leaves_are_rejected(authority: Path, case: str) -> None:
     leaf, reason = BAD_LEAVES[case]
     chain, key = forge(authority, leaf)
     with pytest.raises(WireError, match=reason):
@@ -80,13 +80,13 @@ def test_bad_leaves_are_refused(authority: Path, case: str) -> None:
         Leaf(uris=(GOOD,), purposes=(*Leaf().purposes, ExtendedKeyUsageOID.TIME_STAMPING)),
     ],
 )
-def test_good_leaves_are_believed(authority: Path, leaf: Leaf) -> None:
+def test_valid_leaves_are_accepted(authority: Path, leaf: Leaf) -> None:
     chain, key = forge(authority, leaf)
     found = check_leaf(load_pem_chain(chain)[0], datetime.now(UTC))
     assert str(found) == GOOD == str(X509Svid.parse(chain, key).spiffe_id)
 
 
-def test_validity_counts_only_when_the_time_is_given(authority: Path) -> None:
+def test_the_validity_period_is_checked_only_when_a_time_is_given(authority: Path) -> None:
     now = datetime.now(UTC)
     leaf = load_pem_chain(forge(authority, Leaf(uris=(GOOD,)))[0])[0]
     check_leaf(leaf, now)
@@ -97,7 +97,7 @@ def test_validity_counts_only_when_the_time_is_given(authority: Path) -> None:
         check_leaf(leaf, now - timedelta(hours=2))
 
 
-def test_only_signing_certificates_are_authorities(authority: Path) -> None:
+def test_only_signing_certificates_are_accepted_as_cas(authority: Path) -> None:
     root = load_pem_chain((authority / "root.pem").read_bytes())[0]
     check_authority(root)
     with pytest.raises(WireError, match="cA isn't set"):
@@ -110,7 +110,7 @@ def test_only_signing_certificates_are_authorities(authority: Path) -> None:
         )
 
 
-def test_a_chain_leads_to_its_own_root_only(authority: Path, tmp_path: Path) -> None:
+def test_a_chain_verifies_only_against_its_own_ca(authority: Path, tmp_path: Path) -> None:
     issued = Authority.open(authority).issue(SpiffeId("a.test", "/x"))
     chain, root = load_pem_chain(issued.chain_pem), load_pem_chain(issued.bundle_pem)
     other = Authority.create(tmp_path / "b", "a.test").bundle()
@@ -123,14 +123,14 @@ def test_a_chain_leads_to_its_own_root_only(authority: Path, tmp_path: Path) -> 
     assert not chains_to_anchor([], root)
 
 
-def test_garbage_is_no_certificate() -> None:
+def test_malformed_der_and_pem_raise_wire_error() -> None:
     for call in (lambda: load_certificate(b"\x30\x03abc"), lambda: load_pem_chain(b"no pem")):
         with pytest.raises(WireError):
             call()
 
 
-def test_a_certificate_of_another_version_is_refused_as_any_other_garbage(authority: Path) -> None:
-    """Anybody may hand one in as an anchor."""
+def test_an_x509_v2_certificate_raises_wire_error(authority: Path) -> None:
+    """A partner's bundle can contain such a certificate."""
     v3, v2 = bytes.fromhex("a003020102"), bytes.fromhex("a003020101")
     der = load_pem_chain(forge(authority, Leaf(uris=(GOOD,)))[0])[0].public_bytes(Encoding.DER)
     assert v3 in der
@@ -141,7 +141,7 @@ def test_a_certificate_of_another_version_is_refused_as_any_other_garbage(author
         load_pem_chain(DER_cert_to_PEM_cert(old).encode())
 
 
-def test_issued_leaves_satisfy_the_oracle(authority: Path) -> None:
+def test_py_spiffe_accepts_issued_leaves(authority: Path) -> None:
     issued = Authority.open(authority).issue(
         SpiffeId("a.test", "/x"), dns_names=["a.b"], ip_addresses=["::1"]
     )

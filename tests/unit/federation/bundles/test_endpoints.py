@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rules of the SPIFFE standards that federation rests on, one test each (f1 to f26).
+"""The rules of the SPIFFE standards that federation relies on, with one test for each rule.
 
-Those that need a server or a gateway are proved by the tests of the same names in tests/integration.
+tests/integration covers the rules that need a server or a gateway.
 """
 
 import base64
@@ -42,13 +42,13 @@ THEIRS = "partner.example.org"
 
 
 def now() -> datetime:
-    """Later than what a test has just issued."""
+    """Return a time after the start of any certificate that a test has just issued."""
     return datetime.now(UTC)
 
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An authority of another owner."""
+    """A partner's CA directory."""
     found = tmp_path_factory.mktemp("theirs") / "ca"
     Authority.create(found, THEIRS)
     return found
@@ -56,12 +56,12 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def theirs(folder: Path) -> Bundle:
-    """Its bundle."""
+    """The partner's bundle."""
     return Authority.open(folder).bundle()
 
 
 def verdict(check: Callable[[], object]) -> bool:
-    """Whether something is accepted."""
+    """Return whether the call accepts its input."""
     try:
         check()
     except (WireError, ValidationError):
@@ -84,7 +84,7 @@ def verdict(check: Callable[[], object]) -> bool:
         ("[::1]", False),
     ],
 )
-def test_trust_domains(domain: str, *, good: bool) -> None:
+def test_only_valid_trust_domain_names_are_accepted(domain: str, *, good: bool) -> None:
     """SPIFFE-ID 2.1."""
     assert verdict(lambda: SpiffeId.parse(f"spiffe://{domain}/x")) is good
 
@@ -104,13 +104,13 @@ def test_trust_domains(domain: str, *, good: bool) -> None:
         ("/ä", False),
     ],
 )
-def test_paths(path: str, *, good: bool) -> None:
+def test_only_valid_spiffe_id_paths_are_accepted(path: str, *, good: bool) -> None:
     """SPIFFE-ID 2.2."""
     assert verdict(lambda: SpiffeId.parse(f"spiffe://a{path}")) is good
 
 
-def test_length_and_case() -> None:
-    """SPIFFE-ID 2.1 and 2.3: 2048 bytes are read, more aren't made; upper case is refused, not folded."""
+def test_a_spiffe_id_over_2048_bytes_or_with_an_upper_case_scheme_or_domain_is_rejected() -> None:
+    """SPIFFE-ID 2.1 and 2.3."""
     longest = f"spiffe://a/{'x' * (2048 - 11)}"
     assert len(str(SpiffeId.parse(longest))) == 2048
     assert not verdict(lambda: SpiffeId.parse(longest + "x"))
@@ -131,7 +131,7 @@ def test_length_and_case() -> None:
         (Leaf(uris=(f"spiffe://{THEIRS}/x",), names_critical=False), False),
     ],
 )
-def test_leaves(folder: Path, leaf: Leaf, *, good: bool) -> None:
+def test_only_leaves_that_are_valid_svids_are_accepted(folder: Path, leaf: Leaf, *, good: bool) -> None:
     """SPIFFE X509-SVID 2, 4.1, 4.3, 5.2."""
     chain = load_pem_chain(forge(folder, leaf)[0])
     assert verdict(lambda: check_leaf(chain[0], now())) is good
@@ -149,24 +149,27 @@ def test_a_signing_certificate_is_not_accepted_as_a_leaf(folder: Path) -> None:
 
 
 def key(theirs: Bundle, **members: object) -> dict[str, object]:
-    """The authority as an element of `keys`."""
+    """Return the CA certificate as an element of a bundle's `keys`."""
     x5c = [base64.b64encode(theirs.x509_authorities[0]).decode()]
     return {"kty": "EC", "use": "x509-svid", "x5c": x5c, **members}
 
 
 def read(*elements: object, **members: object) -> Bundle:
-    """A document as bundle of THEIRS."""
+    """Parse a JSON document as the bundle of THEIRS."""
     return parse_bundle(json.dumps({"keys": list(elements), **members}), THEIRS)
 
 
-def test_missing_keys_refuse_and_empty_keys_revoke() -> None:
+def test_a_bundle_without_keys_is_rejected_and_an_empty_list_revokes_trust() -> None:
     """SPIFFE Trust Domain and Bundle 4.1."""
     assert read().trusts_nobody
     assert not verdict(lambda: parse_bundle("{}", THEIRS))
 
 
 def test_unusable_elements_are_skipped(theirs: Bundle) -> None:
-    """SPIFFE Trust Domain and Bundle 4.2, X509-SVID 6: `use` has a case, the first of several counts."""
+    """SPIFFE Trust Domain and Bundle 4.2, X509-SVID 6.
+
+    `use` is case-sensitive, and only the first certificate in `x5c` counts.
+    """
     skipped = [
         key(theirs, use="X509-SVID"),
         key(theirs, kty="OKP"),
@@ -182,8 +185,8 @@ def test_unusable_elements_are_skipped(theirs: Bundle) -> None:
     assert [("kid" in element, len(element["x5c"])) for element in published] == [(False, 1)]
 
 
-def test_sequences_never_go_back(theirs: Bundle) -> None:
-    """SPIFFE Trust Domain and Bundle 4.1.1: an older answer confirms nothing either."""
+def test_a_bundle_with_an_older_sequence_never_replaces_the_stored_one(theirs: Bundle) -> None:
+    """SPIFFE Trust Domain and Bundle 4.1.1. An older bundle does not refresh the stored one either."""
     assert read(key(theirs), spiffe_sequence=2**63).sequence == 2**63
     newer, older = (Bundle(THEIRS, theirs.x509_authorities, number) for number in (5, 4))
     stored = apply_fetched_bundle(None, newer, "https://x/", 10.0).bundle_to_store
@@ -208,7 +211,7 @@ def test_refresh_hints_are_kept_in_bounds(theirs: Bundle, hint: int | None, wait
     assert interval_s(read(key(theirs), **members), now()) == wait
 
 
-def test_unknown_members_and_doubled_domains(theirs: Bundle) -> None:
+def test_unknown_members_are_ignored_and_duplicate_trust_domains_are_rejected(theirs: Bundle) -> None:
     """SPIFFE Trust Domain and Bundle 4.1 and 5."""
     assert read(key(theirs), later={"a": 1}) == read(key(theirs))
     member = json.dumps({"keys": [key(theirs)], "spiffe_refresh_hint": 77})
@@ -233,7 +236,7 @@ GOOD = {"url": "https://x.example/b", "profile": "https_web"}
         ({**GOOD, "spiffeId": f"spiffe://{THEIRS}/x"}, THEIRS, False),
     ],
 )
-def test_url_profile_and_domain_are_said_and_never_guessed(
+def test_a_federation_needs_an_explicit_url_profile_and_trust_domain(
     endpoint: dict[str, str], domain: str | None, *, good: bool
 ) -> None:
     """SPIFFE Federation 4.1 and 5."""
@@ -241,8 +244,8 @@ def test_url_profile_and_domain_are_said_and_never_guessed(
     assert verdict(lambda: Federation.model_validate({"metadata": {"name": "x"}, "spec": spec})) is good
 
 
-def test_a_stale_first_bundle_never_comes_back_by_itself(theirs: Bundle) -> None:
-    """SPIFFE Federation 5.2.2.2: later fetches are proved by the latest bundle, which outlives a restart."""
+def test_the_bootstrap_bundle_replaces_a_fetched_one_only_after_it_is_edited(theirs: Bundle) -> None:
+    """SPIFFE Federation 5.2.2.2: the latest bundle authenticates each fetch, also after a restart."""
     first = render_bundle(theirs)
     assert must_seed(None, first)
     by_hand = manual_bundle_record(theirs, first, 1.0)
@@ -256,15 +259,15 @@ def test_a_stale_first_bundle_never_comes_back_by_itself(theirs: Bundle) -> None
     assert by_hand.spec_bundle_digest == seed_digest(first)
 
 
-def test_failures_wait_longer_each_time_and_never_longer_than_an_interval() -> None:
+def test_failed_fetches_back_off_exponentially_up_to_the_refresh_interval() -> None:
     """SPIFFE Federation 4.2: no hot loop, and the next interval at the latest."""
     waits = [wait_s(300.0, failures, 0.5) for failures in (1, 2, 3, 6, 1000, 0)]
     assert waits == [15, 30, 60, 300, 300, 300]
     assert (wait_s(300.0, 0, 0.0), round(wait_s(300.0, 0, 0.9999))) == (270, 330)
 
 
-def test_bundles_of_two_domains_never_mix(theirs: Bundle, tmp_path: Path) -> None:
-    """SPIFFE Trust Domain and Bundle 3.3: neither by name nor by what an authority calls itself."""
+def test_a_bundle_or_ca_of_another_trust_domain_is_rejected(theirs: Bundle, tmp_path: Path) -> None:
+    """SPIFFE Trust Domain and Bundle 3.3: both the bundle's name and each CA's ID are checked."""
     other = Authority.create(tmp_path / "other", "other.example.org").bundle()
     stored = apply_fetched_bundle(None, theirs, "https://x/", 0.0).bundle_to_store
     assert not verdict(lambda: apply_fetched_bundle(stored, other, "https://x/", 0.0))
@@ -273,7 +276,7 @@ def test_bundles_of_two_domains_never_mix(theirs: Bundle, tmp_path: Path) -> Non
 
 
 def test_an_expiring_ca_raises_an_alert_before_it_expires(theirs: Bundle) -> None:
-    """SPIFFE Trust Domain and Bundle 4.2: an authority that outlives nobody breaks callers without a word."""
+    """SPIFFE Trust Domain and Bundle 4.2. Without an alert, the expiry would silently break calls."""
     end = trust_bundle_status(THEIRS, theirs, now()).last_end
     assert end is not None
     states = [trust_bundle_status(THEIRS, theirs, end - timedelta(days=days)) for days in (31, 29, 0)]

@@ -52,13 +52,15 @@ def test_files_are_private(authority: Authority, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("name", "mode"), [("", 0o750), ("root.key", 0o640), ("intermediate.key", 0o604)])
-def test_looser_modes_are_refused(authority: Authority, tmp_path: Path, name: str, mode: int) -> None:
+def test_a_ca_with_too_permissive_file_modes_is_rejected(
+    authority: Authority, tmp_path: Path, name: str, mode: int
+) -> None:
     (tmp_path / "a" / name).chmod(mode)
     with pytest.raises(ConfigError, match="is too permissive; run `chmod"):
         Authority.open(tmp_path / "a")
 
 
-def test_a_second_authority_never_replaces_the_first(authority: Authority, tmp_path: Path) -> None:
+def test_creating_a_ca_never_overwrites_an_existing_one(authority: Authority, tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="a CA already exists"):
         init_trust_domain(tmp_path / "a", DOMAIN)
     assert Authority.open(tmp_path / "a").bundle() == authority.bundle()
@@ -93,7 +95,7 @@ def test_an_issued_identity_has_the_names_and_times_asked_for(authority: Authori
     assert "PRIVATE" not in repr(issued)
 
 
-def test_faulty_requests_are_refused(authority: Authority) -> None:
+def test_invalid_certificate_requests_are_rejected(authority: Authority) -> None:
     with pytest.raises(ConfigError, match=r"signs for a\.test only"):
         authority.issue(SpiffeId("b.test", "/x"))
     with pytest.raises(ConfigError) as caught:
@@ -106,7 +108,7 @@ def test_faulty_requests_are_refused(authority: Authority) -> None:
         init_trust_domain(Path("/nonexistent/never-made"), "A.test")
 
 
-def test_an_svid_never_outlives_its_authority(tmp_path: Path) -> None:
+def test_an_svid_never_outlives_its_ca(tmp_path: Path) -> None:
     authority = Authority.create(tmp_path / "a", DOMAIN, root_lifetime_s=100)
     assert seconds_left(authority.issue(ID, ttl_s=3600)) <= 100
     # Nor does the next request make a new intermediate that could live no longer.
@@ -126,7 +128,7 @@ def test_the_intermediate_is_replaced_before_it_cuts_an_svid_short(tmp_path: Pat
     assert Authority.open(tmp_path / "b").issue(ID, ttl_s=60).bundle_pem == second.bundle_pem
 
 
-def test_the_ceremony_gives_every_kind_its_names(tmp_path: Path) -> None:
+def test_each_kind_of_identity_gets_its_spiffe_id_and_names(tmp_path: Path) -> None:
     init_trust_domain(tmp_path / "a", DOMAIN)
     for kind in KINDS:
         issue_identity(tmp_path / "a", kind, "shop/web" if kind == "workload" else "eu", tmp_path / kind)
@@ -154,7 +156,7 @@ def believed(issued: IssuedSvid, bundle: Bundle) -> bool:
     )
 
 
-def test_a_new_intermediate_signs_at_once_and_the_former_ones_identities_stay_good(
+def test_a_new_intermediate_signs_at_once_and_earlier_identities_stay_valid(
     authority: Authority,
 ) -> None:
     before = authority.issue(ID)
@@ -166,13 +168,13 @@ def test_a_new_intermediate_signs_at_once_and_the_former_ones_identities_stay_go
 
 
 def turn_clock(folder: Path, **turn: float | None) -> None:
-    """As if that much time had passed: the folder says when the next step is due."""
+    """Simulate elapsed time by changing the rotation's deadlines in the CA directory."""
     state = msgspec.json.decode((folder / "authority.json").read_bytes())
     state["turn"] |= turn
     (folder / "authority.json").write_bytes(msgspec.json.encode(state))
 
 
-def test_roots_change_with_an_overlap_in_which_everybody_believes_everybody(
+def test_a_root_rotation_overlaps_so_that_old_and_new_identities_are_both_trusted(
     authority: Authority, tmp_path: Path
 ) -> None:
     folder = tmp_path / "a"
@@ -210,7 +212,7 @@ def test_roots_change_with_an_overlap_in_which_everybody_believes_everybody(
     ]
 
 
-def test_a_step_that_was_cut_short_is_made_again(authority: Authority, tmp_path: Path) -> None:
+def test_an_interrupted_rotation_step_is_repeated(authority: Authority, tmp_path: Path) -> None:
     folder = tmp_path / "a"
     authority.change_root()
     turn_clock(folder, signs_at=0.0)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Renewal at half life, and the watch that notices it."""
+"""Identities are renewed at half of their lifetime, and the file watcher detects the renewal."""
 
 import asyncio
 from pathlib import Path
@@ -40,7 +40,7 @@ def test_only_identities_that_are_due_are_renewed(authority: Path, tmp_path: Pat
     assert renew_due(authority, [other]).renewed_requests == (other,)
 
 
-def test_one_failure_leaves_the_others_alone(authority: Path, tmp_path: Path) -> None:
+def test_one_failed_renewal_does_not_block_the_others(authority: Path, tmp_path: Path) -> None:
     (tmp_path / "m1").write_text("a file where the folder should be")
     requests = [request(tmp_path, "m1"), request(tmp_path, "m2")]
     renewed = renew_due(authority, requests)

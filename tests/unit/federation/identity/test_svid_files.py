@@ -44,7 +44,7 @@ def put(files: IdentityFiles, chain_and_key: tuple[bytes, bytes]) -> None:
     files.key_path.write_bytes(chain_and_key[1])
 
 
-def test_a_good_folder_is_read(authority: Authority, files: IdentityFiles) -> None:
+def test_a_valid_identity_directory_is_loaded(authority: Authority, files: IdentityFiles) -> None:
     identity = files.load()
     assert identity.spiffe_id == ID
     assert identity.bundle.x509_authorities == authority.bundle().x509_authorities
@@ -58,7 +58,7 @@ def test_all_missing_files_are_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o644, 0o640, 0o602])
-def test_a_key_that_others_may_read_is_refused(files: IdentityFiles, mode: int) -> None:
+def test_a_key_that_other_users_can_read_is_rejected(files: IdentityFiles, mode: int) -> None:
     files.key_path.chmod(mode)
     assert f"{files.key_path}: mode {mode:04o} is too permissive; run `chmod 0600" in faults(files)
 
@@ -96,7 +96,7 @@ def test_mismatched_or_unusable_files_are_named_in_the_error(
         (Leaf(common_name="x"), "exactly one URI SAN"),
     ],
 )
-def test_bad_leaves_are_refused(files: IdentityFiles, tmp_path: Path, leaf: Leaf, reason: str) -> None:
+def test_invalid_leaves_are_rejected(files: IdentityFiles, tmp_path: Path, leaf: Leaf, reason: str) -> None:
     put(files, forge(tmp_path / "a", leaf))
     with pytest.raises(ConfigError, match=reason):
         files.load()
@@ -132,7 +132,7 @@ async def test_rejected_files_are_retried_and_reported_once(files, authority):
     assert (files.current().chain_pem, files.last_error) == (renewed.chain_pem, "")
 
 
-def test_without_a_first_good_identity_there_is_none(files: IdentityFiles) -> None:
+def test_current_raises_until_a_valid_identity_has_been_loaded(files: IdentityFiles) -> None:
     good = files.key_path.read_bytes()
     files.key_path.write_bytes(b"")
     with pytest.raises(ConfigError):
@@ -141,7 +141,7 @@ def test_without_a_first_good_identity_there_is_none(files: IdentityFiles) -> No
     assert files.current().spiffe_id == ID
 
 
-def test_readers_never_see_a_mixture_while_identities_are_replaced(
+def test_readers_never_see_mismatched_files_while_identities_are_replaced(
     files: IdentityFiles, authority: Authority
 ) -> None:
     done = threading.Event()
@@ -165,7 +165,7 @@ def test_readers_never_see_a_mixture_while_identities_are_replaced(
 
 
 def mount(folder: Path, issued: IssuedSvid, generation: int) -> None:
-    """What a kubelet does with a Secret that cert-manager has renewed; the former files go at once."""
+    """Update the directory as a kubelet updates a mounted Secret. The old files are deleted at once."""
     fresh = folder / f"..2026_12_17_{generation}"
     fresh.mkdir(parents=True)
     for name, content in (

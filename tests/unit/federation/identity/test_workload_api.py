@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Identities by the SPIFFE Workload API: against a server on the published protocol's own stubs."""
+"""Identities from the SPIFFE Workload API, against a server built on the official protocol stubs."""
 
 import asyncio
 import contextlib
@@ -32,8 +32,11 @@ DOMAIN = "a.test"
 
 
 class WorkloadApi(workload_pb2_grpc.SpiffeWorkloadAPIServicer):
-    """As a SPIRE agent: refuses who lacks the header or has no identity, else says all, again on every
-    change."""
+    """A fake SPIRE agent.
+
+    It rejects a client without the security header or an identity. Otherwise it sends all SVIDs after each
+    change.
+    """
 
     def __init__(self) -> None:
         self.issued: list[IssuedSvid] = []
@@ -97,9 +100,10 @@ def issue(authority: Authority, kind: str, name: str) -> IssuedSvid:
     return authority.issue(SpiffeId.of(DOMAIN, kind, name))
 
 
-async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_path: Path) -> None:
-    """SPIFFE Workload API, sections 5 and 6: the header is sent; each message is the whole state, and what it
-    names no more isn't used for anything new."""
+async def test_svids_are_written_updated_and_kept_while_the_socket_is_gone(
+    authority: Authority, tmp_path: Path
+) -> None:
+    """SPIFFE Workload API 5 and 6: the client sends the header, and each message has the whole state."""
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     agent, gateway = tmp_path / "cluster", tmp_path / "gateway"
     folders = {
@@ -136,7 +140,7 @@ async def test_folders_are_filled_followed_and_kept(authority: Authority, tmp_pa
     await WorkloadSource(socket, folders, 0.1).wait_for_svids()  # starts on what an earlier run has left
 
 
-async def test_why_there_is_no_identity_is_said(authority: Authority, tmp_path: Path) -> None:
+async def test_the_error_says_why_no_identity_arrived(authority: Authority, tmp_path: Path) -> None:
     api, socket = WorkloadApi(), tmp_path / "api.sock"
     source = WorkloadSource(socket, {tmp_path / "id": own_svid_selector(MANAGER)}, 2)
     with pytest.raises(ConfigError, match=r"api\.sock: no identity within 2 s: UNAVAILABLE"):

@@ -66,7 +66,7 @@ NOT_ALLOWED = {"wrong kind": ("control", Leaf(uris=(f"spiffe://{CONTROL}/gtm/dns
 
 
 def bring(pki: LabPki, signer: str, leaf: Leaf) -> tuple[Path, Path]:
-    """Certificate and key files of a forged leaf."""
+    """Return the certificate and key files of a forged leaf."""
     folder = pki.root / "authorities" / {"control": CONTROL}.get(signer, cluster_trust_domain(signer))
     if signer == "other":
         folder = pki.root / "other"
@@ -78,7 +78,7 @@ def bring(pki: LabPki, signer: str, leaf: Leaf) -> tuple[Path, Path]:
 
 
 def careless_client(pki: LabPki, shown: tuple[Path, Path] | None) -> ssl.SSLContext:
-    """A client that checks its server's chain only, and shows what it is told."""
+    """Return a client that checks only the server's chain, and presents the given certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(pki.manager().bundle_path)
@@ -89,7 +89,7 @@ def careless_client(pki: LabPki, shown: tuple[Path, Path] | None) -> ssl.SSLCont
 
 @contextlib.asynccontextmanager
 async def serving(context: ssl.SSLContext) -> AsyncIterator[tuple[tuple[str, int], list[str]]]:
-    """A server that answers with its caller's ID; gives its address and the callers that reached it."""
+    """Run a server that responds with the caller's ID. Yield its address and the admitted callers."""
     reached: list[str] = []
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -109,7 +109,7 @@ async def serving(context: ssl.SSLContext) -> AsyncIterator[tuple[tuple[str, int
 
 
 async def call(address: tuple[str, int], context: ssl.SSLContext, name: str | None = None) -> bytes:
-    """What the server says; empty when it hangs up. Raises OSError when a handshake fails."""
+    """Return the response, which is empty if the server closes. Raise OSError if the handshake fails."""
     async with asyncio.timeout(45):
         reader, writer = await asyncio.open_connection(
             *address, ssl=context, server_hostname=name or "x.invalid"
@@ -124,7 +124,7 @@ async def call(address: tuple[str, int], context: ssl.SSLContext, name: str | No
                 await writer.wait_closed()
 
 
-async def test_friends_talk(pki: LabPki) -> None:
+async def test_peers_with_authorized_identities_connect(pki: LabPki) -> None:
     async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
         context = client_ssl_context(pki.agent("eu"), authorizer=allow_kinds(CONTROL, "manager"))
         assert await call(address, context) == f"hello {GOOD}".encode()
@@ -132,7 +132,9 @@ async def test_friends_talk(pki: LabPki) -> None:
 
 
 @pytest.mark.parametrize("case", [*INTRUDERS, *NOT_ALLOWED])
-async def test_no_intruder_reaches_a_handler(pki: LabPki, case: str) -> None:
+async def test_a_client_with_an_invalid_or_unauthorized_certificate_never_reaches_the_handler(
+    pki: LabPki, case: str
+) -> None:
     shown = bring(pki, *(INTRUDERS | NOT_ALLOWED)[case])
     async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
         with contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -144,7 +146,9 @@ async def test_no_intruder_reaches_a_handler(pki: LabPki, case: str) -> None:
 
 
 @pytest.mark.parametrize("case", [*INTRUDERS, *NOT_ALLOWED])
-async def test_no_client_talks_to_an_impostor(pki: LabPki, case: str) -> None:
+async def test_a_client_rejects_a_server_with_an_invalid_or_unauthorized_certificate(
+    pki: LabPki, case: str
+) -> None:
     impostor = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     impostor.load_cert_chain(*bring(pki, *(INTRUDERS | NOT_ALLOWED)[case]))
     async with serving(impostor) as (address, _):
@@ -152,7 +156,7 @@ async def test_no_client_talks_to_an_impostor(pki: LabPki, case: str) -> None:
             await call(address, client_ssl_context(pki.agent("eu"), authorizer=AGENTS))
 
 
-async def test_without_a_narrower_rule_the_own_trust_domain_is_let_in(pki: LabPki) -> None:
+async def test_the_default_authorizer_admits_only_the_servers_own_trust_domain(pki: LabPki) -> None:
     async with serving(server_ssl_context(pki.manager())) as (address, reached):
         assert await call(address, client_ssl_context(pki.dns("d1")))
         with contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -161,7 +165,9 @@ async def test_without_a_narrower_rule_the_own_trust_domain_is_let_in(pki: LabPk
         assert len(reached) == 1
 
 
-async def test_where_no_certificate_is_needed_a_bad_one_is_still_refused(pki: LabPki) -> None:
+async def test_an_invalid_client_certificate_is_rejected_even_if_certificates_are_optional(
+    pki: LabPki,
+) -> None:
     context = server_ssl_context(pki.manager(), require_client_certificate=False)
     async with serving(context) as (address, reached):
         assert await call(address, careless_client(pki, None)) == b"hello "
@@ -170,7 +176,7 @@ async def test_where_no_certificate_is_needed_a_bad_one_is_still_refused(pki: La
         assert reached == [""]
 
 
-def test_the_check_holds_under_uvloop(pki: LabPki) -> None:
+def test_peer_authorization_works_under_uvloop(pki: LabPki) -> None:
     async def both_ways() -> None:
         async with serving(server_ssl_context(pki.manager(), authorizer=AGENTS)) as (address, reached):
             assert await call(address, client_ssl_context(pki.agent("eu"))) == f"hello {GOOD}".encode()
@@ -184,7 +190,7 @@ def test_the_check_holds_under_uvloop(pki: LabPki) -> None:
         runner.run(both_ways())
 
 
-async def test_older_tls_is_refused(pki: LabPki) -> None:
+async def test_tls_1_2_is_rejected(pki: LabPki) -> None:
     old = careless_client(pki, (pki.agent("eu").svid_path, pki.agent("eu").key_path))
     old.maximum_version = ssl.TLSVersion.TLSv1_2
     async with serving(server_ssl_context(pki.manager())) as (address, reached):
@@ -193,7 +199,7 @@ async def test_older_tls_is_refused(pki: LabPki) -> None:
         assert reached == []
 
 
-async def test_rotation_and_removed_anchors_take_effect_on_the_next_handshake(
+async def test_a_new_ca_and_the_removal_of_the_old_one_apply_to_the_next_handshake(
     pki: LabPki, tmp_path: Path
 ) -> None:
     agent, manager = pki.agent("eu"), pki.manager()
@@ -213,7 +219,7 @@ async def test_rotation_and_removed_anchors_take_effect_on_the_next_handshake(
         assert await call(address, client) == f"hello {GOOD}".encode()
 
 
-async def test_aiohttp_serves_and_asks_with_these_contexts(pki: LabPki) -> None:
+async def test_aiohttp_servers_and_clients_enforce_peer_authorization(pki: LabPki) -> None:
     async def ready(request: web.Request) -> web.Response:
         assert request.transport is not None
         return web.Response(text=str(check_peer(request.transport.get_extra_info("ssl_object"), AGENTS)))
@@ -245,7 +251,7 @@ async def test_a_gateway_probe_accepts_that_clusters_gateways_only(pki: LabPki) 
     seen_names: list[str | None] = []
 
     def ingress(cluster: str, identity: IdentityFiles) -> ssl.SSLContext:
-        """As an Envoy does: its own certificate, and probes are let in by the control plane's bundle."""
+        """Act as Envoy does: present the identity, and admit probes by the control plane's bundle."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(pki.manager().bundle_path)
@@ -305,7 +311,7 @@ async def grpc_call(port: int, credentials: grpc.ChannelCredentials) -> grpc.Sta
 
 
 @pytest.mark.parametrize("case", [*INTRUDERS, "no certificate"])
-async def test_grpc_knows_no_intruder(pki: LabPki, case: str) -> None:
+async def test_grpc_gives_no_identity_to_a_client_without_a_valid_certificate(pki: LabPki, case: str) -> None:
     anchors = pki.manager().bundle_path.read_bytes()
     credentials = grpc.ssl_channel_credentials(anchors)
     if case in INTRUDERS:
@@ -333,7 +339,7 @@ async def test_grpc_rotates_without_restart(pki: LabPki, tmp_path: Path) -> None
         assert reached == [(GOOD,), (GOOD,)]
 
 
-async def test_a_grpc_client_refuses_a_server_of_another_kind_or_authority(pki: LabPki) -> None:
+async def test_a_grpc_client_rejects_a_server_of_another_kind_or_ca(pki: LabPki) -> None:
     for files in (pki.dns("d1"), pki.gateway("eu")):
         async with grpc_serving(files) as (port, reached):
             code = await grpc_call(port, grpc_channel_credentials(pki.agent("eu")))
@@ -353,7 +359,7 @@ def test_blocking_sockets_cannot_bypass_the_check(pki: LabPki) -> None:
         client_ssl_context(pki.agent("eu")).wrap_socket(None)
 
 
-def test_exact_rules() -> None:
+def test_authorizers_reject_another_id_trust_domain_or_kind() -> None:
     one, two = SpiffeId("a.test", "/x"), SpiffeId("a.test", "/y")
     assert allow_exactly(one)(one)
     assert not allow_exactly(one)(two)
@@ -361,7 +367,7 @@ def test_exact_rules() -> None:
     assert not allow_kinds("a.test", "manager")(SpiffeId.of("a.test", "agent", "eu"))
 
 
-def test_replaced_identities_differ(pki: LabPki) -> None:
+def test_a_reissued_identity_has_a_new_key(pki: LabPki) -> None:
     files = pki.agent("eu")
     before = files.current()
     write_identity(files.directory, pki.control.issue(before.spiffe_id))
