@@ -322,7 +322,7 @@ class ProbePart(Part):
 
 
 class HypothesisPart(Part):
-    """The steady state. Besides the probes, it requires a heartbeat from every agent and no related incident."""
+    """The steady state. It also requires a heartbeat from every agent and no related incident."""
 
     title: str = ""
     """Description of the steady state."""
