@@ -61,8 +61,11 @@ items:
           expression: >-
             !request.userInfo.username.matches('^system:serviceaccount:' + request.namespace + ':(.+-switchover|db-repair)$')
         # Flux sends Git's values in a dry run before it uses its ignore rules, and stops if that fails.
+        # db-check names its field manager, because its dry run must get the same result as a promotion.
         - name: not-a-dry-run-of-an-update
-          expression: "!(request.operation == 'UPDATE' && request.dryRun)"
+          expression: >-
+            !(request.operation == 'UPDATE' && request.dryRun &&
+              !(has(request.options.fieldManager) && request.options.fieldManager == 'gtm-hook'))
       variables:
         - {name: new, expression: "object.?spec.?replica.orValue({})"}
         - {name: old, expression: "oldObject.?spec.?replica.orValue({})"}

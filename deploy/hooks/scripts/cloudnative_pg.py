@@ -219,15 +219,25 @@ def _check_standby(cluster: dict, limit_s: int) -> None:
 
 
 def _try_role_change(primary: str, limit_s: int) -> None:
-    """A dry run passes through the operator's webhook, so it fails while the operator is down."""
+    """A dry run passes through the operator's webhook, so it fails while the operator is down.
+
+    The admission policy exempts other dry runs, but not those that name this field manager.
+    """
     try:
         wait_for(
             "CloudNativePG's operator to accept a change of role in a dry run",
-            lambda: _cluster(_role_patch(primary, None), suffix="?dryRun=All"),
+            lambda: _cluster(_role_patch(primary, None), suffix="?dryRun=All&fieldManager=gtm-hook"),
             limit_s=limit_s,
         )
     except ForbiddenError:
         warn(f"this hook may not test whether CloudNativePG's operator is running. {_OLD_MANIFEST}")
+    except HookError as error:
+        if "'gtm-database-role'" not in str(error):
+            raise
+        raise HookError(
+            "the admission policy gtm-database-role would reject this hook's change of role. "
+            "Give the hooks' service account a name that ends in -switchover"
+        ) from None
 
 
 def check() -> None:

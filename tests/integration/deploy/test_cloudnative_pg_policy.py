@@ -103,6 +103,29 @@ async def test_another_namespaces_hook_cannot_change_the_role(eu, us):
     )
 
 
+async def test_the_check_fails_for_an_account_whose_promotion_would_be_rejected(new_site):
+    site = await new_site("database-renamed", GIT_US)
+    check = ("-c", "import cloudnative_pg; cloudnative_pg._try_role_change('us', 1)")
+    before = await site.read()
+    ran = await site.run_python(*check)
+    assert ran.code == 0, ran.err
+    assert "may not test" not in ran.out
+
+    await site.kubectl("create", "serviceaccount", "hooks")
+    account = f"--serviceaccount={site.namespace}:hooks"
+    await site.kubectl("create", "rolebinding", "hooks", "--role=db-switchover", account)
+    (site.account_dir / "token").write_text((await site.kubectl("create", "token", "hooks")).strip())
+
+    async def is_authorized():
+        return (await site.run_python("-c", "import cloudnative_pg; cloudnative_pg._cluster()")).code == 0
+
+    await until_answered(is_authorized, pause_s=0.2)
+    ran = await site.run_python(*check)
+    assert ran.code != 0
+    assert "a name that ends in -switchover" in ran.err
+    assert await site.read() == before
+
+
 async def test_other_edits_and_the_operators_writes_pass(eu):
     await eu.patch({"spec": {"instances": 3, "replica": {"promotionToken": ""}}})
     await eu.patch({"spec": {"replica": {"promotionToken": None}}})
