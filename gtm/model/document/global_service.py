@@ -196,8 +196,9 @@ class GlobalServiceSpec(Part):
     """One service, exported by several clusters under the same namespace and name."""
 
     hosts: tuple[HostOrWildcard, ...] = ()
-    """Public host names, each within a DnsZone. A name may start with `*.`. If several services claim a name,
-    the oldest wins."""
+    """Public host names, each within a DnsZone. A name may start with `*.`. The namespace that serves a
+    name keeps it, unless another namespace lists it with `gtm apply`. Within a namespace, the oldest service
+    that lists it wins."""
     ports: tuple[ServicePortPart, ...] = ()
     """Ports of the service. A service with `targets` needs none, and then exists only in DNS."""
     targets: tuple[ServiceTargetPart, ...] | None = Field(default=None, min_length=1, max_length=MAX_TARGETS)

@@ -98,8 +98,8 @@ async def check(
     Signed zones on --server are validated as a resolver would validate them. With --resolver or --parent,
     validation starts at the DS record.
 
-    With several servers, it warns if their keys or answers cannot come from the same configuration. Run it
-    on a `gtm up` node, or pass --api, so that it knows the zone's names and addresses.
+    With several servers, it exits with 1 if their keys or answers cannot come from the same configuration.
+    Run it on a `gtm up` node, or pass --api, so that it knows the zone's names and addresses.
 
     Examples:
 
