@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Documents through the command line, to the DNS answer and to the request that a gateway serves."""
+"""Resources applied through the CLI, followed to DNS answers and to requests through gateways."""
 
 import re
 from pathlib import Path
@@ -41,7 +41,7 @@ spec:
 """
 
 
-async def test_what_get_prints_can_be_applied_again(lab: World) -> None:
+async def test_the_output_of_get_shows_no_difference_in_diff(lab: World) -> None:
     for form in ("yaml", "json"):
         printed = await lab.gtm("get", "-o", form)
         again = await lab.gtm("diff", "-f", "-", stdin=printed.out)
@@ -50,7 +50,7 @@ async def test_what_get_prints_can_be_applied_again(lab: World) -> None:
     assert yaml.safe_load(one.out)["metadata"]["name"] == "web"
 
 
-async def test_what_gateways_refuse_is_shown_with_its_document_until_that_is_mended(lab: World) -> None:
+async def test_a_nack_is_reported_with_its_resource_until_the_resource_is_fixed(lab: World) -> None:
     name, gateway = "EnvoyFilter/shop/script", lab.topology.cluster("eu").gateways[0]
 
     async def scripted() -> bool:
@@ -81,7 +81,7 @@ async def test_what_gateways_refuse_is_shown_with_its_document_until_that_is_men
     assert deleted.code == 0, deleted.err
 
 
-async def test_a_new_service_is_answered_and_served_and_goes_again(lab: World, tmp_path: Path) -> None:
+async def test_a_new_service_is_resolved_and_served_until_it_is_deleted(lab: World, tmp_path: Path) -> None:
     file = tmp_path / "promo.yaml"
     file.write_text(PROMO)
     differs = await lab.gtm("diff", "-f", str(file))
@@ -124,7 +124,7 @@ async def served(lab: World) -> bool:
     return set(await lab.clusters_called("eu", "promo.shop.global")) == {"us"}
 
 
-async def test_a_bad_document_writes_nothing(lab: World, tmp_path: Path) -> None:
+async def test_apply_writes_nothing_if_one_resource_is_invalid(lab: World, tmp_path: Path) -> None:
     good, bad = tmp_path / "good.yaml", tmp_path / "bad.yaml"
     good.write_text(PROMO)
     bad.write_text(PROMO.replace("strategy", "stratgy").replace("name: promo}", "name: Promo_2}"))
@@ -136,7 +136,7 @@ async def test_a_bad_document_writes_nothing(lab: World, tmp_path: Path) -> None
     assert "promo" not in (await lab.gtm("get")).out
 
 
-async def test_a_mass_deletion_is_refused(lab: World) -> None:
+async def test_a_mass_deletion_is_rejected(lab: World) -> None:
     names = ["manager-1", "manager-2", "dns-1", "dns-2"]
     ran = await lab.gtm("delete", "Witness", *names)
     assert ran.code == 3
@@ -144,7 +144,9 @@ async def test_a_mass_deletion_is_refused(lab: World) -> None:
     assert (await lab.gtm("get", "Witness")).out.count("Witness") == 4
 
 
-async def test_a_corrupt_value_is_rejected_alone_and_mended_by_apply(lab: World) -> None:
+async def test_a_corrupt_etcd_value_raises_an_alert_and_traffic_flows_until_apply_fixes_it(
+    lab: World,
+) -> None:
     key = "config/globalservice/shop/web"
     try:
         async with lab.store(lab.lab.paths.identity("root")) as store:
@@ -172,7 +174,7 @@ async def quiet(lab: World) -> bool:
 
 
 @pytest.mark.parametrize("key", ["clusters/us/profile", "witnesses/us/heartbeat", "config/cluster/_/eu"])
-async def test_an_agent_writes_only_what_is_its_own(lab: World, key: str) -> None:
+async def test_an_agents_identity_cannot_write_other_keys_or_drain_a_cluster(lab: World, key: str) -> None:
     control = lab.lab.paths.identity("agent-eu") / "control"
     async with lab.store(control) as store:
         with pytest.raises(Exception, match=r"(?i)permission|denied|not allowed"):

@@ -23,7 +23,7 @@ requestsPerSecond: 50
 """
 
 
-async def test_a_survivor_whose_backends_fail_the_page(lab: World, tmp_path: Path):
+async def test_a_drill_passes_only_if_the_survivors_backends_serve_the_page(lab: World, tmp_path: Path):
     path, report = tmp_path / "scenario.yaml", tmp_path / "report.json"
     path.write_text(SCENARIO)
     command = ("drill", "run", str(path), "--reason", "test", "--yes", "--report", str(report))

@@ -45,7 +45,7 @@ BROKEN_SURVIVORS = (
 )
 
 
-async def test_a_drain_does_what_was_forecast_and_is_measured(lab: World, tmp_path: Path) -> None:
+async def test_a_drain_drill_matches_its_forecast_and_reports_its_timings(lab: World, tmp_path: Path) -> None:
     await lab.steady()
     for cluster in ("eu", "us", "ap"):  # whoever has just come back has its whole share again
         await eventually(partial(home, lab, cluster), f"{cluster}'s clients are at home")

@@ -24,7 +24,7 @@ pytestmark = [*MARKS, pytest.mark.faults, pytest.mark.timeout(500)]
 
 
 async def allowed(lab: World, scenario: Path) -> None:
-    """Return once guards let the drill begin: who was out often comes back late, and none begins before."""
+    """Wait until the safety checks allow the drill. Flap damping can delay a cluster's return."""
 
     async def is_allowed() -> bool:
         return (await lab.gtm("drill", "plan", str(scenario))).code == 0
@@ -36,7 +36,7 @@ async def allowed(lab: World, scenario: Path) -> None:
 async def drill(
     lab: World, folder: Path, faults: list[str], hold: str, seen: Callable[[], Awaitable[bool]]
 ) -> Report:
-    """Run one while `seen` comes true; it must pass, which takes a forecast within 3 points."""
+    """Run a drill during which `seen` must become true. To pass, its forecast must be within 3 points."""
     path, written = folder / "scenario.yaml", folder / "report.json"
     method = "".join(f"  - {{name: {each!r}, provider: {{type: gtm, {each}}}}}\n" for each in faults)
     path.write_text(f"title: rehearsal\nmethod:\n{method}phases: [{{hold: {hold}}}]\n")
@@ -73,7 +73,9 @@ async def test_traffic_flows_without_any_control_plane(lab: World, tmp_path: Pat
 
 
 @pytest.mark.parametrize(("how", "gone", "refusing"), [("kill", "ap", "us"), ("pause", "us", "ap")])
-async def test_gateways_end_or_refuse(lab: World, tmp_path: Path, how: str, gone: str, refusing: str) -> None:
+async def test_stopped_gateways_and_injected_errors_fail_requests_until_the_drill_ends(
+    lab: World, tmp_path: Path, how: str, gone: str, refusing: str
+) -> None:
     faults = [
         f"fault: {how}, process: gateway, cluster: {gone}",
         f"fault: error, cluster: {refusing}, status: 418, share: 100%",
@@ -104,7 +106,7 @@ async def test_a_cluster_that_is_cut_off_is_voted_out_and_returns(lab: World, tm
 
 
 @pytest.mark.skipif(bool(partition_unsupported_reason()), reason=partition_unsupported_reason() or "never")
-async def test_one_cut_link_votes_nobody_out(lab: World, tmp_path: Path) -> None:
+async def test_one_cut_link_removes_no_cluster_from_rotation(lab: World, tmp_path: Path) -> None:
     async def is_known() -> bool:
         async with lab.api() as api:
             found = (await api.get("plan"))["clusters"]
@@ -116,8 +118,8 @@ async def test_one_cut_link_votes_nobody_out(lab: World, tmp_path: Path) -> None
     assert report.requests.lost + report.requests.failed <= 0.02 * report.requests.total
 
 
-async def test_agents_cut_a_cluster_off_for_a_manager_that_runs_the_drill(lab: World) -> None:
-    """As it is without a lab: callers and other clusters go without ap, clients are served there on."""
+async def test_agents_inject_the_partition_of_a_drill_that_a_manager_runs(lab: World) -> None:
+    """As outside a lab, the cut affects only east-west traffic, so DNS still sends ap's clients to ap."""
     await lab.steady()
     text = "title: t\nmethod: [{name: cut, provider: {fault: cut, cluster: ap}}]\nphases: [{hold: 20s}]"
 
@@ -143,10 +145,10 @@ async def test_agents_cut_a_cluster_off_for_a_manager_that_runs_the_drill(lab: W
 
 
 @pytest.mark.parametrize("moment", [" started: ", "phase 1 of 2", "phase 2 of 2", "restoring"])
-async def test_who_is_killed_at_any_moment_leaves_nothing_broken(
+async def test_killing_the_drill_command_at_any_step_leaves_no_fault_behind(
     lab: World, tmp_path: Path, moment: str
 ) -> None:
-    """An override, a fault of an agent's and one of the lab's, and nobody left to end them."""
+    """An override, a fault in an agent and a fault in the lab must all end without the command."""
     faults = (
         "fault: drain, cluster: ap",
         "fault: error, cluster: us, status: 418",
@@ -216,7 +218,7 @@ async def test_an_invalid_trust_bundle_raises_an_alert_and_the_last_good_one_sta
 
 
 async def _is_silent(address: str) -> bool:
-    """Whether nobody answers there within a second."""
+    """Whether the address gives no response within a second."""
     timeout = aiohttp.ClientTimeout(total=1)
     try:
         async with (

@@ -73,7 +73,7 @@ async def home(lab: World, cluster: str) -> bool:
     return bool(row["targets"] == {cluster: 100})
 
 
-async def test_the_last_cluster_isnt_drained_without_force(lab: World) -> None:
+async def test_draining_the_last_cluster_needs_force(lab: World) -> None:
     once = ("--reason", "rehearsal", "--for", "2m", "--service", "shop/checkout", "--step", "100%")
     try:
         assert (await lab.gtm("drain", "us", *once)).code == 0
@@ -99,7 +99,7 @@ async def weighted(lab: World) -> bool:
     return bool(row["targets"] == {"eu": 60, "us": 40})
 
 
-async def test_overrides_set_list_end_by_themselves_and_clear(lab: World) -> None:
+async def test_an_override_is_listed_and_ends_when_it_expires_or_is_cleared(lab: World) -> None:
     ran = await lab.gtm(
         *("override", "set", "us", "weight", "--weight", "40", "--service", "shop/checkout"),
         *("--reason", "test [/bold] :eyes:", "--for", "2s"),
@@ -140,13 +140,15 @@ async def moved(lab: World) -> bool:
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-async def test_bad_values_are_told_before_anything_is_asked(lab: World, words: list[str], told: str) -> None:
+async def test_an_invalid_argument_exits_with_2_and_an_error_message(
+    lab: World, words: list[str], told: str
+) -> None:
     ran = await lab.gtm(*words)
     assert (ran.code, ran.out) == (2, "")
     assert told in ran.err
 
 
-async def test_waiting_ends_at_its_limit_and_the_drain_stays(lab: World) -> None:
+async def test_the_drain_stays_in_effect_when_wait_times_out(lab: World) -> None:
     await lab.settled()
     try:
         ran = await lab.gtm(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whatever becomes of a lab's owner, nothing of the lab is left: no process, no folder."""
+"""However a lab's owner process ends, no process or directory of the lab remains."""
 
 import asyncio
 import contextlib
@@ -23,26 +23,26 @@ GONE_WITHIN_S = 15.0
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
-    """The folder of a lab, which is gone afterwards."""
+    """A lab directory that is removed afterwards."""
     path = tmp_path / "lab"
     yield path
     assert not path.exists()
 
 
-async def test_killed_while_starting(folder: Path) -> None:
+async def test_sigkill_during_startup_leaves_nothing_behind(folder: Path) -> None:
     process, lines = await keep(folder)
     await until(lines, "starting 2 managers")
     await end(process, folder, signal.SIGKILL)
 
 
-async def test_interrupted_while_starting(folder: Path) -> None:
+async def test_sigint_during_startup_exits_with_130_and_leaves_nothing_behind(folder: Path) -> None:
     process, lines = await keep(folder)
     await until(lines, "starting etcd")
     assert await end(process, folder, signal.SIGINT) == 130
 
 
 @pytest.mark.faults
-async def test_killed_when_up(folder: Path, tmp_path: Path) -> None:
+async def test_killing_the_owner_of_a_running_lab_leaves_nothing_behind(folder: Path, tmp_path: Path) -> None:
     gtm = Command(tmp_path)
     up = await gtm("lab", "up", "--dir", str(folder), timeout_s=120)
     assert up.code == 0, up.out + up.err
@@ -63,7 +63,7 @@ async def test_killed_when_up(folder: Path, tmp_path: Path) -> None:
 
 
 async def keep(folder: Path) -> tuple[asyncio.subprocess.Process, asyncio.StreamReader]:
-    """A process that holds a lab in `folder`, and what it says on its way."""
+    """Start a process that owns a lab in `folder`. Return it and its output."""
     read_end, write_end = os.pipe()
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "gtm.lab.keeper", str(folder), str(write_end)),
@@ -89,7 +89,7 @@ async def until(lines: asyncio.StreamReader, words: str) -> None:
 
 
 async def end(process: asyncio.subprocess.Process, folder: Path, number: signal.Signals) -> int:
-    """Signal the owner of a lab that is starting; nothing of it is left. Returns its exit code."""
+    """Signal the owner of a starting lab, assert that nothing remains, and return the exit code."""
     tokens = await eventually(lambda: asyncio.to_thread(tokens_of, folder), "a process of the lab")
     process.send_signal(number)
     code = await asyncio.wait_for(process.wait(), 60)
@@ -105,7 +105,7 @@ async def nothing_left(folder: Path, tokens: set[str]) -> None:
 
 
 def remains(folder: Path, tokens: set[str]) -> list[str]:
-    """Everything of these labs that is there: folders, and processes by mark, argument or folder."""
+    """Return the remaining directories and processes of these labs, by token, argument or directory."""
     data = [path for token in tokens for path in Path("/dev/shm").glob(f"gtm-lab-{token}*")]
     marks = {f"{LAB_ID_VARIABLE}={token}".encode() for token in tokens}
     words = {token.encode() for token in tokens} | {str(folder).encode()}
@@ -118,7 +118,7 @@ def remains(folder: Path, tokens: set[str]) -> list[str]:
 
 
 def tokens_of(folder: Path) -> set[str]:
-    """The marks of the processes that work in this folder."""
+    """Return the tokens of the processes that run in this directory."""
     prefix = f"{LAB_ID_VARIABLE}=".encode()
     return {
         entry.removeprefix(prefix).decode()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every verb that shows something, against the running lab."""
+"""The read-only commands, against the running lab."""
 
 import asyncio
 import json
@@ -30,7 +30,7 @@ SHOWING = [
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def calm(lab: World) -> World:
-    """The lab when nothing is under way, not even at a gateway, and no TTL is short for a recent change."""
+    """The lab once it has settled, its gateways are synced, and no recent change shortens a TTL."""
     await lab.settled()
     await eventually(lambda: has_long_ttls(lab), "TTLs are what they are in quiet times")
     await eventually(lambda: synced(lab), "every gateway holds all it is to hold", timeout_s=90)
@@ -48,7 +48,7 @@ async def synced(lab: World) -> bool:
 
 
 @pytest.mark.parametrize("words", SHOWING, ids=" ".join)
-async def test_a_value_is_the_same_as_json_and_yaml(calm: World, words: list[str]) -> None:
+async def test_json_and_yaml_output_have_the_same_top_level_type(calm: World, words: list[str]) -> None:
     as_json, as_yaml = await asyncio.gather(
         calm.gtm(*words, "-o", "json"), calm.gtm(*words, environment={"GTM_OUTPUT": "yaml"})
     )
@@ -57,7 +57,7 @@ async def test_a_value_is_the_same_as_json_and_yaml(calm: World, words: list[str
     assert isinstance(yaml.safe_load(as_yaml.out), shape)
 
 
-async def test_status_in_80_columns(calm: World) -> None:
+async def test_status_fits_80_columns(calm: World) -> None:
     ran = await calm.gtm("status", environment={"COLUMNS": "80"})
     assert ran.code == 0, ran.out + ran.err
     lines = ran.out.splitlines()
@@ -69,7 +69,7 @@ async def test_status_in_80_columns(calm: World) -> None:
     assert "\x1b" not in ran.out
 
 
-async def test_tables_of_other_verbs(calm: World) -> None:
+async def test_clusters_services_witnesses_and_xds_status_print_their_tables(calm: World) -> None:
     clusters, services, witnesses, gateways = await asyncio.gather(
         *(calm.gtm(*words) for words in (["clusters"], ["services"], ["witnesses"], ["xds", "status"]))
     )
@@ -79,7 +79,7 @@ async def test_tables_of_other_verbs(calm: World) -> None:
     assert gateways.out.count("SYNCED") == 4
 
 
-async def test_explain_says_why_and_indents_what_goes_on(calm: World) -> None:
+async def test_explain_gives_the_reason_and_indents_wrapped_lines(calm: World) -> None:
     one, by_client = await asyncio.gather(
         calm.gtm("explain", "shop/web", "--from", "eu", environment={"COLUMNS": "80"}),
         calm.gtm("explain", "shop/checkout", "--client", "198.51.100.9", "-o", "json"),
@@ -113,7 +113,9 @@ async def test_explain_says_why_and_indents_what_goes_on(calm: World) -> None:
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-async def test_what_isnt_there_is_told(lab: World, words: list[str], told: str) -> None:
+async def test_a_command_that_cannot_run_prints_an_error_without_a_traceback(
+    lab: World, words: list[str], told: str
+) -> None:
     ran = await lab.gtm(*words)
     assert ran.code in (2, 3)
     assert ran.out == ""
@@ -122,7 +124,7 @@ async def test_what_isnt_there_is_told(lab: World, words: list[str], told: str) 
     assert "Traceback" not in ran.err
 
 
-async def test_what_if(calm: World) -> None:
+async def test_whatif_forecasts_a_drain_without_applying_it(calm: World) -> None:
     drained, each = await asyncio.gather(
         calm.gtm("whatif", "--drain", "us", "-o", "json"), calm.gtm("whatif", "--each")
     )
@@ -139,7 +141,7 @@ async def in_force(lab: World) -> list[dict[str, Any]]:
     return [row for row in rows if row["remaining_s"] != 0]
 
 
-async def test_watch_goes_on_until_ctrl_c(calm: World) -> None:
+async def test_status_watch_prints_until_ctrl_c(calm: World) -> None:
     process = await calm.gtm.start("status", "--watch", "-o", "json")
     assert process.stdout is not None
     async with asyncio.timeout(60):
@@ -150,7 +152,7 @@ async def test_watch_goes_on_until_ctrl_c(calm: World) -> None:
     assert "Traceback" not in ran.err
 
 
-async def test_replicas_show_one_plan_one_table_one_assignment(lab: World) -> None:
+async def test_replicas_agree_on_the_plan_the_dns_table_and_the_assignments(lab: World) -> None:
     async def equal() -> list[dict[str, Any]] | None:
         found = await lab.statuses()
         digests = [status["digests"] for status in found]
@@ -167,7 +169,7 @@ async def test_replicas_show_one_plan_one_table_one_assignment(lab: World) -> No
     assert statuses[2]["digests"]["table"]
 
 
-async def test_health_and_metrics_of_every_process(lab: World) -> None:
+async def test_managers_and_dns_nodes_serve_health_and_metrics_and_agents_serve_metrics(lab: World) -> None:
     nodes = [*lab.topology.managers, *lab.topology.dns_nodes]
     async with aiohttp.ClientSession() as session:
         for node in nodes:

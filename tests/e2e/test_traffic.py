@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where questions and requests go: shares, localities, a zone that dies, and who may call an ingress."""
+"""Where DNS queries and requests go: shares, localities, a zone failure, and admission at an ingress."""
 
 import asyncio
 import ssl
@@ -25,7 +25,7 @@ async def test_every_client_locality_gets_its_nearest_cluster(lab: World, locali
         assert lab.cluster_of(await lab.addresses(WEB, locality, node=node)) == locality
 
 
-async def test_the_query_verb(lab: World) -> None:
+async def test_dns_query_prints_answers_traces_and_nxdomain(lab: World) -> None:
     node = lab.topology.dns_nodes[0].dns_address
     as_client = ("--client", CLIENTS["us"], "--server", node)
     table, traced, tcp, missing = await asyncio.gather(
@@ -49,7 +49,7 @@ async def test_the_query_verb(lab: World) -> None:
     assert missing.out.startswith("NXDOMAIN")
 
 
-async def test_the_trace_for_people(lab: World) -> None:
+async def test_dns_query_trace_names_the_client_locality_and_the_explain_command(lab: World) -> None:
     ran = await lab.gtm(
         *("dns", "query", WEB, "--client", f"{CLIENTS['ap']}/24", "--trace"),
         *("--server", lab.topology.dns_nodes[1].dns_address),
@@ -71,7 +71,7 @@ async def test_dns_shares_are_exact_over_whole_cycles(lab: World) -> None:
     assert await eventually(whole_cycles, "a hundred answers from one table") == {"eu": 60, "us": 40}
 
 
-async def test_gateway_shares_over_a_thousand_requests(lab: World) -> None:
+async def test_gateway_shares_match_the_weights_over_a_thousand_requests(lab: World) -> None:
     async def a_thousand() -> Counter[str] | None:
         before = await lab.settled()
         counts = await lab.clusters_called("ap", "checkout.shop.global", 1000)
@@ -83,7 +83,7 @@ async def test_gateway_shares_over_a_thousand_requests(lab: World) -> None:
     assert counts["eu"] / 10 == pytest.approx(60, abs=3), counts
 
 
-async def test_backends_of_a_cluster_die_zone_by_zone(lab: World) -> None:
+async def test_traffic_spills_over_and_then_fails_over_as_backends_die_zone_by_zone(lab: World) -> None:
     first, second = lab.topology.cluster("ap").backends
     await lab.settled()
     try:
@@ -102,7 +102,7 @@ async def test_backends_of_a_cluster_die_zone_by_zone(lab: World) -> None:
 
 
 async def spilled(lab: World, cluster: str) -> bool:
-    """Whether the cluster keeps a part of its own callers' requests, and not all."""
+    """Whether the cluster serves some, but not all, of its own callers' requests."""
     async with lab.api() as api:
         routes = (await api.get("plan"))["services"]["shop/web"]["routes"]
     targets = next(r["targets"] for r in routes if r["source"] == {"kind": "cluster", "name": cluster})
@@ -118,7 +118,7 @@ async def answered(lab: World, cluster: str) -> bool:
     return {lab.cluster_of(addresses) for addresses in found} == {cluster}
 
 
-async def test_an_ingress_lets_only_known_gateways_in(lab: World, tmp_path: Path) -> None:
+async def test_an_ingress_admits_only_known_gateways(lab: World, tmp_path: Path) -> None:
     eu, us = lab.topology.cluster("eu"), lab.topology.cluster("us")
     known = lab.lab.paths.identity("agent-us") / "gateway"
     assert await ready(lab, eu, known) == "HTTP/1.1 200 OK"
@@ -135,7 +135,7 @@ async def test_an_ingress_lets_only_known_gateways_in(lab: World, tmp_path: Path
 
 
 async def ready(lab: World, cluster: ClusterLayout, identity: Path | None) -> str:
-    """The status line of its first ingress, or why there is none."""
+    """Return the status line from the cluster's first ingress, or the error."""
     gateway = cluster.gateways[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # SPIFFE IDs stand in for host names

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An assignment made from the one before equals one made from nothing, and so do its faults."""
+"""An incrementally built assignment equals a full build, and has the same validation errors."""
 
 from collections.abc import Callable, Collection
 from dataclasses import replace as replace_value
@@ -125,7 +125,7 @@ CHANGES = st.one_of(
 
 
 def broken(snapshot: XdsSnapshot, drop: int) -> XdsSnapshot:
-    """The same with one resource missing."""
+    """Return the snapshot with one resource removed."""
     type_url = (CLUSTER, ENDPOINT, ROUTE)[drop % 3]
     named = dict(snapshot.of(type_url))
     if named:
@@ -135,7 +135,9 @@ def broken(snapshot: XdsSnapshot, drop: int) -> XdsSnapshot:
 
 @settings(max_examples=tries(40), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(changes=st.lists(st.lists(CHANGES, max_size=3), min_size=1, max_size=4), drop=st.integers(0, 20))
-def test_step_by_step_is_as_from_nothing(world: World, changes: list[list[Change]], drop: int) -> None:
+def test_incremental_assembly_equals_a_full_build(
+    world: World, changes: list[list[Change]], drop: int
+) -> None:
     edition, last = None, dict[str, AssembledAssignment]()
     for batch in changes:
         for change in batch:
@@ -196,7 +198,7 @@ def _held(catalog: Catalog) -> list[object]:
 
 
 def _follow(world: World, changes: list[Change]) -> bool:
-    """Whether any change made a difference; after each catalog and assignment are as from nothing."""
+    """Assert that incremental and full builds agree after each change. Return whether any had an effect."""
     (plan, _), cluster = compute_plan(world), min(world.clusters())
     made, differed = assemble_assignment(prepare_translation(world, plan), cluster), False
     for change in changes:
@@ -231,7 +233,7 @@ _BESIDE = {
 
 
 @pytest.mark.parametrize("sample", SAMPLES)
-def test_no_kind_of_document_leaves_a_policy_stale(world: World, sample: str) -> None:
+def test_no_resource_change_leaves_a_policy_stale(world: World, sample: str) -> None:
     one, other, _ = _NAMES
     for beside in _BESIDE.get(sample, ("VirtualService",)):
         world = with_documents(
@@ -250,7 +252,7 @@ def test_no_kind_of_document_leaves_a_policy_stale(world: World, sample: str) ->
     first=st.lists(WRITES, min_size=15, max_size=40),
     changes=st.lists(WRITES | CHANGES, min_size=4, max_size=10),
 )
-def test_policies_among_many_documents_are_as_from_nothing(
+def test_incremental_policies_equal_a_full_build_after_random_resource_changes(
     world: World, first: list[Change], changes: list[Change]
 ) -> None:
     for change in first:

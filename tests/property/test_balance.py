@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What holds for shares by demand and capacity, whatever the demand: limits, calm, and no order of input."""
+"""Invariants of shares by demand and capacity: limits, stability and independence of the input order."""
 
 import numpy as np
 from hypothesis import HealthCheck, assume, given, settings
@@ -54,13 +54,15 @@ def loads(now: World) -> PlannedServiceLoad | None:
 
 
 def rounding(asked: dict[str, float]) -> float:
-    """What integer percents (and shares too small to keep) can shift at most."""
+    """Return the largest load error that integer percents and dropped small shares can cause."""
     return 0.02 * len(NAMES) * sum(asked.values()) + 0.1
 
 
 @MANY
 @given(strategies, endpoints, rates)
-def test_all_demand_goes_somewhere(strategy: str, healthy: dict[str, int], asked: dict[str, float]) -> None:
+def test_cluster_loads_sum_to_the_total_demand(
+    strategy: str, healthy: dict[str, int], asked: dict[str, float]
+) -> None:
     assume(any(healthy.values()))
     found = loads(shop(strategy, healthy, asked))
     if found is not None:
@@ -70,7 +72,7 @@ def test_all_demand_goes_somewhere(strategy: str, healthy: dict[str, int], asked
 
 @MANY
 @given(strategies, endpoints, rates)
-def test_no_limit_is_passed_while_there_is_room(
+def test_no_cluster_exceeds_its_limit_while_total_capacity_suffices(
     strategy: str, healthy: dict[str, int], asked: dict[str, float]
 ) -> None:
     room = sum(healthy.values()) * PER_ENDPOINT * TARGET
@@ -82,7 +84,7 @@ def test_no_limit_is_passed_while_there_is_room(
 
 @MANY
 @given(strategies, endpoints, rates)
-def test_too_little_is_too_little_for_all_alike(
+def test_an_overload_is_shared_in_proportion_to_capacity(
     strategy: str, healthy: dict[str, int], asked: dict[str, float]
 ) -> None:
     room = sum(healthy.values()) * PER_ENDPOINT * TARGET
@@ -95,7 +97,7 @@ def test_too_little_is_too_little_for_all_alike(
 
 @MANY
 @given(endpoints, rates, st.sampled_from(NAMES), st.floats(0.9, 1.1))
-def test_a_small_change_of_demand_is_a_small_change_of_loads(
+def test_a_small_change_in_demand_moves_little_load(
     healthy: dict[str, int], asked: dict[str, float], name: str, factor: float
 ) -> None:
     assume(any(healthy.values()))
@@ -113,7 +115,7 @@ def test_a_small_change_of_demand_is_a_small_change_of_loads(
 def test_the_plan_costs_no_more_than_greedy_spill(
     strategy: str, healthy: dict[str, int], asked: dict[str, float]
 ) -> None:
-    """Each source in turn takes what is left of the cheapest: what uncoordinated callers at best come to."""
+    """In a greedy spill, each source in turn takes the cheapest remaining capacity, without coordination."""
     now = shop(strategy, healthy, asked)
     scene = fleet_inputs_of(now)
     (case,) = all_service_inputs(now, scene.cluster_views)
@@ -152,7 +154,7 @@ def test_more_endpoints_never_lower_a_clusters_load(
 
 @MANY
 @given(endpoints, rates, st.sampled_from(NAMES))
-def test_an_endpoint_more_or_less_is_a_small_change_of_loads(
+def test_removing_one_endpoint_moves_little_load(
     healthy: dict[str, int], asked: dict[str, float], name: str
 ) -> None:
     assume(healthy[name] > 0 and sum(healthy.values()) > 1)
@@ -168,10 +170,10 @@ def test_an_endpoint_more_or_less_is_a_small_change_of_loads(
 
 @MANY
 @given(endpoints, rates, st.sampled_from(NAMES), st.booleans())
-def test_many_sources_at_once_are_answered_as_each_alone(
+def test_batched_and_per_source_planning_give_the_same_plan(
     healthy: dict[str, int], asked: dict[str, float], name: str, knows_clients: bool
 ) -> None:
-    """While any link is down, sources are looked at one by one: here it is one that concerns nobody."""
+    """Any failed link makes the planner handle sources one by one. This link affects no source."""
     now = shop("nearest", healthy, asked)
     if knows_clients:
         row = ServiceLoad(service=str(WEB), source="clients:default", requests_per_second=40.0)

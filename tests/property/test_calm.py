@@ -25,9 +25,9 @@ LASTS_S = 600
 
 
 def flapping(up_s: int, down_s: int, *, loaded: bool = False) -> list[int]:
-    """The share of `eu`, first of the order, in each second while it is up and down in turn.
+    """Return the share of the primary `eu` in each second while it flaps.
 
-    `loaded`: for a caller whose demand and whose endpoints' capacity are known.
+    With `loaded`, the caller's demand and the endpoints' capacity are known.
     """
     now, memory, shares = with_load() if loaded else world(), None, []
     for second in range(LASTS_S):
@@ -45,7 +45,7 @@ def flapping(up_s: int, down_s: int, *, loaded: bool = False) -> list[int]:
 
 
 def with_load() -> World:
-    """`us` asks half of what one cluster's endpoints carry, `ap` almost all."""
+    """Add demand: half of one cluster's capacity from `us`, and almost all of it from `ap`."""
     now = world()
     (document,) = now.global_services().values()
     capacity = CapacityPart(requests_per_second_per_endpoint=10)
@@ -66,7 +66,7 @@ def settled(now: World, memory: PlanCache | None) -> tuple[World, PlanCache]:
 
 
 def returns(shares: list[int]) -> list[int]:
-    """Seconds at which the cluster began to take a share again."""
+    """Return the seconds at which the cluster got a share again."""
     return [at for at in range(1, len(shares)) if shares[at] > 0 and shares[at - 1] == 0]
 
 
@@ -78,19 +78,24 @@ def test_a_flapping_cluster_returns_at_most_once_a_minute(up_s: int, down_s: int
 
 @FEW
 @given(st.integers(1, 120), st.integers(1, 120))
-def test_nor_does_it_return_more_often_where_shares_go_by_demand(up_s: int, down_s: int) -> None:
+def test_a_flapping_cluster_returns_at_most_once_a_minute_with_shares_by_demand(
+    up_s: int, down_s: int
+) -> None:
     assert len(returns(flapping(up_s, down_s, loaded=True))) <= 2 + LASTS_S // 60
 
 
 @SOME
 @given(st.integers(1, 25), st.integers(1, 25))
-def test_one_that_flaps_fast_stays_out_until_it_has_been_calm(up_s: int, down_s: int) -> None:
+def test_a_rapidly_flapping_cluster_returns_at_most_three_times(up_s: int, down_s: int) -> None:
     assert len(returns(flapping(up_s, down_s))) <= 3
 
 
 def moves(flapping: Collection[str], period_s: int, sick: Mapping[str, int]) -> int:
-    """How often shares changed in the last five of ten minutes, while clusters flap in step; `sick`: healthy
-    endpoints of others, which stay so. Too little is left for the demand whenever they are down."""
+    """Count share changes in the last five of ten minutes, while clusters flap together.
+
+    `sick` gives the constant number of healthy endpoints in the other clusters. They cannot carry the demand
+    while the flapping clusters are down.
+    """
     now, memory, found = with_load(), None, []
     for second in range(LASTS_S):
         is_up = second % (2 * period_s) < period_s
@@ -107,6 +112,6 @@ def moves(flapping: Collection[str], period_s: int, sick: Mapping[str, int]) -> 
 
 
 @pytest.mark.parametrize("period_s", [2, 7])
-def test_a_panic_does_not_come_and_go_with_what_flaps(period_s: int) -> None:
+def test_flapping_clusters_do_not_toggle_panic_mode(period_s: int) -> None:
     assert moves(["eu"], period_s, {"us": 2, "ap": 3}) == 0, "the others fell long ago"
     assert moves(["eu", "us"], period_s, {"ap": 6}) == 0, "two that flap in step"

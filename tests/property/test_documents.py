@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Hostile documents: what is read is stored as it was, told about, and never spoils an assignment."""
+"""Malformed resources either produce findings or round-trip, and never break an assignment."""
 
 import json
 from pathlib import Path
@@ -81,7 +81,7 @@ def places(value: Value) -> list[tuple[dict[str, Value] | list[Value], str | int
 
 @st.composite
 def spoilt(draw: st.DrawFn) -> Value:
-    """A sound document in which something was changed, left out, doubled or misspelt."""
+    """Generate a valid resource with one part changed, omitted, duplicated or misspelt."""
     document: Value = json.loads(json.dumps(draw(st.sampled_from(SEEDS))))
     for _ in range(draw(st.integers(1, 3))):
         inside = places(document)
@@ -98,7 +98,7 @@ def spoilt(draw: st.DrawFn) -> Value:
 
 @settings(max_examples=tries(150), deadline=None)
 @given(st.lists(spoilt(), min_size=1, max_size=3))
-def test_what_is_read_is_kept_as_it_was_and_spoils_no_assignment(values: list[Value]) -> None:
+def test_a_loaded_resource_round_trips_and_builds_a_valid_snapshot(values: list[Value]) -> None:
     documents, findings = load_documents(yaml.safe_dump_all(values, allow_unicode=True))
     assert len(documents) == len(values) or findings
     for document in documents:
@@ -125,7 +125,7 @@ def test_what_is_read_is_kept_as_it_was_and_spoils_no_assignment(values: list[Va
 @example("{" * 5000)
 @example("- " * 5000)
 @example("kind: List\nitems: {a: b}\n")
-def test_no_text_of_yamls_own_signs_raises(text: str) -> None:
+def test_random_yaml_syntax_gives_resources_or_findings(text: str) -> None:
     documents, findings = load_documents(text)
     assert documents or findings
     assert all(finding.message for finding in findings)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The prediction of Envoy's priority loads: known vectors, and what holds for any levels."""
+"""The prediction of Envoy's priority loads: known vectors, and invariants for any priority levels."""
 
 import pytest
 from hypothesis import given
@@ -33,11 +33,11 @@ def percents(*healthy: int) -> list[PriorityLevel]:
         ((0,), (100,)),
     ],
 )
-def test_known_vectors(healthy: tuple[int, ...], loads: tuple[int, ...]) -> None:
+def test_priority_loads_match_known_vectors(healthy: tuple[int, ...], loads: tuple[int, ...]) -> None:
     assert priority_loads(percents(*healthy)).healthy == loads
 
 
-def test_degraded_hosts_take_what_healthy_ones_of_all_levels_leave() -> None:
+def test_degraded_hosts_get_only_the_load_that_healthy_hosts_cannot_take() -> None:
     found = priority_loads([PriorityLevel(100, 20, degraded=80), PriorityLevel(100, 30)])
     assert found.healthy == (28, 42)
     assert found.degraded == (30, 0)
@@ -60,12 +60,12 @@ def test_total_panic_leftover_goes_to_the_first_level_with_hosts() -> None:
     assert found.healthy == (0, 34, 66)
 
 
-def test_without_panic_and_without_health_the_first_level_refuses_all() -> None:
+def test_the_first_level_gets_all_load_if_panic_is_off_and_no_host_is_healthy() -> None:
     found = priority_loads(percents(0, 0), panic_threshold_percent=0)
     assert (found.healthy, found.panic) == ((100, 0), (False, False))
 
 
-def test_no_level_and_no_host() -> None:
+def test_no_levels_give_no_loads_and_empty_levels_load_the_first() -> None:
     assert priority_loads([]).healthy == ()
     assert priority_loads([PriorityLevel(0, 0), PriorityLevel(0, 0)]).healthy == (100, 0)
 
@@ -139,18 +139,18 @@ def test_localities_share_what_their_priority_gets(
             assert hosts.hosts or not part.panic_percent
 
 
-def test_a_locality_half_healthy_weighs_less() -> None:
+def test_a_half_healthy_locality_gets_a_smaller_share() -> None:
     halves = [[LocalityHosts(1, 100, 50), LocalityHosts(2, 100, 100)]]
     parts = assignment_loads(halves).localities_by_priority[0]
     assert [round(part.healthy_percent, 2) for part in parts] == [25.93, 74.07]
 
 
-def test_a_weight_of_none_gets_nothing_while_others_have_one() -> None:
+def test_a_locality_with_weight_zero_gets_no_load() -> None:
     parts = assignment_loads([[LocalityHosts(0, 2, 2), LocalityHosts(1, 2, 2)]]).localities_by_priority[0]
     assert [part.total for part in parts] == [0, 100]
 
 
-def test_a_threshold_counts_in_whole_percents() -> None:
+def test_the_panic_threshold_is_truncated_to_a_whole_percent() -> None:
     level = [PriorityLevel(200, 101)]
     assert priority_loads(level, overprovisioning_percent=100, panic_threshold_percent=50.9).panic == (False,)
     assert priority_loads(level, overprovisioning_percent=100, panic_threshold_percent=51).panic == (True,)

@@ -133,13 +133,15 @@ def test_an_undecodable_value_keeps_the_last_good_record(steps: list[Step], data
 
 @settings(max_examples=tries(50))
 @given(_steps())
-def test_a_world_survives_the_disk(steps: list[Step]) -> None:
+def test_state_round_trips_through_the_state_file_except_for_signals(steps: list[Step]) -> None:
     world = _fold(World(), _batches(steps))
     assert load_world(dump_world(world)) == without_signals(world)
 
 
 @given(_steps(), _steps())
-def test_changed_keys_are_the_keys_that_changed(steps: list[Step], more: list[Step]) -> None:
+def test_changed_keys_lists_every_written_key_and_no_untouched_key(
+    steps: list[Step], more: list[Step]
+) -> None:
     batches = _batches([*steps, *more])
     before = _fold(World(), batches[: len(steps) + 1])
     after = _fold(World(), batches)

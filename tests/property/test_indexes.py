@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An index finds what trying every document finds, in the same order."""
+"""Each index gives the same results as a linear search, in the same order."""
 
 from collections.abc import Callable
 from typing import TypeVar
@@ -63,7 +63,9 @@ def _check(
 
 @settings(max_examples=tries(100), deadline=None)
 @given(SERVICES, _some(DestinationRule, host=_HOST, workloadSelector=_SELECTOR))
-def test_rules_by_host(services: list[GlobalService], rules: list[DestinationRule]) -> None:
+def test_the_index_of_rules_by_host_matches_a_linear_search(
+    services: list[GlobalService], rules: list[DestinationRule]
+) -> None:
     _check(index_rules_by_host(rules), services, rules, lambda one, rule: rules_for(one, [rule]))
     _check(
         index_rules_by_host(rules, include_caller_scoped=True),
@@ -77,7 +79,9 @@ def test_rules_by_host(services: list[GlobalService], rules: list[DestinationRul
 @given(
     SERVICES, _some(AuthorizationPolicy, selector=_SELECTOR) | _some(AuthorizationPolicy, targetRefs=_REFS)
 )
-def test_policies_by_target(services: list[GlobalService], policies: list[AuthorizationPolicy]) -> None:
+def test_the_index_of_policies_by_target_matches_a_linear_search(
+    services: list[GlobalService], policies: list[AuthorizationPolicy]
+) -> None:
     _check(by_target(policies), services, policies, selects_service)
 
 
@@ -93,7 +97,9 @@ _BOUND = _mapping(name=_NAME, namespace=_NAMESPACE) | _mapping(service=_HOST)
         quotaSpecs=st.just([{"name": "a"}]),
     ),
 )
-def test_bindings_by_name(services: list[GlobalService], bindings: list[QuotaSpecBinding]) -> None:
+def test_the_index_of_quota_bindings_matches_a_linear_search(
+    services: list[GlobalService], bindings: list[QuotaSpecBinding]
+) -> None:
     _check(
         read_mixer(bindings).bindings_by_service,
         services,
@@ -115,7 +121,9 @@ _PATCHES = (st.sampled_from(["", "shop/a"]) | _HOST).map(
     _some(EnvoyFilter, configPatches=_PATCHES, workloadSelector=_mapping(labels=_LABELS))
     | _some(EnvoyFilter, configPatches=_PATCHES, targetRefs=_REFS),
 )
-def test_patches_by_subject(services: list[GlobalService], filters: list[EnvoyFilter]) -> None:
+def test_the_index_of_envoy_filter_patches_matches_a_linear_search(
+    services: list[GlobalService], filters: list[EnvoyFilter]
+) -> None:
     patches = [
         Patch(
             envoy_filter_key=each.key,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An egress side refuses what an ingress would refuse whoever calls, and nothing that it would let in."""
+"""An egress listener denies only the requests that an ingress would deny for every caller."""
 
 from collections.abc import Iterator
 from itertools import combinations
@@ -67,7 +67,7 @@ def signs(condition: AccessCondition, sign: int = 1) -> Iterator[tuple[Attribute
 
 
 @given(POLICIES, st.none() | POLICIES, st.sets(st.sampled_from(OF_REQUEST)))
-def test_a_request_passes_if_some_caller_would_get_in_with_it(
+def test_egress_admits_a_request_if_the_ingress_would_admit_it_from_some_caller(
     deny: tuple[AccessPolicy, ...], allow: tuple[AccessPolicy, ...] | None, asked: set[AttributeMatch]
 ) -> None:
     held = ServiceSecurity(deny=deny, allow=allow)

@@ -16,7 +16,7 @@ MOVING = (CLUSTER, ENDPOINT, ROUTE)
 
 @st.composite
 def targets(draw: st.DrawFn) -> XdsSnapshot:
-    """Any services; authorities are dealt out so that no two services share one."""
+    """Generate snapshots of random services, no two of which share an authority."""
     names = draw(st.sampled_from([NAMES[:1], NAMES[:2], NAMES[1:], NAMES]))
     authorities = draw(st.permutations(["x", "y", "z", "v", "w"]))
     services = []
@@ -92,7 +92,7 @@ def test_routes_never_dangle_and_the_gateway_converges_on_the_target(
 
 @settings(max_examples=tries(200), deadline=None)
 @given(first=targets(), story=st.lists(events, max_size=30))
-def test_a_service_wanted_throughout_and_held_is_never_taken_away(
+def test_a_service_in_every_target_snapshot_is_never_removed_from_the_gateway(
     first: XdsSnapshot, story: list[tuple[str, object]]
 ) -> None:
     run = Run(wanted=first)
@@ -110,7 +110,7 @@ def test_a_service_wanted_throughout_and_held_is_never_taken_away(
 
 @settings(max_examples=tries(200), deadline=None)
 @given(first=targets(), second=targets())
-def test_an_agent_that_starts_anew_beside_a_running_gateway_settles(
+def test_a_restarted_agent_brings_a_running_gateway_to_the_target_snapshot(
     first: XdsSnapshot, second: XdsSnapshot
 ) -> None:
     run = Run(wanted=first)

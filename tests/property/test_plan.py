@@ -99,7 +99,7 @@ dwells = st.sampled_from((None, "20s"))
 
 @st.composite
 def routings(draw: st.DrawFn, *, calm: bool = True) -> Routing:
-    """`calm`: with policies, budgets and dwell times, which hold shares back."""
+    """Generate routing settings. `calm` adds policies, budgets and dwell times, which delay share changes."""
     strategy = draw(st.sampled_from(("nearest", "zone", "spray", "weighted", "failover", "istioLocality")))
     order = tuple(draw(some_names))
     weights = draw(st.dictionaries(st.sampled_from(NAMES), st.integers(0, 1000), min_size=1))
@@ -260,7 +260,7 @@ def worlds(
 
 
 def _limited(draw: st.DrawFn, document: Cluster) -> Cluster:
-    """The cluster, now and then with ceilings that its services share."""
+    """Return the cluster, sometimes with limits that its services share."""
     if draw(st.integers(0, 3)):
         return document
     bound = st.one_of(st.none(), st.floats(0.1, 500))
@@ -298,7 +298,7 @@ def is_dns_last_resort(world: World, route: Any) -> bool:
 
 @MANY
 @given(worlds())
-def test_nothing_goes_to_what_is_not_eligible(world: World) -> None:
+def test_every_target_is_an_eligible_cluster(world: World) -> None:
     plan = compute_plan(world)[0]
     service_plan = plan.services["shop/web"]
     policy = world.global_services()[WEB].spec.routing.policy or PolicyPart()
@@ -324,7 +324,7 @@ def test_nothing_goes_to_what_is_not_eligible(world: World) -> None:
 
 @MANY
 @given(worlds())
-def test_without_panic_or_force_no_share_goes_to_a_cluster_without_fit_endpoints(world: World) -> None:
+def test_without_panic_or_force_up_every_target_has_healthy_or_degraded_endpoints(world: World) -> None:
     assume(all(override.action is not Action.FORCE_UP for override in world.overrides.values()))
     plan = compute_plan(world)[0].services["shop/web"]
     for route in plan.routes:
@@ -375,9 +375,12 @@ def test_ledger_writes_reach_a_fixed_point(world: World) -> None:
 
 @FEW
 @given(worlds(facts=False, demand=False, calm=False), st.sampled_from(NAMES))
-def test_a_drain_lowers_only_the_drained(world: World, name: str) -> None:
-    """Strategies that fill steps of locality by their health, as Envoy does, have healthy endpoints alone
-    here: without a sick cluster its step may look whole, and take from the next."""
+def test_a_drain_lowers_only_the_drained_clusters_share(world: World, name: str) -> None:
+    """Tiered strategies are tested with healthy endpoints only.
+
+    They fill each locality tier by its health, as Envoy does. Draining an unhealthy cluster can make its tier
+    look fully healthy, which takes traffic from the next tier.
+    """
     (document,) = world.global_services().values()
     if document.spec.routing.strategy in TIERED:
         found = {key: _whole(each) for key, each in world.services[WEB].items()}
@@ -444,13 +447,13 @@ def test_weights_are_within_one_of_proportion_unless_raised_to_1(amounts: list[i
 
 
 def _whole(report: ServiceReport) -> ServiceReport:
-    """With its healthy endpoints alone."""
+    """Return the report with only its healthy endpoints."""
     listed = LocalityHealth(total=report.healthy, healthy=report.healthy)
     return ServiceReport(localities=(listed,), served=report.served)
 
 
 def _desperate(plan: RoutingPlan) -> set[str]:
-    """Sources whose route rests on nothing that is in."""
+    """Return the sources whose route has no target in rotation."""
     last = (*PANICKED, Reason.LAST_RESORT)
     return {
         str(route.source)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Planning again from what is known gives what planning anew gives, whatever changed in between."""
+"""Replanning from the cache gives the same plan as planning from scratch, after any change."""
 
 from typing import Any
 
@@ -52,7 +52,7 @@ def shops(draw: st.DrawFn, at: Any = None) -> World:
 
 
 def same(memory: Any, world: World) -> Any:
-    """`replan` from a memory, held against the plan of the whole world."""
+    """Run `replan` from a cache, and assert that it equals a full plan."""
     found = replan(memory, world)
     plan, writes = compute_plan(world)
     assert found.plan == plan
@@ -63,7 +63,7 @@ def same(memory: Any, world: World) -> Any:
 
 @MANY
 @given(shops(), shops(), st.lists(st.sampled_from(PARTS), max_size=3), st.floats(0, 100))
-def test_any_parts_of_a_world_may_change(
+def test_replanning_equals_a_full_plan_after_any_state_change(
     first: World, other: World, changed: list[str], later: float
 ) -> None:
     memory = same(None, first).plan_cache
@@ -86,7 +86,9 @@ def test_deferred_services_end_with_the_full_plan(first: World, other: World, ch
 
 @MANY
 @given(shops(), st.sampled_from(NAMES))
-def test_a_loss_is_the_same_from_what_is_known_and_from_nothing(world: World, name: str) -> None:
+def test_replanning_a_cluster_loss_gives_the_same_plan_and_forecast_as_a_full_plan(
+    world: World, name: str
+) -> None:
     now = settle_ledgers(world)
     planned = replan(None, now)
     after, lost = without_clusters(now, planned, [name])
@@ -98,7 +100,7 @@ def test_a_loss_is_the_same_from_what_is_known_and_from_nothing(world: World, na
 
 @MANY
 @given(shops(), shops(), st.lists(st.sampled_from(PARTS), max_size=3))
-def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
+def test_a_removals_only_replan_converges_on_the_full_plan(
     first: World, other: World, changed: list[str]
 ) -> None:
     memory = replan(None, first).plan_cache
@@ -121,7 +123,9 @@ def test_what_is_taken_out_at_once_agrees_with_the_full_plan_in_the_end(
 
 @MANY
 @given(shops(), st.lists(st.floats(0, 40), min_size=1, max_size=8))
-def test_time_and_recorded_facts_may_pass(world: World, steps: list[float]) -> None:
+def test_replanning_equals_a_full_plan_as_time_passes_and_ledgers_are_written(
+    world: World, steps: list[float]
+) -> None:
     found = same(None, world)
     for elapsed_s in steps:
         world = apply_ledger_writes(world, found.writes)
@@ -131,7 +135,7 @@ def test_time_and_recorded_facts_may_pass(world: World, steps: list[float]) -> N
 
 @MANY
 @given(shops(), st.integers(1, 30))
-def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int) -> None:
+def test_replanning_equals_a_full_plan_at_each_scheduled_change(world: World, steps: int) -> None:
     found = same(None, settle_ledgers(world))
     for _ in range(steps):
         if found.plan.next_change_at is None:
@@ -142,7 +146,7 @@ def test_time_may_pass_in_the_steps_that_the_plan_names(world: World, steps: int
 
 @MANY
 @given(shops(at=wild), shops(at=wild), st.lists(st.sampled_from(PARTS), max_size=2), overrides(wild), wild)
-def test_senseless_times_change_nothing_of_that(
+def test_replanning_equals_a_full_plan_with_nonsensical_timestamps(
     first: World, other: World, changed: list[str], override: Any, clock: float
 ) -> None:
     memory = replan(None, first).plan_cache
@@ -155,7 +159,7 @@ def test_senseless_times_change_nothing_of_that(
 
 @MANY
 @given(shops())
-def test_one_service_changed_is_one_service_planned(world: World) -> None:
+def test_a_change_to_one_service_replans_only_that_service_or_its_group(world: World) -> None:
     world = settle_ledgers(world)
     memory = replan(None, world).plan_cache
     assert replan(memory, world).replanned_or_deleted_services == frozenset()
@@ -169,7 +173,7 @@ def test_one_service_changed_is_one_service_planned(world: World) -> None:
 
 @MANY
 @given(shops())
-def test_a_service_that_is_gone_is_named(world: World) -> None:
+def test_a_deleted_service_is_reported_and_leaves_the_plan(world: World) -> None:
     memory = replan(None, world).plan_cache
     gone = world.evolve(documents=Map({k: d for k, d in world.documents.items() if k.name != "cart"}))
     found = same(memory, gone)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""For any state, DNS and all Envoy configuration lead a single-active service to at most one cluster."""
+"""For any state, DNS and all Envoy configuration route a single-active service to at most one cluster."""
 
 import base64
 import json
@@ -175,7 +175,7 @@ def open_clusters(world):
 
 @EXAMPLES
 @given(states(), votes)
-def test_dns_leads_to_at_most_one_cluster(world, own_results):
+def test_dns_routes_to_at_most_one_cluster(world, own_results):
     plan = compute_plan(world)[0]
     reached = dns_destinations(world, plan)
     results = ServiceLocalCheckResults(target_check_results=own_results, is_store_reachable=False)
@@ -257,7 +257,7 @@ def gateway_destinations(snapshot, own_cluster):
 
 @EXAMPLES
 @given(states())
-def test_gateways_sidecars_and_grpc_clients_lead_only_to_the_active_cluster(world):
+def test_gateways_sidecars_and_grpc_clients_route_only_to_the_active_cluster(world):
     plan = compute_plan(world)[0]
     for cluster in world.clusters():
         snapshot = build_snapshot(world, plan, cluster)

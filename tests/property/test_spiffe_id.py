@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""SPIFFE IDs: the grammar against py-spiffe, and that reading and writing agree."""
+"""SPIFFE IDs round-trip, and their grammar agrees with py-spiffe."""
 
 import pytest
 from hypothesis import example, given
@@ -18,7 +18,7 @@ suspects = st.text("aZ0._-/:@%?#[]~ \n\x00é", max_size=30).map(lambda rest: f"s
 
 
 @given(trust_domains, paths)
-def test_what_is_written_is_read_back(trust_domain: str, path: str) -> None:
+def test_an_id_round_trips_and_py_spiffe_parses_it_the_same_way(trust_domain: str, path: str) -> None:
     made = SpiffeId(trust_domain, path)
     assert SpiffeId.parse(str(made)) == made
     oracle = Oracle(str(made))
@@ -48,7 +48,7 @@ def _oracle_accepts(text: str) -> bool:
 @example("spiffe://a/b#c")
 @example("spiffe://a/%41")
 @example("spiffe://a/é")
-def test_what_the_oracle_refuses_is_refused(text: str) -> None:
+def test_parsing_accepts_and_rejects_the_same_ids_as_py_spiffe(text: str) -> None:
     try:
         SpiffeId.parse(text)
     except WireError:
@@ -59,12 +59,12 @@ def test_what_the_oracle_refuses_is_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["SPIFFE://a/b", "Spiffe://a/b", "spiffe://A/b", "spiffe://a.B/b", ""])
-def test_upper_case_is_refused_not_folded(text: str) -> None:
+def test_upper_case_is_rejected_and_not_folded(text: str) -> None:
     with pytest.raises(WireError):
         SpiffeId.parse(text)
 
 
-def test_lengths() -> None:
+def test_an_id_or_trust_domain_over_the_length_limit_is_rejected() -> None:
     longest = "a" * MAX_TRUST_DOMAIN_BYTES
     room = MAX_URI_BYTES - len(f"spiffe://{longest}/")
     assert len(str(SpiffeId.parse(f"spiffe://{longest}/{'b' * room}"))) == MAX_URI_BYTES

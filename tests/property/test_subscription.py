@@ -25,7 +25,7 @@ contents = st.dictionaries(st.sampled_from(NAMES), st.sampled_from(("1", "2", BA
 
 
 class Client:
-    """Reads and answers when it likes."""
+    """A client that reads and acknowledges responses at arbitrary times."""
 
     def __init__(self, talk: Dialogue, type_url: str) -> None:
         self.talk = talk
@@ -86,7 +86,7 @@ operations = st.lists(
     subscriptions,
     operations,
 )
-def test_after_any_dialogue_a_client_holds_exactly_what_it_asked_for(
+def test_after_any_message_sequence_a_client_has_exactly_its_subscribed_resources(
     variant: Variant,
     dialect: ClientImplementation,
     type_url: str,

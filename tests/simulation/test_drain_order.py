@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The order of a drain: shares go down to nothing, and only then do gateways let go of their connections."""
+"""A drain first lowers the cluster's shares to zero, and only then do gateways close connections."""
 
 from gtm.model.override import Action, Override
 from gtm.xds.resource import LISTENER
@@ -9,13 +9,13 @@ from tests.simulation.scripted import ScriptedFleet
 
 
 def _closes(fleet: ScriptedFleet, cluster: str) -> bool:
-    """Whether its gateways are told to let go; their listeners stay, for clients that come late."""
+    """Whether the cluster's gateways must close connections. Their listeners stay open for late clients."""
     listeners = build_snapshot(fleet.world, fleet.plan, cluster).of(LISTENER)
     assert listeners
     return any(map(has_drain_chain_prefix, listeners.values()))
 
 
-def test_gateways_let_go_only_once_no_share_is_left_and_stop_when_it_is_undone() -> None:
+def test_gateways_close_connections_only_from_a_zero_share_until_the_drain_is_removed() -> None:
     fleet = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("eu", "eu"), "m2": ("us", "us")})
     assert not _closes(fleet, "us")
     drain = Override(

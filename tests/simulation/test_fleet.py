@@ -41,7 +41,7 @@ FLEETS = pytest.mark.parametrize("build", [two, three, ten])
 
 
 def gone(fleet: ScriptedFleet, *clusters: str) -> bool:
-    """Out of DNS and of everybody else's east-west routes."""
+    """Whether the clusters are out of DNS and out of all other clusters' east-west routes."""
     others = [name for name in fleet.world.clusters() if name not in clusters]
     return not set(clusters) & set(fleet.shares()) and all(
         not set(clusters) & set(fleet.east_west(name)) for name in others
@@ -53,7 +53,9 @@ def liveness(fleet: ScriptedFleet, cluster: str) -> Liveness:
 
 
 @FLEETS
-def test_in_peace_everything_is_in_and_nothing_is_recorded(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_healthy_fleet_has_every_cluster_in_rotation_and_empty_ledgers(
+    build: Callable[[], ScriptedFleet],
+) -> None:
     fleet = build()
     assert set(fleet.shares()) == set(fleet.world.clusters())
     assert not fleet.world.service_ledgers
@@ -159,7 +161,7 @@ def test_a_single_isolated_etcd_site_moves_nothing() -> None:
 
 
 def nothing_moves(fleet: ScriptedFleet, seconds: int = 90) -> None:
-    """Second by second: the shares of clients and of every cluster's callers stay as they are."""
+    """Assert each second that the shares of clients and of every cluster's callers are unchanged."""
     names = list(fleet.world.clusters())
     before = fleet.shares(), [fleet.east_west(name) for name in names]
     for _ in range(seconds):
@@ -168,7 +170,9 @@ def nothing_moves(fleet: ScriptedFleet, seconds: int = 90) -> None:
 
 
 @FLEETS
-def test_a_wiped_etcd_moves_nothing_and_deaths_are_still_seen(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_wiped_etcd_moves_no_traffic_and_a_later_cluster_loss_is_detected(
+    build: Callable[[], ScriptedFleet],
+) -> None:
     fleet = build()
     fleet.restore_etcd({})
     assert fleet.world.position.epoch == 2
@@ -181,7 +185,7 @@ def test_a_wiped_etcd_moves_nothing_and_deaths_are_still_seen(build: Callable[[]
 
 
 @FLEETS
-def test_a_wiped_etcd_forgets_no_death(build: Callable[[], ScriptedFleet]) -> None:
+def test_a_dead_cluster_stays_lost_after_etcd_is_wiped(build: Callable[[], ScriptedFleet]) -> None:
     fleet = build()
     victim = list(fleet.world.clusters())[-1]
     fleet.kill_site(victim)
@@ -192,7 +196,7 @@ def test_a_wiped_etcd_forgets_no_death(build: Callable[[], ScriptedFleet]) -> No
 
 
 @FLEETS
-def test_an_etcd_restored_older_moves_nothing_and_obeys_todays_reports(
+def test_restoring_an_older_etcd_backup_moves_no_traffic_and_current_reports_apply(
     build: Callable[[], ScriptedFleet],
 ) -> None:
     fleet = build()
@@ -208,7 +212,9 @@ def test_an_etcd_restored_older_moves_nothing_and_obeys_todays_reports(
 
 
 @FLEETS
-def test_an_etcd_restored_older_revives_no_dead_cluster(build: Callable[[], ScriptedFleet]) -> None:
+def test_restoring_an_older_etcd_backup_keeps_a_dead_cluster_out_of_rotation(
+    build: Callable[[], ScriptedFleet],
+) -> None:
     fleet = build()
     older = fleet.store.snapshot()
     victim = list(fleet.world.clusters())[-1]
@@ -231,7 +237,7 @@ def test_an_agent_crash_keeps_the_shares_and_lowers_the_ttl(build: Callable[[], 
     assert fleet.plan.services[str(WEB)].ttl_s == 20
 
 
-def test_two_agents_that_crash_one_after_the_other_are_held() -> None:
+def test_two_consecutive_agent_crashes_move_no_traffic() -> None:
     fleet = ten()
     before = fleet.shares()
     fleet.stop("us0")
@@ -270,7 +276,7 @@ def test_a_cut_link_reroutes_only_its_source_cluster() -> None:
     fleet.run(20, until=lambda: "us" in fleet.east_west("eu"))
 
 
-def test_two_of_five_sources_cut_leave_the_other_three() -> None:
+def test_cut_links_from_two_of_five_sources_do_not_reroute_the_other_three() -> None:
     clusters = {"a": "r1", "b": "r2", "c": "r3", "d": "r4", "e": "r5", "f": "r6"}
     fleet = ScriptedFleet(clusters, {"m1": ("ops", "r7")})
     fleet.change(cut_links={("a", "f", "ingress"), ("b", "f", "ingress")})
@@ -293,7 +299,7 @@ def test_a_cluster_with_all_private_links_cut_leaves_east_west_routing_but_stays
     assert victim in fleet.east_west(victim)
 
 
-def test_two_clusters_that_die_within_a_minute_are_both_out() -> None:
+def test_two_clusters_that_die_within_a_minute_both_leave_rotation() -> None:
     fleet = ten()
     fleet.kill_site("us0")
     fleet.run(30)
@@ -309,7 +315,7 @@ def test_a_dead_cluster_stays_in_rotation_without_witnesses_in_two_other_regions
     assert fleet.shares() == before
 
 
-def test_in_one_region_two_more_sites_suffice() -> None:
+def test_in_a_single_region_fleet_two_other_sites_remove_a_dead_cluster() -> None:
     fleet = ScriptedFleet({"a": "eu", "b": "eu", "c": "eu"}, {"m1": ("a", "eu")})
     fleet.kill_site("c")
     fleet.run(OUT_WITHIN_S, until=lambda: gone(fleet, "c"))
@@ -339,7 +345,7 @@ def test_a_recovered_cluster_ramps_up_to_its_previous_share() -> None:
     assert not fleet.world.service_ledgers[WEB].returned
 
 
-def test_a_ramp_stands_still_while_its_cluster_is_silent() -> None:
+def test_a_ramp_pauses_while_its_clusters_agent_is_silent() -> None:
     fleet = three()
     fleet.set_backends("us", healthy=False)
     fleet.run(3)
@@ -371,7 +377,7 @@ def test_failed_health_checks_in_nine_of_ten_clusters_trigger_panic_mode() -> No
     assert {target.because.reason for target in route.targets} == {Reason.PANIC}
 
 
-def test_falls_hours_apart_are_no_panic() -> None:
+def test_cluster_failures_minutes_apart_do_not_trigger_panic_mode() -> None:
     fleet = three()
     fleet.set_backends("us", healthy=False)
     fleet.run(400)
@@ -405,7 +411,7 @@ def test_a_drain_goes_down_in_steps_and_undrain_ramps_up() -> None:
     assert fleet.shares()["us"] == 33
 
 
-def test_manual_failback_waits_for_a_person_unless_nothing_else_is_in() -> None:
+def test_manual_failback_waits_unless_no_other_cluster_is_healthy() -> None:
     fleet = three(routing=Routing(strategy="failover", order=("eu", "us", "ap"), failback="manual"))
     fleet.set_backends("eu", healthy=False)
     fleet.run(3)

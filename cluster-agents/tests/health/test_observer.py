@@ -104,7 +104,7 @@ async def test_only_the_leader_passes_behind_sidecars_as_soon_as_the_assignment_
         (replace(database(1), has_invalid_probe=True), "annotation"),
     ],
 )
-async def test_a_check_that_did_not_run_does_not_lead(service, reason):
+async def test_an_endpoint_is_not_the_leader_if_its_check_did_not_run(service, reason):
     async with observing(service, single_active=()) as observer:
         assert health(observer) == [True]
         observer.set_single_active([DB])

@@ -40,7 +40,7 @@ def verdicts(**by_host: EndpointProbeStatus) -> dict[ServiceEndpointKey, Endpoin
     return {ServiceEndpointKey(WEB, f"10.0.0.{host[1:]}", 80): verdict for host, verdict in by_host.items()}
 
 
-def test_every_row_of_the_table() -> None:
+def test_endpoint_health_combines_readiness_draining_and_the_probe_result() -> None:
     web = service(
         endpoint(1),
         endpoint(2),
@@ -61,11 +61,11 @@ def test_every_row_of_the_table() -> None:
     ]
 
 
-def test_a_service_of_which_nothing_is_known_is_not_judged() -> None:
+def test_a_service_without_any_probe_result_is_not_evaluated() -> None:
     assert evaluate_endpoints(service(endpoint(1), endpoint(2)), verdicts(h1=UNKNOWN, h2=UNKNOWN).get) is None
 
 
-def test_hosts_are_judged_once_something_is_known_of_each_service_behind_them() -> None:
+def test_a_host_is_evaluated_once_each_backing_service_has_a_probe_result() -> None:
     api, page = (
         replace(endpoint(1), backing_service="shop/api"),
         replace(endpoint(2), backing_service="shop/page"),
@@ -124,7 +124,7 @@ def test_reports_add_up_and_ignore_order(said: list[EndpointProbeStatus | None],
 
 
 def test_ready_endpoints_of_a_headless_service_are_named() -> None:
-    """Under the name that the source gives, else their address with dashes; 500 a record."""
+    """The hostname comes from the source, or is the address with dashes. A shard holds 500 endpoints."""
     endpoints = [
         replace(endpoint(1), hostname="web-0"),
         endpoint(2),
@@ -147,7 +147,7 @@ def test_ready_endpoints_of_a_headless_service_are_named() -> None:
     assert ready_endpoints(()) == ()
 
 
-def test_subsets_are_told_beside_the_whole_even_where_nothing_is_of_them() -> None:
+def test_the_report_lists_each_subset_beside_the_total_even_if_it_is_empty() -> None:
     web = service(
         replace(endpoint(1), labels={"version": "v1"}),
         replace(endpoint(2, "b"), labels={"version": "v1", "more": "x"}),

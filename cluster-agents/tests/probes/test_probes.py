@@ -27,7 +27,7 @@ Answer = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
 class Backend:
-    """A tiny HTTP server whose next answers are `raw`; None means it never answers."""
+    """A small HTTP server that responds with `raw`, or never responds if `raw` is None."""
 
     def __init__(self, raw: bytes | None = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n") -> None:
         self.raw = raw
@@ -86,19 +86,21 @@ async def probe_once(spec: ProbeSpec, port: int) -> str | None:
         (b"", "connection closed without a response"),
     ],
 )
-async def test_http_answers(raw: bytes, reason: str | None) -> None:
+async def test_an_http_probe_passes_or_fails_according_to_the_response(
+    raw: bytes, reason: str | None
+) -> None:
     async with Backend(raw).running() as backend:
         assert await probe_once(http("/live?x=1"), backend.port) == reason
     assert backend.requests[0].startswith(b"GET /live?x=1 HTTP/1.1\r\nHost: 127.0.0.1:")
 
 
-async def test_http_without_an_answer_times_out() -> None:
+async def test_an_http_probe_without_a_response_times_out() -> None:
     async with Backend(None).running() as backend:
         assert await probe_once(http(timeout_s=0.1), backend.port) == "timeout after 0.1s"
 
 
-def test_http_and_tcp_on_uvloop() -> None:
-    """Agents run on it where it is there; its transports differ from asyncio's."""
+def test_http_and_tcp_probes_pass_on_uvloop() -> None:
+    """Agents use uvloop if it is installed, and its transports differ from asyncio's."""
     uvloop = pytest.importorskip("uvloop")
 
     async def both() -> list[str | None]:
@@ -111,7 +113,7 @@ def test_http_and_tcp_on_uvloop() -> None:
 
 
 @pytest.mark.parametrize("kind", [ProbeKind.HTTP, ProbeKind.TCP, ProbeKind.GRPC])
-async def test_nobody_listening(kind: ProbeKind) -> None:
+async def test_a_probe_of_a_closed_port_fails_with_connect_refused(kind: ProbeKind) -> None:
     assert await probe_once(ProbeSpec(kind=kind, path_service_or_query="/"), free_port()) == "connect refused"
 
 
@@ -129,7 +131,7 @@ async def test_tcp_needs_only_a_connection() -> None:
         (b"\xff", "not a gRPC health response"),
     ],
 )
-async def test_grpc_health(status: bytes, reason: str | None) -> None:
+async def test_a_grpc_probe_reports_the_serving_status(status: bytes, reason: str | None) -> None:
     asked: list[bytes] = []
 
     async def check(request: bytes, _: object) -> bytes:
@@ -151,7 +153,7 @@ async def test_grpc_health(status: bytes, reason: str | None) -> None:
         await server.stop(None)
 
 
-async def test_grpc_without_the_health_service() -> None:
+async def test_a_grpc_probe_fails_if_the_server_has_no_health_service() -> None:
     server = grpc.aio.server()
     port = server.add_insecure_port(f"{HOST}:0")
     await server.start()
@@ -161,7 +163,7 @@ async def test_grpc_without_the_health_service() -> None:
         await server.stop(None)
 
 
-def test_the_codec_knows_long_names_and_foreign_fields() -> None:
+def test_the_grpc_codec_encodes_long_names_and_skips_unknown_fields() -> None:
     assert encode_request("") == b""
     assert encode_request("x" * 200)[:3] == b"\x0a\xc8\x01"
     foreign = b"\x12\x02hi" + b"\x19" + b"\0" * 8 + b"\x25" + b"\0" * 4 + b"\x08\x01"
@@ -170,7 +172,7 @@ def test_the_codec_knows_long_names_and_foreign_fields() -> None:
 
 
 @given(st.binary(max_size=64))
-def test_the_codec_survives_any_bytes(body: bytes) -> None:
+def test_decoding_random_bytes_raises_only_wire_error(body: bytes) -> None:
     try:
         assert isinstance(decode_response(body), ServingStatus)
     except WireError:
@@ -178,7 +180,7 @@ def test_the_codec_survives_any_bytes(body: bytes) -> None:
 
 
 class Turns:
-    """Wakes up whenever the board says that something changed."""
+    """Wakes a waiting test whenever the scheduler reports a change."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
@@ -206,7 +208,7 @@ def service_at(*ports: int, interval_s: float = 0.05) -> dict[ServiceKey, Discov
     return {WEB: DiscoveredService(key=WEB, ports=(), endpoints=endpoints, probe=spec)}
 
 
-async def test_a_board_follows_its_endpoints() -> None:
+async def test_the_scheduler_tracks_an_endpoints_health_until_it_is_removed() -> None:
     turns, registry = Turns(), CollectorRegistry()
     async with (
         Backend().running() as backend,
@@ -236,7 +238,7 @@ async def test_a_board_follows_its_endpoints() -> None:
     assert registry.get_sample_value("gtm_probe_results_total", {"result": "failed"}) >= 2  # type: ignore[operator]
 
 
-async def test_a_probe_that_breaks_down_is_not_silent() -> None:
+async def test_an_exception_in_the_result_callback_propagates_from_the_scheduler() -> None:
     def broken(_: ServiceKey) -> None:
         raise RuntimeError("nobody listens")
 
@@ -252,13 +254,13 @@ async def test_a_probe_that_breaks_down_is_not_silent() -> None:
 
 
 async def _close_once_served(server: asyncio.Server) -> None:
-    """A server that closes between accepting a connection and serving it would leave it open for ever."""
+    """Close the server once its accepted connections are served, because they would otherwise stay open."""
     while others := asyncio.all_tasks() - {asyncio.current_task()}:
         await asyncio.wait(others)
     server.close()
 
 
-async def test_a_thousand_endpoints_are_decided_on_one_loop() -> None:
+async def test_one_event_loop_probes_a_thousand_endpoints() -> None:
     turns = Turns()
     async with AsyncExitStack() as stack:
         backend = await stack.enter_async_context(Backend().running())

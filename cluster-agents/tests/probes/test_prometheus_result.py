@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What answers of a Prometheus server say, as its HTTP API has them."""
+"""How responses of the Prometheus HTTP API are evaluated."""
 
 import json
 import math
@@ -41,7 +41,7 @@ def test_every_value_must_be_within_the_bounds(answer: bytes, said: str | None) 
     assert evaluate_query_response(200, answer, MOST) == said
 
 
-def test_a_lower_bound() -> None:
+def test_a_value_below_the_lower_bound_fails() -> None:
     assert evaluate_query_response(200, vector("3"), Bounds(at_least=2, at_most=5)) is None
     assert evaluate_query_response(200, vector("1"), Bounds(at_least=2)) == "query: 1 of {pod=p0} is below 2"
 
@@ -61,13 +61,13 @@ def test_a_lower_bound() -> None:
         (403, b"Forbidden", "HTTP 403.*token_file"),
     ],
 )
-def test_what_says_nothing_is_no_failure(status: int, answer: bytes, why: str) -> None:
+def test_an_unusable_response_is_inconclusive(status: int, answer: bytes, why: str) -> None:
     with pytest.raises(ProbeInconclusive, match=why):
         evaluate_query_response(status, answer, MOST)
 
 
 @given(st.lists(st.floats(), max_size=6), st.floats(allow_nan=False))
-def test_it_passes_exactly_where_nothing_is_beyond(values: list[float], most: float) -> None:
+def test_a_query_passes_exactly_if_no_value_exceeds_the_upper_bound(values: list[float], most: float) -> None:
     known = [value for value in values if not math.isnan(value)]
     answer = vector(*(repr(value) for value in values))
     if not known:
@@ -78,7 +78,7 @@ def test_it_passes_exactly_where_nothing_is_beyond(values: list[float], most: fl
 
 
 @given(st.integers(100, 599), st.binary(max_size=80))
-def test_any_answer_is_survived(status: int, answer: bytes) -> None:
+def test_a_random_response_is_inconclusive(status: int, answer: bytes) -> None:
     with pytest.raises(ProbeInconclusive):
         evaluate_query_response(status, answer, MOST)
 

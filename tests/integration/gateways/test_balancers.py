@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How load balancers, warm-up and retry budgets of DestinationRules spread requests, by what answers."""
+"""How a DestinationRule's load balancer, warm-up and retry budget distribute requests."""
 
 import asyncio
 import time
@@ -29,30 +29,36 @@ async def eu(mesh: Mesh) -> Site:
 
 
 async def balanced(mesh: Mesh, policy: str) -> None:
-    """Callers stay at home, under this policy."""
+    """Apply this traffic policy, and route callers to their own cluster."""
     mesh.publish(policies=rule(policy), routes=HOME)
     await mesh.settle()
 
 
 async def answerers(session: aiohttp.ClientSession, site: Site, count: int) -> list[str]:
-    """Who answers so many requests, one after the other."""
+    """Send requests one at a time, and return the backend that served each."""
     return [str((await ask(session, site, method="POST"))[2]["backend"]) for _ in range(count)]
 
 
-async def test_round_robin_takes_turns(mesh: Mesh, eu: Site, session: aiohttp.ClientSession) -> None:
+async def test_round_robin_spreads_requests_evenly(
+    mesh: Mesh, eu: Site, session: aiohttp.ClientSession
+) -> None:
     await balanced(mesh, "{loadBalancer: {simple: ROUND_ROBIN}}")
     found = Counter(await answerers(session, eu, 60))
     assert sorted(found.values()) == [15] * 4
 
 
-async def test_random_does_not(mesh: Mesh, eu: Site, session: aiohttp.ClientSession) -> None:
+async def test_the_random_balancer_does_not_alternate_between_endpoints(
+    mesh: Mesh, eu: Site, session: aiohttp.ClientSession
+) -> None:
     await balanced(mesh, "{loadBalancer: {simple: RANDOM}}")
     found = await answerers(session, eu, 100)
     # Zones take turns, so the next answer of a zone is the next but one.
     assert 20 < sum(one == other for one, other in zip(found, found[2:], strict=False)) < 80
 
 
-async def test_least_request_spares_who_is_busy(mesh: Mesh, eu: Site, session: aiohttp.ClientSession) -> None:
+async def test_least_request_sends_fewer_requests_to_a_slow_endpoint(
+    mesh: Mesh, eu: Site, session: aiohttp.ClientSession
+) -> None:
     await balanced(mesh, "{loadBalancer: {simple: LEAST_REQUEST}}")
     slow, _, quick, _ = eu.backends["shop/web"]
     slow.delay_s = 0.5

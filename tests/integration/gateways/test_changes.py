@@ -20,7 +20,7 @@ WEB, CART = ServiceKey("shop", "web"), ServiceKey("shop", "cart")
 
 @asynccontextmanager
 async def load(session: aiohttp.ClientSession, site: Site) -> AsyncIterator[Callable[[int], Awaitable[None]]]:
-    """Two callers of shop/web; gives a function that waits for so many more answers. None may fail."""
+    """Run two callers of shop/web that must not fail. Yield a function that waits for N more responses."""
     answers: list[int] = []
     done = asyncio.Event()
 
@@ -44,7 +44,7 @@ async def load(session: aiohttp.ClientSession, site: Site) -> AsyncIterator[Call
     assert set(answers) == {200}
 
 
-async def test_services_come_and_go_under_load_without_a_lost_request_or_a_refusal(
+async def test_adding_and_removing_a_service_under_load_fails_no_request(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu, us = mesh.sites["eu"], mesh.sites["us"]
@@ -82,7 +82,7 @@ async def test_weights_move_under_load_without_a_lost_request(
         await mesh.settle()
 
 
-async def test_gateways_keep_serving_without_their_server_and_take_up_where_they_were(
+async def test_gateways_keep_serving_without_their_xds_server_and_resync_when_it_returns(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a DestinationRule does to a gateway's connections to endpoints, by the sockets and by what answers."""
+"""How a DestinationRule configures a gateway's connections to endpoints."""
 
 import asyncio
 import contextlib
@@ -27,7 +27,7 @@ _ESTABLISHED, _KEEPALIVE = "01", "02"
 
 
 def keepalives(backend: Backend | GrpcBackend) -> list[float]:
-    """For each connection to this endpoint: seconds to its next keepalive; 0 = it has none."""
+    """Return the seconds to the next keepalive of each connection to this endpoint, or 0 if it has none."""
     there = f"{socket.inet_aton(backend.address)[::-1].hex()}:{backend.port:04x}".upper()
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
     timers = [row[5].split(":") for row in rows if row[2:4] == [there, _ESTABLISHED]]
@@ -35,14 +35,16 @@ def keepalives(backend: Backend | GrpcBackend) -> list[float]:
 
 
 async def hold(mesh: Mesh, policy: str) -> Site:
-    """Have everybody follow this policy, and eu's callers served by eu alone."""
+    """Apply this traffic policy, and route eu's callers only to eu."""
     mesh.publish(policies=rule(f"{{{policy}}}"), routes={"shop/web": (route("eu", {"eu": 100}),)})
     await mesh.settle()
     return mesh.sites["eu"]
 
 
 @pytest.mark.parametrize(("most", "connections"), [(6, 1), (2, 3)])
-async def test_a_connection_has_only_so_many_streams(mesh: Mesh, most: int, connections: int) -> None:
+async def test_max_concurrent_streams_limits_the_streams_of_a_connection(
+    mesh: Mesh, most: int, connections: int
+) -> None:
     eu = mesh.sites["eu"]
     for plain in eu.backends["shop/web"]:
         await plain.close()
@@ -59,7 +61,9 @@ async def test_a_connection_has_only_so_many_streams(mesh: Mesh, most: int, conn
         assert len(keepalives(backend)) == connections
 
 
-async def test_who_fails_above_a_percentage_is_left_out(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_an_endpoint_above_the_failure_percentage_is_ejected(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = mesh.sites["eu"]
     backends = eu.backends["shop/web"]
     backends += [await Backend(f"eu/shop/web/{number}").start(eu.address) for number in range(2, 5)]
@@ -78,7 +82,7 @@ async def test_who_fails_above_a_percentage_is_left_out(mesh: Mesh, session: aio
 
 
 @pytest.mark.parametrize("mode", ["DISABLE", "ISTIO_MUTUAL"])
-async def test_one_port_is_plaintext_though_others_have_tls(
+async def test_a_port_level_setting_turns_tls_off_for_its_port(
     mesh: Mesh, session: aiohttp.ClientSession, mode: str
 ) -> None:
     tls = "tls: {mode: SIMPLE, insecureSkipVerify: true}"
@@ -88,7 +92,9 @@ async def test_one_port_is_plaintext_though_others_have_tls(
         assert (await ask(session, eu, method="POST"))[0] == status
 
 
-async def test_a_rule_says_how_long_connecting_may_take(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_another_endpoint_is_tried_after_the_connect_timeout(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu, loop = mesh.sites["eu"], asyncio.get_running_loop()
     full, good = eu.backends["shop/web"]
     await full.close()
@@ -106,7 +112,9 @@ async def test_a_rule_says_how_long_connecting_may_take(mesh: Mesh, session: aio
         await until_answered(another_is_tried_after_it)
 
 
-async def test_idle_connections_are_probed_as_a_rule_says(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_tcp_keepalive_applies_to_connections_to_endpoints(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = await hold(mesh, "connectionPool: {tcp: {tcpKeepalive: {time: 500s}}}")
     for _ in range(2):
         assert (await ask(session, eu, method="POST"))[0] == 200
@@ -130,7 +138,7 @@ class Pinged:
         return self
 
     async def close(self) -> None:
-        """Listen no more."""
+        """Stop listening."""
         self._server.close()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -147,7 +155,7 @@ class Pinged:
 
 
 @pytest.mark.parametrize("caller", ["eu", "us"])
-async def test_endpoints_are_pinged_and_one_that_stops_answering_is_dropped(
+async def test_http2_keepalive_closes_a_connection_that_stops_answering_pings(
     mesh: Mesh, session: aiohttp.ClientSession, caller: str
 ) -> None:
     eu, now = mesh.sites["eu"], asyncio.get_running_loop().time

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a DestinationRule does to requests through real gateways, by what answers them."""
+"""How a DestinationRule affects requests through real gateways."""
 
 import asyncio
 import ssl
@@ -50,7 +50,9 @@ BALANCERS = (
 )
 
 
-async def test_envoy_takes_every_field_and_serves(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_envoy_accepts_every_traffic_policy_field_and_serves(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     for policy in BALANCERS:
         mesh.publish(policies=rule(policy, "[{name: v1, labels: {version: v1}}]"))
         await mesh.settle()
@@ -95,7 +97,7 @@ async def test_a_hash_sends_one_user_to_one_endpoint_in_any_cluster(
     assert ("Max-Age=9" in made and "SameSite=Strict" in made) == ("Cookie" in key), made
 
 
-async def test_an_upgrade_reaches_endpoints_that_speak_http2_alone(mesh: Mesh) -> None:
+async def test_an_h2_upgrade_reaches_endpoints_that_speak_only_http2(mesh: Mesh) -> None:
     eu, us = mesh.sites["eu"], mesh.sites["us"]
     for plain in us.backends["shop/web"]:
         await plain.close()
@@ -109,7 +111,9 @@ async def test_an_upgrade_reaches_endpoints_that_speak_http2_alone(mesh: Mesh) -
         assert await channel.unary_unary("/echo.Echo/Say")(b"", timeout=45) == b"us-0"
 
 
-async def test_connections_end_after_so_many_requests(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_connection_closes_after_max_requests_per_connection(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = mesh.sites["eu"]
     mesh.publish(policies=rule("{connectionPool: {http: {maxRequestsPerConnection: 1}}}"))
     await mesh.settle()
@@ -121,7 +125,9 @@ async def test_connections_end_after_so_many_requests(mesh: Mesh, session: aioht
     assert sum(after.values()) - sum(before.values()) >= 5
 
 
-async def test_a_full_pool_refuses_what_is_beyond_it(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_requests_that_overflow_the_connection_pool_get_503(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = mesh.sites["eu"]
     pool = "{tcp: {maxConnections: 1}, http: {http1MaxPendingRequests: 1}}"
     mesh.publish(policies=rule(f"{{connectionPool: {pool}}}"))
@@ -136,7 +142,7 @@ async def test_a_full_pool_refuses_what_is_beyond_it(mesh: Mesh, session: aiohtt
     assert sum(overflow.values()) >= found[503]
 
 
-async def test_requests_retries_idle_connections_and_ejections_are_bounded_as_written(
+async def test_limits_on_idle_time_requests_retries_and_ejections_apply(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -183,7 +189,7 @@ async def test_requests_retries_idle_connections_and_ejections_are_bounded_as_wr
             statuses.append((await ask(session, eu, method="POST"))[0])
 
 
-async def test_where_nothing_is_healthy_a_rule_says_whether_it_is_tried(
+async def test_min_health_percent_decides_whether_unhealthy_endpoints_get_requests(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -195,7 +201,7 @@ async def test_where_nothing_is_healthy_a_rule_says_whether_it_is_tried(
         assert (await ask(session, eu, method="POST"))[0] == status
 
 
-async def test_endpoints_that_answer_500_are_left_out_where_a_rule_says_so(
+async def test_endpoints_that_return_errors_are_ejected_only_with_outlier_detection(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -218,7 +224,7 @@ async def test_endpoints_that_answer_500_are_left_out_where_a_rule_says_so(
         assert statuses.count(status) >= 2
 
 
-async def test_an_ejected_endpoint_serves_again_once_its_time_is_over(
+async def test_an_ejected_endpoint_returns_after_the_base_ejection_time(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu, loop, away_s = mesh.sites["eu"], asyncio.get_running_loop(), 2
@@ -252,7 +258,9 @@ async def test_an_ejected_endpoint_serves_again_once_its_time_is_over(
     assert {await who() for _ in range(30)} >= {good.name, bad.name}
 
 
-async def test_the_older_spelling_of_outliers_counts(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_the_deprecated_consecutive_errors_field_sets_the_ejection_threshold(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     eu = mesh.sites["eu"]
     eu.backends["shop/web"][0].status = 502
     mesh.publish(policies=rule("{outlierDetection: {consecutiveErrors: 20, baseEjectionTime: 1m}}"))
@@ -264,7 +272,7 @@ async def test_the_older_spelling_of_outliers_counts(mesh: Mesh, session: aiohtt
     assert statuses.count(502) >= 20, "without the rule three would do"
 
 
-async def test_own_endpoints_are_reached_over_tls_where_a_rule_says_so(
+async def test_a_destination_rule_originates_tls_and_mtls_to_local_endpoints(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki
 ) -> None:
     eu, files = mesh.sites["eu"], pki.gateway("eu")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""EnvoyFilters as platform teams write them, at real gateways, by what these answer."""
+"""Typical EnvoyFilters on real gateways, checked by their responses."""
 
 import asyncio
 import base64
@@ -66,7 +66,7 @@ async def header_becomes(session: aiohttp.ClientSession, site: Site, wanted: str
     await eventually(there, f"x-lua: {wanted}")
 
 
-async def test_filters_of_a_platform_team_are_put_in_replaced_merged_and_taken_out(
+async def test_an_http_filter_is_inserted_replaced_merged_and_removed(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -106,7 +106,7 @@ async def test_filters_of_a_platform_team_are_put_in_replaced_merged_and_taken_o
 @pytest.mark.parametrize(
     ("operation", "told"), [("INSERT_AFTER", ["after", "first"]), ("INSERT_BEFORE", ["first", "after"])]
 )
-async def test_a_filter_stands_where_its_operation_says(
+async def test_the_patch_operation_sets_the_filters_position(
     mesh: Mesh, session: aiohttp.ClientSession, operation: str, told: list[str]
 ) -> None:
     eu = mesh.sites["eu"]
@@ -129,7 +129,7 @@ async def test_a_filter_stands_where_its_operation_says(
     await eventually(in_order, f"x-lua: {told}")
 
 
-async def test_a_service_limits_its_own_requests_and_nobody_elses(
+async def test_an_inbound_rate_limit_patch_applies_only_at_the_ingress(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     us = mesh.sites["us"]
@@ -168,7 +168,7 @@ async def test_a_service_limits_its_own_requests_and_nobody_elses(
     assert (await ask(session, eu))[0] == 200
 
 
-async def test_an_authoriser_of_ones_own_decides_and_clusters_are_patched(
+async def test_patches_add_an_external_authorizer_and_merge_cluster_settings(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -282,7 +282,7 @@ EVERY_KIND = f"""
 
 
 async def said(site: Site, port: int, text: str = "", source: str | None = None) -> str:
-    """What a connection from `source` is sent for a text, until it ends."""
+    """Send a text from `source`, and return everything received until the connection closes."""
     local = (source, 0) if source is not None else None
     reader, writer = await asyncio.open_connection(site.address, port, local_addr=local)
     try:
@@ -294,7 +294,7 @@ async def said(site: Site, port: int, text: str = "", source: str | None = None)
         writer.close()
 
 
-async def test_listeners_chains_filters_and_virtual_hosts_do_what_patches_say(
+async def test_patches_apply_to_listeners_filter_chains_filters_and_virtual_hosts(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -333,7 +333,7 @@ BAD_ROUTE = """
 """
 
 
-async def test_what_a_gateway_refuses_is_laid_to_its_document_and_holds_up_nobody(
+async def test_a_nack_is_attributed_to_its_envoy_filter_and_blocks_no_other_update(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -380,7 +380,7 @@ def descriptor() -> str:
     return base64.b64encode(descriptor_pb2.FileDescriptorSet(file=[file]).SerializeToString()).decode()
 
 
-async def test_what_teams_have_in_their_istio_is_taken_as_it_is(
+async def test_typical_istio_envoy_filters_work_unchanged(
     mesh: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
     eu, us = mesh.sites["eu"], mesh.sites["us"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whom an EnvoyFilter changes and whom it leaves alone, where services share gateways and their listeners."""
+"""Which services an EnvoyFilter affects when they share gateways and listeners."""
 
 from pathlib import Path
 
@@ -36,7 +36,7 @@ def public_host(service: str) -> str:
 
 
 async def signs(mesh: Mesh, service: str) -> set[bool]:
-    """For each patch and side, whether it shows in a request to the service."""
+    """For each patch and listener, whether it affects a request to the service."""
     eu, found = mesh.sites["eu"], set()
     async with aiohttp.ClientSession() as fresh:
         for side in ("egress", "ingress", "public"):
@@ -56,7 +56,7 @@ async def signs(mesh: Mesh, service: str) -> set[bool]:
         ("istio-system", "workloadSelector: {labels: {app: web}}", {"shop/web", "pay/web"}),
     ],
 )
-async def test_patches_for_some_services_leave_their_neighbours_alone(
+async def test_patches_for_selected_services_do_not_affect_other_services(
     tmp_path: Path, pki: LabPki, namespace: str, choice: str, changed: set[str]
 ) -> None:
     services = tuple(service_document(key, [public_host(key)], per_try="5s") for key in HOSTS)

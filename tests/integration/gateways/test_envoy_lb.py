@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The prediction of Envoy's balancing held against a live Envoy, by counted requests.
+"""Compares the prediction of Envoy's load balancing with request counts from a real Envoy.
 
 One Envoy holds every case as an EnvoyCluster. Its endpoints are one internal listener under many names, so
 that no case needs a port; requests are pipelined over a Unix socket, and each answer names its endpoint.
@@ -60,7 +60,7 @@ class Place:
     draining: int = 0
 
     def hosts_counted(self) -> LocalityHosts:
-        """As the prediction has it."""
+        """Return the host counts that the prediction takes as input."""
         return LocalityHosts(self.weight, self.hosts, self.healthy, self.degraded, self.draining)
 
     def statuses(self) -> list[str]:
@@ -85,7 +85,7 @@ class Case:
     weighted: bool = True
 
     def predicted(self) -> AssignmentLoads:
-        """What the prediction says."""
+        """Return the predicted loads."""
         return assignment_loads(
             [[place.hosts_counted() for place in level] for level in self.levels],
             overprovisioning_percent=self.factor,
@@ -95,7 +95,7 @@ class Case:
 
 
 def levels(*percents: int, hosts: int = 20) -> tuple[tuple[Place, ...], ...]:
-    """One locality a priority, so many percent of its hosts healthy."""
+    """Return one locality per priority, each with the given percentage of healthy hosts."""
     return tuple((Place(percent * hosts // 100, hosts),) for percent in percents)
 
 
@@ -149,7 +149,7 @@ def table() -> list[Case]:
 
 
 def drawn(count: int) -> list[Case]:
-    """Any health pattern, any settings."""
+    """Return cases with random health patterns and settings."""
     draw = random.Random(4)
     found = []
     for number in range(count):
@@ -234,7 +234,7 @@ class Counted:
 
     @property
     def total(self) -> int:
-        """All answers."""
+        """Return the number of responses."""
         return self.given.total() + self.refused
 
 
@@ -391,7 +391,7 @@ async def measured(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[di
 
 
 def count_all(path: Path) -> dict[str, Counted]:
-    """Every case's requests, one after the other: few where all are refused, which is certain."""
+    """Send each case's requests in turn. A case that must reject all requests gets only a few."""
     found = {}
     for number, case in enumerate(CASES):
         is_refused = case.predicted().rejected_percent > 0
@@ -413,7 +413,7 @@ def share_of(case: Case, key: tuple[int, int, str], predicted: AssignmentLoads) 
 
 
 @pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
-def test_requests_go_where_the_prediction_says(case: Case, measured: dict[str, Counted]) -> None:
+def test_envoy_distributes_requests_as_predicted(case: Case, measured: dict[str, Counted]) -> None:
     counted, predicted = measured[case.name], case.predicted()
     total = counted.total
     keys = [
@@ -436,7 +436,7 @@ def test_requests_go_where_the_prediction_says(case: Case, measured: dict[str, C
 
 @pytest.mark.parametrize("name", OWN_SHARES)
 def test_a_compiled_assignment_keeps_the_plans_shares(name: str, measured: dict[str, Counted]) -> None:
-    """The own share stays at home while one endpoint is well; then the peer of the same priority has all."""
+    """The local share stays local while one endpoint is healthy, and then goes to the same-priority peer."""
     counted, (*_, percent) = measured[name], OWN_SHARES[name]
     at_home = sum(
         count for (priority, place, _), count in counted.given.items() if (priority, place) < (0, 2)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A cluster whose gateway somebody else runs: reached by others' gateways, and found ready by witnesses."""
+"""A cluster with an external gateway, which other gateways call and witnesses probe."""
 
 from dataclasses import replace
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize("alpn", [("h2", "http/1.1"), ("http/1.1",), ()])
-async def test_callers_are_served_through_a_gateway_that_others_run(
+async def test_an_external_gateway_serves_callers_and_passes_witness_probes(
     mesh: Mesh, session: aiohttp.ClientSession, pki: LabPki, alpn: tuple[str, ...]
 ) -> None:
     eu, us = mesh.sites["eu"], mesh.sites["us"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where Istio's locality settings send callers whose own cluster is down, when others are there to choose."""
+"""Which cluster Istio's locality settings select for callers whose own cluster is down."""
 
 import asyncio
 from collections import Counter
@@ -39,7 +39,7 @@ async def mesh(tmp_path: Path) -> AsyncIterator[Mesh]:
         ("failoverPriority: [topology.kubernetes.io/region]", 0.7),
     ],
 )
-async def test_callers_of_a_dead_cluster_go_to_the_one_that_the_rule_means(
+async def test_callers_of_a_dead_cluster_fail_over_as_the_locality_setting_specifies(
     mesh: Mesh, session: aiohttp.ClientSession, setting: str, share: float, heir: str
 ) -> None:
     setting = setting.replace("%s", heir)

@@ -91,7 +91,7 @@ def documents_of(entry: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
 async def faults(
     session: aiohttp.ClientSession, site: Site, entry: Mapping[str, Any], wanted: Mapping[str, Any]
 ) -> list[str]:
-    """What isn't as wanted, of a request and its answer."""
+    """Send a request, and return how the outcome differs from the expected one."""
     url = URL(f"http://{site.address}:{site.ports['public']}{wanted['path']}", encoded=True)
     asked = {"host": wanted.get("host", f"{entry['name']}.test"), **wanted.get("headers", {})}
     method = wanted.get("method", "GET")
@@ -116,7 +116,9 @@ async def faults(
 
 
 @in_module_loop
-async def test_requests_get_what_gateway_api_promises(front: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_routes_match_filter_split_and_mirror_requests_as_gateway_api_specifies(
+    front: Mesh, session: aiohttp.ClientSession
+) -> None:
     text = yaml.safe_dump_all([each for entry in TABLE for each in documents_of(entry)])
     eu = await apply(front, f"{text}---{SHARES}")
     one, two, three, slow = (eu.backends[name][0] for name in SERVICES[:4])
@@ -168,7 +170,7 @@ spec:
 
 
 class Cart:
-    """A gRPC endpoint that tells its name and the metadata of each call."""
+    """A gRPC endpoint that responds with its name and the metadata of each call."""
 
     def __init__(self, name: str) -> None:
         self.name, self.address, self.port = name, "", 0

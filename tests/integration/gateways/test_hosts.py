@@ -101,7 +101,7 @@ async def session():
 async def served(
     mesh: Mesh, session: aiohttp.ClientSession, text: str, *requests: tuple[str, str]
 ) -> list[object]:
-    """Who answers these requests (host and path) at the public side, or the status."""
+    """Send (host, path) requests to the public listener. Return the service or the status of each."""
     eu = await apply(mesh, text)
     found: list[object] = []
     for host, path in requests:
@@ -110,7 +110,7 @@ async def served(
     return found
 
 
-async def test_a_virtual_service_for_every_host_has_what_no_other_service_has(
+async def test_a_wildcard_virtual_service_gets_the_hosts_that_no_other_service_owns(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     address = mesh.sites["eu"].address
@@ -129,7 +129,7 @@ async def test_a_virtual_service_for_every_host_has_what_no_other_service_has(
     ) == ["web", "web", "web", "web", "canary", 404, 404]
 
 
-async def test_a_gateway_lets_in_its_own_hosts_for_whom_it_names(
+async def test_a_gateway_admits_each_host_only_for_the_namespaces_that_it_names(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     requests = [
@@ -182,7 +182,7 @@ spec:
 """
 
 
-async def test_no_host_is_a_way_around_a_service_s_policies(
+async def test_no_alternative_host_bypasses_a_services_policies(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     hosts = ("canary.example.com", "any.test", "old.test")
@@ -205,7 +205,7 @@ spec:
 """
 
 
-async def test_callers_may_have_a_virtual_service_and_clients_a_route_for_one_host(
+async def test_one_host_can_have_a_virtual_service_for_callers_and_a_route_for_public_clients(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     assert await served(mesh, session, BESIDE, ("web.example.com", "/")) == ["canary"]
@@ -245,7 +245,7 @@ spec:
 """
 
 
-async def test_policies_of_an_ingress_gateway_and_of_the_service_behind_it_both_hold(
+async def test_policies_of_an_ingress_gateway_and_of_its_backend_service_both_apply(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     paths = ("/", "/secret", "/canary/open", "/canary/secret", "/canary")
@@ -302,7 +302,7 @@ spec: {action: DENY, rules: [{to: [{operation: {paths: [/new/secret, '/new/{*}/h
 """
 
 
-async def test_policies_of_a_service_speak_of_requests_as_its_endpoints_get_them(
+async def test_a_services_policies_apply_to_the_rewritten_request(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     paths = ("/old/a", "/new/a?x=1", "/", "/marked", "/old/secret", "/both/secret")
@@ -326,7 +326,7 @@ spec: {SELECTORaction: DENY, rules: [{to: [{operation: {paths: [/no]}}]}]}
 """
 
 
-async def test_copies_are_sent_only_where_the_same_policies_hold(
+async def test_requests_are_mirrored_only_to_a_service_with_the_same_policies(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     (canary,) = mesh.sites["eu"].backends["shop/canary"]
@@ -337,7 +337,7 @@ async def test_copies_are_sent_only_where_the_same_policies_hold(
     assert canary.requests["GET"] == 10
 
 
-async def test_headers_that_a_route_makes_of_others_are_judged_as_endpoints_get_them(
+async def test_policies_evaluate_derived_headers_as_endpoints_receive_them(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = await apply(mesh, REWRITTEN)

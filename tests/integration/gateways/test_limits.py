@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Limits at a real gateway: requests above them are counted, whoever sends them, wherever they enter."""
+"""Rate limits and quotas on a real gateway, for each kind of caller and listener."""
 
 import asyncio
 import json
@@ -55,7 +55,7 @@ async def mesh(tmp_path: Path, pki: LabPki) -> AsyncIterator[Mesh]:
 async def let_through(
     session: aiohttp.ClientSession, mesh: Mesh, path: str, count: int = 6, **asked: Any
 ) -> int:
-    """How many of so many requests are answered by a backend; all others get the limit's answer."""
+    """Return how many of the requests reach a backend. All others must get the rate limit response."""
     answers = [await ask(session, mesh.sites["eu"], path=path, **asked) for _ in range(count)]
     refused = [headers for status, headers, _ in answers if status == 403]
     assert all((each["retry-after"], each["x-why"]) == ("60", "100%") for each in refused)
@@ -64,7 +64,7 @@ async def let_through(
     return found[200]
 
 
-async def test_requests_above_a_limit_are_refused_and_all_others_served(
+async def test_only_requests_above_a_rate_limit_are_rejected(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     document = load_documents(LIMITED)[0][0]
@@ -104,7 +104,7 @@ async def test_requests_above_a_limit_are_refused_and_all_others_served(
         assert await let_through(other, mesh, "/address") == 2
 
 
-async def test_a_bucket_is_filled_again_at_its_rate(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_token_bucket_refills_at_its_rate(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     document = load_documents(LIMITED)[0][0]
     assert isinstance(document, GlobalService)
     mesh.publish(services=(document,))
@@ -118,8 +118,8 @@ async def test_a_bucket_is_filled_again_at_its_rate(mesh: Mesh, session: aiohttp
     assert loop_time() - begun > 0.4
 
 
-async def test_a_teams_old_quotas_limit_as_written(mesh: Mesh, session: aiohttp.ClientSession) -> None:
-    """productpage: 2 requests for each client, 6 for one of them; who is logged in isn't counted."""
+async def test_mixer_quotas_limit_requests_as_configured(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+    """productpage allows 2 requests per client, and 6 for one address. Logged-in users are exempt."""
     known = "127.0.61.98"
     quotas = QUOTAS.replace("10.28.11.20", known)
     *policies, service = load_documents(f"{quotas}---\n{SERVICE}")[0]
@@ -148,7 +148,7 @@ async def test_a_teams_old_quotas_limit_as_written(mesh: Mesh, session: aiohttp.
 
 
 def quota(amount: int, duration: str, charges: dict[str, int]) -> str:
-    """Mixer's documents for all services, with what requests cost by their path; '' = every request."""
+    """Return Mixer resources for all services, with a charge per path. '' matches every request."""
     rules = [
         {
             "match": [{"clause": {"request.path": {"exact": path}}}] if path else [],
@@ -164,7 +164,7 @@ def quota(amount: int, duration: str, charges: dict[str, int]) -> str:
 
 
 @pytest.mark.parametrize("each_client", [True, False])
-async def test_requests_take_their_charges_out_of_one_amount(
+async def test_requests_with_different_charges_share_one_quota(
     mesh: Mesh, session: aiohttp.ClientSession, each_client: bool
 ) -> None:
     for charges, paths, wanted in (
@@ -180,7 +180,7 @@ async def test_requests_take_their_charges_out_of_one_amount(
         assert [(await ask(session, eu, path=f"/{path}"))[0] for path in paths] == wanted, charges
 
 
-async def test_an_amount_is_back_after_its_duration(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_quota_refills_after_its_duration(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     eu, now = await apply(mesh, quota(60, "1.5s", {"": 60})), asyncio.get_running_loop().time
     first_asked = now()
     assert (await ask(session, eu))[0] == 200

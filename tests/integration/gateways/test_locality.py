@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Istio's locality settings from document to answers: planned as for a fleet, counted at real gateways."""
+"""Istio's locality settings, planned for a fleet and checked by request counts on real gateways."""
 
 import asyncio
 from collections import Counter
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.integration
         ("failoverPriority: [topology.kubernetes.io/region]", {"eu": 10, "us": 10}, 0.0),
     ],
 )
-async def test_callers_of_eu_go_where_the_rule_says(
+async def test_callers_are_distributed_as_the_locality_setting_specifies(
     mesh: Mesh, session: aiohttp.ClientSession, setting: str, healthy: dict[str, int], share: float
 ) -> None:
     rule = policy_document(f"""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A document as long as some organisations write them: a gateway takes all of it, and goes by all of it."""
+"""A gateway accepts and applies a VirtualService with ten thousand routes."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -32,7 +32,7 @@ async def mesh(tmp_path: Path, pki: LabPki) -> AsyncIterator[Mesh]:
         assert found.refusals == []
 
 
-async def test_the_last_of_ten_thousand_routes_counts_as_much_as_the_first(
+async def test_the_first_middle_and_last_of_ten_thousand_routes_all_match(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     listed = "".join(

@@ -133,13 +133,15 @@ async def test_a_nack_truncated_inside_a_utf8_character_is_still_reported(
 
 
 @pytest.mark.parametrize(("seed", "old", "new", "reason"), REFUSED, ids=_short)
-def test_what_gateways_would_refuse_is_refused(seed: str, old: object, new: object, reason: str) -> None:
+def test_validation_rejects_resources_that_gateways_would_nack(
+    seed: str, old: object, new: object, reason: str
+) -> None:
     _, findings = load_documents(written(changed(seed, old, new)))
     assert any(each.severity == "error" and reason in each.message for each in findings), findings
 
 
 @pytest.mark.parametrize(("seed", "old", "new"), [case[:3] for case in STILL_READ], ids=_short)
-def test_stored_policies_and_what_may_have_worked_are_still_read(seed: str, old: str, new: str) -> None:
+def test_stored_resources_that_may_have_worked_still_decode(seed: str, old: str, new: str) -> None:
     for item in json.loads(written(changed(seed, old, new)))["items"]:
         document = KINDS[item["kind"]].model_validate(item)
         assert codec.decode(keys.document(document.key), codec.encode(document)) == document

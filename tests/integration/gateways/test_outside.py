@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Hosts outside all clusters, reached through an egress side, with the rules that people write for them."""
+"""External hosts, reached through the egress listener with typical routing and TLS rules."""
 
 import asyncio
 import contextlib
@@ -143,7 +143,7 @@ async def inside(tmp_path: Path, pki: LabPki) -> AsyncIterator[Mesh]:
         assert found.refusals == []
 
 
-async def test_callers_reach_hosts_outside_by_name_and_port_as_rules_say(
+async def test_callers_reach_external_hosts_by_name_and_port_with_their_rules_applied(
     inside: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
     authority = init_trust_domain(tmp_path / "authority", "outside.test")
@@ -223,7 +223,7 @@ spec:
 """
 
 
-async def test_a_host_that_moves_is_followed_when_its_record_ends_or_as_often_as_a_patch_says(
+async def test_an_external_host_is_resolved_again_after_its_ttl_or_the_patched_refresh_rate(
     inside: Mesh, session: aiohttp.ClientSession
 ) -> None:
     async def reached() -> list[object]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Policies for callers inside, at real egress sides: the same answer whichever cluster serves."""
+"""Policies for callers inside the fleet, on real egress listeners and across clusters."""
 
 import json
 from collections.abc import AsyncIterator
@@ -53,7 +53,7 @@ async def as_written(site: Site, path: str, side: str = "egress", host: str = "w
         return response.status
 
 
-async def test_what_is_refused_whoever_calls_is_refused_within_a_cluster(mesh: Mesh) -> None:
+async def test_a_rule_that_denies_every_caller_also_applies_within_a_cluster(mesh: Mesh) -> None:
     paths = ("/", "/admin", "/a/../admin", "/a/%2e%2e/admin")
     for action, rules, wanted in (
         ("ALLOW", "[]", [403] * 4),
@@ -66,7 +66,7 @@ async def test_what_is_refused_whoever_calls_is_refused_within_a_cluster(mesh: M
             assert [await as_written(site, path) for path in paths] == wanted, rules
 
 
-async def test_who_calls_is_left_to_the_ingress(mesh: Mesh) -> None:
+async def test_only_the_ingress_evaluates_conditions_on_the_caller(mesh: Mesh) -> None:
     for action, rule, across in (
         ("ALLOW", "from: [{source: {principals: ['us.*']}}]", 200),
         ("DENY", "from: [{source: {notPrincipals: ['us.*']}}]", 200),
@@ -78,7 +78,9 @@ async def test_who_calls_is_left_to_the_ingress(mesh: Mesh) -> None:
         assert [await as_written(mesh.sites[name], "/") for name in ("eu", "us")] == [200, across], rule
 
 
-async def test_tokens_are_checked_and_reach_the_ingress(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_jwts_are_validated_for_local_and_remote_callers(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     issuer = Issuer("https://issuer.test")
     spec = json.dumps({"jwtRules": [{"issuer": issuer.name, "jwks": issuer.keys}]})
     await hold(
@@ -92,7 +94,7 @@ async def test_tokens_are_checked_and_reach_the_ingress(mesh: Mesh, session: aio
         assert (await ask(session, site, host="front.open.global", headers=bad))[0] == 200
 
 
-async def test_no_rule_of_another_service_leads_past_policies(mesh: Mesh) -> None:
+async def test_another_services_route_or_mirror_cannot_bypass_policies(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
 
     async def arrived() -> int:

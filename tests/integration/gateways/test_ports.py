@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One service with several ports, through real gateways: each leads to its own, all of them move as one."""
+"""A service with several ports on real gateways: each is routed separately, and all fail over together."""
 
 import asyncio
 from collections import Counter
@@ -59,7 +59,7 @@ async def running(tmp_path_factory: pytest.TempPathFactory, pki: LabPki) -> Asyn
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def mesh(running: Mesh) -> Mesh:
-    """As it was at the start."""
+    """The mesh, reset to its initial state."""
     running.publish(routes={WEB: HOME}, policies=())
     await running.settle()
     return running
@@ -72,7 +72,7 @@ async def web(
     path: str = "/",
     headers: dict[str, str] | None = None,
 ) -> str:
-    """Who answers a request for a port; its status where nobody does."""
+    """Return the backend that serves a request for a port, or the status if no backend does."""
     name = "web.example.com" if side == "public" else "web.shop.global"
     host = name if port is None else f"{name}:{port}"
     async with aiohttp.ClientSession() as session:
@@ -81,7 +81,7 @@ async def web(
 
 
 async def call(site: Site, side: str = "egress") -> str:
-    """Who answers a gRPC call."""
+    """Return the backend that serves a gRPC call."""
     name = "web.example.com" if side == "public" else "web.shop.global"
     options = [("grpc.default_authority", f"{name}:9090"), ("grpc.use_local_subchannel_pool", 1)]
     async with grpc.aio.insecure_channel(f"{site.address}:{site.ports[side]}", options=options) as channel:
@@ -89,7 +89,7 @@ async def call(site: Site, side: str = "egress") -> str:
 
 
 async def who(site: Site, side: str = "egress") -> dict[str, str]:
-    """Cluster and port that answer, by how they were asked."""
+    """Return the cluster and port that serve each kind of request."""
     found = {
         "none": await web(site, None, side),
         "80": await web(site, 80, side),
@@ -114,7 +114,7 @@ def documents(text: str) -> tuple[Document, ...]:
     return tuple(found)
 
 
-async def test_each_port_leads_to_its_own_here_and_across_clusters(mesh: Mesh) -> None:
+async def test_each_service_port_reaches_its_own_backend_port_locally_and_across_clusters(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     for side in ("egress", "public"):
         assert await who(eu, side) == all_from("eu")
@@ -132,7 +132,7 @@ async def test_each_port_leads_to_its_own_here_and_across_clusters(mesh: Mesh) -
     assert counted["cluster.shop/web@9090|egress.upstream_rq_completed"] >= 4
 
 
-async def test_all_ports_move_with_an_endpoint_s_health(mesh: Mesh) -> None:
+async def test_all_ports_fail_over_together_when_endpoints_are_unhealthy(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     eu.unhealthy = {backend.name for backend in eu.backends[WEB]}
     eu.refresh()
@@ -172,7 +172,7 @@ spec:
 """
 
 
-async def test_rules_hold_by_port_and_lead_to_ports(mesh: Mesh) -> None:
+async def test_rules_match_by_port_and_route_to_other_ports(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     mesh.publish(policies=documents(RULES))
     for routes, cluster in ((HOME, "eu"), (AWAY, "us")):
@@ -221,7 +221,7 @@ spec: {action: DENY, rules: [{to: [{operation: {ports: ["80"], methods: [PUT]}}]
 """
 
 
-async def test_access_is_by_port(mesh: Mesh) -> None:
+async def test_an_authorization_policy_denies_only_the_port_that_it_names(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     mesh.publish(policies=documents(ACCESS))
     mesh.route(WEB, *AWAY)
@@ -232,7 +232,7 @@ async def test_access_is_by_port(mesh: Mesh) -> None:
         assert (await call(eu, side)).endswith(":rpc")
 
 
-async def test_an_ingress_judges_by_port_what_only_it_can_know(mesh: Mesh) -> None:
+async def test_the_ingress_applies_a_caller_condition_only_to_the_named_port(mesh: Mesh) -> None:
     rules = "[{from: [{source: {principals: ['*']}}], to: [{operation: {ports: ['8081']}}]}]"
     mesh.publish(policies=(access(rules, "DENY"),))
     mesh.route(WEB, *AWAY)
@@ -241,7 +241,7 @@ async def test_an_ingress_judges_by_port_what_only_it_can_know(mesh: Mesh) -> No
     assert (await web(mesh.sites["eu"], 80, "egress")).startswith("us/")
 
 
-async def test_access_is_by_the_port_that_a_rule_leads_to(mesh: Mesh) -> None:
+async def test_authorization_uses_the_destination_port_of_the_route(mesh: Mesh) -> None:
     led = documents("""apiVersion: networking.istio.io/v1
 kind: VirtualService
 metadata: {namespace: shop, name: web}
@@ -254,7 +254,7 @@ spec: {hosts: [web], http: [{route: [{destination: {host: web, port: {number: 80
             assert (await web(mesh.sites["eu"], 80, side)).startswith(wanted), side
 
 
-async def test_a_port_that_comes_or_goes_costs_no_request_of_another(mesh: Mesh) -> None:
+async def test_adding_or_removing_a_port_fails_no_request_on_another_port(mesh: Mesh) -> None:
     eu, done, found = mesh.sites["eu"], asyncio.Event(), Counter[str]()
     mesh.route(WEB, *AWAY)
     await mesh.settle()
@@ -278,7 +278,7 @@ async def test_a_port_that_comes_or_goes_costs_no_request_of_another(mesh: Mesh)
     assert await who(eu) == all_from("us")
 
 
-async def test_the_first_port_may_be_one_without_requests(mesh: Mesh) -> None:
+async def test_a_service_whose_first_port_is_tcp_serves_and_limits_its_http_ports(mesh: Mesh) -> None:
     eu, whole = mesh.sites["eu"], mesh.fleet.services
     limits = {"rules": [{"name": "all", "requests": 6, "per": "1h"}]}
     turned = service_document(WEB, request=None, spec={"ports": PORTS[::-1], "rateLimits": limits})

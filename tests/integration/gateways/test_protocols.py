@@ -50,7 +50,7 @@ spec:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def mesh(tmp_path_factory: pytest.TempPathFactory, pki: LabPki) -> AsyncIterator[Mesh]:
-    """eu, whose public side has TLS and HTTP/3, and us, which serves both services."""
+    """eu, whose public listener has TLS and HTTP/3, and us, which serves both services."""
     services = (
         service_document("shop/web", [WEB], request="1s"),
         service_document("shop/echo", [ECHO], protocol="GRPC", request=None),
@@ -94,7 +94,7 @@ async def session() -> AsyncIterator[aiohttp.ClientSession]:
 async def client(
     eu: Site, pki: LabPki, tmp_path_factory: pytest.TempPathFactory
 ) -> AsyncIterator[ClientEnvoy]:
-    """A client of eu's public side that speaks HTTP/2 and HTTP/3."""
+    """A client of eu's public listener that speaks HTTP/2 and HTTP/3."""
     found = ClientEnvoy(tmp_path_factory.mktemp("client"))
     anchors = pki.clusters["eu"].bundle().pem().decode()
     await found.start(eu.address, eu.ports["public"], WEB, anchors)
@@ -107,7 +107,7 @@ async def echoed(socket: aiohttp.ClientWebSocketResponse, text: str) -> str:
     return str((await socket.receive(timeout=45)).data)
 
 
-async def test_a_websocket_outlives_the_time_out_of_requests_and_changes_of_health(
+async def test_a_websocket_outlives_the_request_timeout_and_health_changes(
     mesh: Mesh, eu: Site, session: aiohttp.ClientSession
 ) -> None:
     url = f"http://{eu.address}:{eu.ports['egress']}/socket"
@@ -137,14 +137,14 @@ async def test_bodies_of_any_size_pass_both_ways(eu: Site, session: aiohttp.Clie
         assert len(await answer.read()) == LARGE
 
 
-async def test_the_endpoint_decides_whether_it_wants_a_body(eu: Site) -> None:
+async def test_the_endpoint_decides_the_response_to_expect_100_continue(eu: Site) -> None:
     where = eu.address, eu.ports["egress"]
     assert await expect_continue(*where, "/body", b"x" * 1000) == ([100, 200], 1000)
     assert await expect_continue(*where, "/refuse", b"x" * 1000) == ([413], 0)
 
 
-async def test_old_clients_are_served_and_hosts_may_end_in_a_dot(eu: Site) -> None:
-    """nginx speaks HTTP/1.0 to whom it leads, and a dot spares callers the search of other domains."""
+async def test_http_1_0_clients_are_served_and_a_host_may_end_in_a_dot(eu: Site) -> None:
+    """nginx uses HTTP/1.0 for its upstreams, and a trailing dot skips the caller's DNS search list."""
     async with aiohttp.ClientSession(version=aiohttp.HttpVersion10) as old:
         for side, host in (("egress", "web.shop.global"), ("egress", "web.shop.global.")):
             status, _, told = await ask(old, eu, side=side, host=host, path="/body")
@@ -152,7 +152,7 @@ async def test_old_clients_are_served_and_hosts_may_end_in_a_dot(eu: Site) -> No
 
 
 @pytest.mark.parametrize("version", ["h2", "h3"])
-async def test_clients_speak_http2_and_http3_to_the_public_side(
+async def test_clients_speak_http2_and_http3_to_the_public_listener(
     eu: Site, client: ClientEnvoy, session: aiohttp.ClientSession, version: str
 ) -> None:
     base, headers = f"http://{client.address}:{client.ports[version]}", {"host": WEB}
@@ -210,7 +210,7 @@ async def test_a_quiet_stream_stays_open(eu: Site) -> None:
 
 @contextmanager
 def cut_off(site: Site) -> Iterator[None]:
-    """Nothing reaches the site's ingress, or comes from there."""
+    """Block all traffic to and from the site's ingress."""
     port = site.ports["ingress"]
     table = f"table inet gtm_test_{port}"
     rules = f"type filter hook output priority 0; tcp dport {port} drop; tcp sport {port} drop;"
@@ -242,7 +242,7 @@ async def test_a_grpc_stream_fails_before_its_deadline_when_the_link_is_cut(mesh
             assert ended.value.code() is not grpc.StatusCode.DEADLINE_EXCEEDED
 
 
-async def test_a_rule_retries_by_the_status_of_grpc(mesh: Mesh, eu: Site) -> None:
+async def test_a_route_retries_on_a_grpc_status(mesh: Mesh, eu: Site) -> None:
     backend = mesh.sites["us"].backends["shop/echo"][0]
     assert isinstance(backend, GrpcBackend)
     options = [("grpc.default_authority", "echo.shop.global")]
@@ -260,7 +260,7 @@ async def test_a_rule_retries_by_the_status_of_grpc(mesh: Mesh, eu: Site) -> Non
         backend.unavailable = 0
 
 
-async def test_without_any_endpoint_a_call_is_refused_as_grpc_does(mesh: Mesh, eu: Site) -> None:
+async def test_a_grpc_call_gets_unavailable_without_any_endpoint(mesh: Mesh, eu: Site) -> None:
     us = mesh.sites["us"]
     kept, us.backends["shop/echo"] = us.backends["shop/echo"], []
     us.refresh()

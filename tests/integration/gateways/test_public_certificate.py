@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The certificate for clients, from an agent's files by SDS to what a real gateway shows in handshakes."""
+"""The public certificate, from an agent's files over SDS to a real gateway's TLS handshakes."""
 
 import asyncio
 import ssl
@@ -20,7 +20,7 @@ HOST = "web.shop.example.com"
 
 
 def issue(folder: Path, name: str) -> Path:
-    """A folder with a new key pair, as a Secret of Kubernetes has it."""
+    """Return a directory with a new key pair, laid out like a Kubernetes Secret."""
     chain, key = forge(folder / "authority", Leaf(dns_names=(HOST, name)))
     (folder / name).mkdir()
     (folder / name / "tls.crt").write_bytes(chain)
@@ -29,13 +29,13 @@ def issue(folder: Path, name: str) -> Path:
 
 
 def mount(eu: Stage, live: Path) -> None:
-    """Have the agent read the pair in this folder."""
+    """Make the agent read the key pair in this directory."""
     settings = yaml.safe_load(eu.config.read_text())
     settings["gateways"][0] |= {"public_certificate": f"{live}/tls.crt", "public_key": f"{live}/tls.key"}
     eu.config.write_text(yaml.safe_dump(settings))
 
 
-async def test_a_renewed_certificate_is_shown_without_a_failed_request_or_a_restart(tmp_path: Path) -> None:
+async def test_a_renewed_certificate_is_served_without_a_failed_request_or_a_restart(tmp_path: Path) -> None:
     authority, live = init_trust_domain(tmp_path / "authority", "public.test"), tmp_path / "live"
     client = ssl.create_default_context(cadata=authority.bundle().pem().decode())
     live.symlink_to(issue(tmp_path, "first"))
@@ -46,7 +46,7 @@ async def test_a_renewed_certificate_is_shown_without_a_failed_request_or_a_rest
             return await asyncio.open_connection("127.0.0.1", eu.public, ssl=client, server_hostname=HOST)
 
         async def shows(name: str) -> bool:
-            """Asks on a new connection, and on the one that has been open all along."""
+            """Whether a new connection gets this certificate. The old connection must still work."""
             reader, writer = await connect()
             try:
                 assert [await status_of(each, HOST) for each in ((reader, writer), kept)] == [200, 200]

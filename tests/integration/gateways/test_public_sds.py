@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The certificate for clients, from an SDS server that isn't the agent to a real gateway's handshakes."""
+"""The public certificate, from an external SDS server to a real gateway's TLS handshakes."""
 
 import asyncio
 import json
@@ -32,7 +32,7 @@ HOST, SECRET = "web.shop.example.com", "shop-certificate"
 
 
 class Issuer:
-    """An authority with an SDS server, and clients that trust it. Certificates are numbered by a name."""
+    """A CA with an SDS server, and clients that trust it. A certificate's name contains its number."""
 
     def __init__(self, eu: Stage) -> None:
         self._eu = eu
@@ -64,7 +64,7 @@ class Issuer:
             both[1].transport.abort()
 
     async def is_shown(self, number: int) -> bool:
-        """Whether handshakes over TCP and over QUIC prove this certificate's name."""
+        """Whether TCP and QUIC handshakes both present this certificate."""
         name = f"n{number}.example.com"
         quic = QuicConfiguration(
             alpn_protocols=["h3"], server_name=name, cadata=self._anchors, idle_timeout=5
@@ -93,12 +93,12 @@ async def eu(tmp_path: Path) -> AsyncIterator[Stage]:
 
 
 async def differences(eu: Stage) -> dict[str, str]:
-    """What `gtm xds config --diff --admin` tells, by name."""
+    """Return the differences that `gtm xds config --diff --admin` reports, by name."""
     _, out, _ = await xds_config(eu, "--diff", "--admin", eu.admin, "--output", "json")
     return {row["name"]: row["differs"] for row in json.loads(out)}
 
 
-async def test_a_secret_is_shown_and_renewed_and_outlasts_its_server(eu: Stage) -> None:
+async def test_an_sds_certificate_is_served_renewed_and_kept_when_the_server_stops(eu: Stage) -> None:
     async def holds_all() -> bool:
         return not await differences(eu)
 
@@ -117,7 +117,7 @@ async def test_a_secret_is_shown_and_renewed_and_outlasts_its_server(eu: Stage) 
         await eventually(holds_all, "no difference")
 
 
-async def test_until_the_server_is_there_only_the_public_side_serves_nobody(eu: Stage) -> None:
+async def test_only_the_public_listener_waits_for_the_sds_server(eu: Stage) -> None:
     issuer = Issuer(eu)
     issuer.issue(1)
     async with eu.envoy():
@@ -129,7 +129,7 @@ async def test_until_the_server_is_there_only_the_public_side_serves_nobody(eu: 
             await eventually(lambda: issuer.is_shown(1), "the certificate")
 
 
-async def test_an_envoy_that_knows_no_such_server_lacks_the_secret_and_serves_its_other_sides(
+async def test_an_envoy_without_the_sds_server_in_its_bootstrap_serves_only_its_other_listeners(
     eu: Stage,
 ) -> None:
     eu.public_sds = None

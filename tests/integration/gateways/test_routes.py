@@ -95,7 +95,7 @@ async def backends(
     path: str = "/",
     headers: dict[str, str] | None = None,
 ) -> Counter[str]:
-    """Who answers so many requests, ten at a time."""
+    """Send requests ten at a time, and count them by backend."""
     found: Counter[str] = Counter()
     for _ in range(0, count, 10):
         # A POST: a GET that a stalled machine answers late would be tried again elsewhere.
@@ -107,7 +107,7 @@ async def backends(
     return found
 
 
-async def test_subsets_are_chosen_at_home_and_through_the_ingress_of_another_cluster(
+async def test_subsets_are_selected_locally_and_through_another_clusters_ingress(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     for site in mesh.sites.values():
@@ -129,7 +129,7 @@ async def test_subsets_are_chosen_at_home_and_through_the_ingress_of_another_clu
     assert "x-gtm-subset" not in str(body["headers"])
 
 
-async def test_routes_of_gateway_api_act_inside_and_at_the_public_side(
+async def test_gateway_api_routes_apply_on_the_egress_and_public_listeners(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = await apply(mesh, INSIDE)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""VirtualServices at real gateways: every field, by requests that are answered, counted or timed.
+"""Every VirtualService field on real gateways, checked by responses, counts and timing.
 
-shop/web is served by eu itself, shop/canary by us alone: what leads there crosses an ingress.
+eu serves shop/web. Only us serves shop/canary, so requests for it cross an ingress.
 """
 
 import asyncio
@@ -239,14 +239,14 @@ async def session():
 async def many(
     session: aiohttp.ClientSession, site: Site, path: str, count: int, method: str = "GET"
 ) -> list[Answer]:
-    """So many requests, twenty at a time."""
+    """Send requests twenty at a time."""
     found: list[Answer] = []
     for _ in range(0, count, 20):
         found += await asyncio.gather(*(ask(session, site, path=path, method=method) for _ in range(20)))
     return found
 
 
-async def test_each_kind_of_match_is_met_by_what_fits_it_alone(
+async def test_each_match_type_selects_only_matching_requests(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = await apply(mesh, HEAD + MATCHES)
@@ -265,7 +265,7 @@ async def test_each_kind_of_match_is_met_by_what_fits_it_alone(
     assert (await ask(session, eu, host="canary.shop.global"))[2]["backend"] == "us/shop/canary/0"
 
 
-async def test_rules_do_with_requests_what_they_say(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_each_route_action_is_applied_to_requests(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     await apply(mesh, HEAD + ACTIONS)
     await requests_are_split_rewritten_redirected_and_their_headers_changed(mesh, session)
     await copies_are_sent_and_other_origins_are_let_in(mesh, session)
@@ -399,7 +399,7 @@ async def copies_are_sent_and_other_origins_are_let_in(mesh: Mesh, session: aioh
     assert "access-control-allow-origin" not in (await preflight("https://evil.example"))[1]
 
 
-async def test_routes_are_left_to_delegates(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_delegates_get_matching_requests(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     eu = await apply(mesh, DELEGATED)
 
     async def found(path: str, **headers: str) -> tuple[int, str, bytes]:
@@ -420,7 +420,7 @@ async def test_routes_are_left_to_delegates(mesh: Mesh, session: aiohttp.ClientS
     assert (headers["access-control-allow-methods"], headers["access-control-max-age"]) == ("PUT", "60")
 
 
-async def test_a_delay_meets_its_share_of_the_requests(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_delay_affects_its_share_of_requests(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     fault = "fault: {delay: {fixedDelay: 1s, percentage: {value: 30}}}"
     eu = await apply(mesh, HEAD + f"  - {{{fault}, route: [{{destination: {{host: web}}}}]}}\n")
 
@@ -435,7 +435,7 @@ async def test_a_delay_meets_its_share_of_the_requests(mesh: Mesh, session: aioh
     assert within(late, 300, 0.3), late
 
 
-async def test_a_try_that_hangs_is_given_up_in_time_for_another(
+async def test_a_hanging_attempt_is_retried_after_the_per_try_timeout(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     retries = "retries: {attempts: 2, perTryTimeout: 1s, retryOn: gateway-error}"
@@ -461,7 +461,7 @@ async def test_a_try_that_hangs_is_given_up_in_time_for_another(
     assert tries() == 2 + 3
 
 
-async def test_the_first_rule_that_fits_takes_the_request(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_the_first_matching_rule_gets_the_request(mesh: Mesh, session: aiohttp.ClientSession) -> None:
     broad = "  - {match: [{uri: {prefix: /}}], route: [{destination: {host: web}}]}\n"
     narrow = "  - {match: [{uri: {exact: /narrow}}], route: [{destination: {host: canary}}]}\n"
     for rules, wanted in ((broad + narrow, "eu/shop/web/0"), (narrow + broad, "us/shop/canary/0")):
@@ -486,7 +486,7 @@ async def test_backends_get_the_headers_that_rules_and_destinations_add_and_set(
         assert [received.get(name) for name in names] == wanted
 
 
-async def test_older_spellings_of_the_version_route_as_well(
+async def test_v1alpha3_and_v1beta1_virtual_services_route_requests(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     for version in ("v1alpha3", "v1beta1"):

@@ -75,7 +75,7 @@ def _text(part: bytes) -> str:
 
 
 async def status(session: aiohttp.ClientSession, site: Site, **request: Any) -> int:
-    """The status of a request to the public side."""
+    """Return the status of a request to the public listener."""
     return (await ask(session, site, **{**PUBLIC, **request}))[0]
 
 
@@ -84,7 +84,7 @@ async def hold(mesh: Mesh, *documents: Document) -> None:
     await mesh.settle()
 
 
-async def test_every_condition_lets_in_and_keeps_out_at_the_public_side(
+async def test_each_authorization_condition_allows_and_denies_on_the_public_listener(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -138,7 +138,7 @@ async def test_every_condition_lets_in_and_keeps_out_at_the_public_side(
         assert await status(session, eu) == 403, rules
 
 
-async def test_denials_win_audits_only_count_and_no_listener_is_touched(
+async def test_deny_overrides_allow_audit_only_counts_and_no_listener_changes(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu = mesh.sites["eu"]
@@ -177,7 +177,9 @@ async def test_an_ingress_policy_also_applies_to_websockets(
     assert (code, headers["x-gtm-cluster"]) == (403, "eu")
 
 
-async def test_at_an_ingress_callers_are_gateways(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_the_principal_at_an_ingress_is_the_calling_gateway(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     us = mesh.sites["us"]
     everywhere = {"shop/web": (route("us", {"eu": 100}), route("eu", {"eu": 100}))}
     principal = "us.cluster.gtm.internal/gtm/gateway/us"
@@ -200,7 +202,7 @@ async def test_at_an_ingress_callers_are_gateways(mesh: Mesh, session: aiohttp.C
         assert (await ask(session, us))[0] == wanted, source
 
 
-async def test_tokens_are_checked_and_what_they_claim_decides(
+async def test_jwts_are_validated_and_policies_match_their_claims(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu, good, bad = mesh.sites["eu"], Issuer("https://issuer.test"), Issuer("https://issuer.test")
@@ -261,7 +263,7 @@ async def test_tokens_are_checked_and_what_they_claim_decides(
 
 
 @pytest.mark.parametrize("labels", [{}, {"istio": "ingressgateway"}])
-async def test_claims_of_tokens_lead_requests(
+async def test_routes_match_on_jwt_claims(
     mesh: Mesh, session: aiohttp.ClientSession, labels: dict[str, str]
 ) -> None:
     eu, issuer, other = mesh.sites["eu"], Issuer("https://issuer.test"), Issuer("https://issuer.test")
@@ -308,7 +310,7 @@ async def test_claims_of_tokens_lead_requests(
 
 
 @pytest.mark.parametrize("forwards", [False, True])
-async def test_a_token_is_checked_again_and_taken_off_where_the_request_ends(
+async def test_a_jwt_crosses_clusters_and_reaches_the_backend_only_with_forward_original_token(
     mesh: Mesh, session: aiohttp.ClientSession, forwards: bool
 ) -> None:
     eu, issuer = mesh.sites["eu"], Issuer("https://issuer.test")
@@ -363,7 +365,7 @@ async def test_policies_ignore_a_token_that_a_route_removes_in_local_and_remote_
     assert found["us"] == found["eu"] == [[200, 403], [403, 403], [200, 403], [200, 200]]
 
 
-async def test_connections_that_are_open_when_tokens_begin_to_be_checked_go_on(
+async def test_open_connections_keep_working_when_jwt_validation_is_turned_on(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     eu, issuer = mesh.sites["eu"], Issuer("https://issuer.test")
@@ -376,7 +378,7 @@ async def test_connections_that_are_open_when_tokens_begin_to_be_checked_go_on(
 
 
 @pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
-async def test_keys_by_url_are_taken_and_unreachable_ones_let_no_token_in(
+async def test_keys_are_fetched_from_jwks_uri_and_tokens_get_401_if_it_is_unreachable(
     mesh: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
     eu, issuer, other = mesh.sites["eu"], Issuer("https://issuer.test"), Issuer("https://issuer.test")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""TLS that gateways pass on by its server name, between a client and a server whose keys they never see."""
+"""TLS passthrough by SNI, in which gateways never have the keys of the client or the server."""
 
 import asyncio
 import ssl
@@ -35,7 +35,7 @@ spec:
 
 @dataclass
 class Ends:
-    """What both ends of the TLS hold."""
+    """The TLS contexts of the client and the server."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext
@@ -55,7 +55,7 @@ def ends(tmp_path_factory: pytest.TempPathFactory) -> Ends:
 
 @pytest.fixture
 async def tls_mesh(tmp_path: Path, pki: LabPki, ends: Ends) -> AsyncIterator[Mesh]:
-    """eu and us with shop/vault, which may be passed through to, and shop/shut, which may not."""
+    """eu and us with shop/vault, which allows passthrough, and shop/shut, which does not."""
     vault = service_document(
         VAULT, ["vault.example.com"], protocol="TLS", port=8200, spec={"passthrough": True}
     )
@@ -69,7 +69,7 @@ async def tls_mesh(tmp_path: Path, pki: LabPki, ends: Ends) -> AsyncIterator[Mes
         assert found.refusals == []
 
 
-async def test_server_names_lead_to_services_at_every_side(tls_mesh: Mesh, ends: Ends) -> None:
+async def test_sni_selects_the_service_on_the_egress_and_public_listeners(tls_mesh: Mesh, ends: Ends) -> None:
     eu, us = tls_mesh.sites["eu"], tls_mesh.sites["us"]
 
     async def ask(site: Site, name: str, side: str = "egress") -> str:
@@ -96,7 +96,7 @@ async def test_server_names_lead_to_services_at_every_side(tls_mesh: Mesh, ends:
     assert Counter([await ask(us, "vault.shop.global") for _ in range(20)]) == {"eu": 20}
 
 
-async def test_istio_s_names_lead_to_own_endpoints_of_services_that_allow_it(
+async def test_istios_sni_names_reach_only_local_endpoints_of_services_that_allow_passthrough(
     tls_mesh: Mesh, ends: Ends
 ) -> None:
     eu = tls_mesh.sites["eu"]
@@ -157,7 +157,7 @@ spec:
 """
 
 
-async def test_routes_lead_tls_by_its_server_name_and_side(tls_mesh: Mesh, ends: Ends) -> None:
+async def test_tls_routes_match_by_sni_and_listener(tls_mesh: Mesh, ends: Ends) -> None:
     eu = tls_mesh.sites["eu"]
     eu.labels[f"eu/{VAULT}/1"] = {"track": "canary"}
     tls_mesh.publish(policies=(policy_document(SUBSETS), policy_document(ROUTES)))
@@ -192,11 +192,11 @@ SHARED_TLS_ROUTE = TLS_ROUTE.replace(
 )
 
 
-async def test_routes_share_tls_out_by_weight(tls_mesh: Mesh, ends: Ends) -> None:
+async def test_tls_routes_split_connections_by_weight(tls_mesh: Mesh, ends: Ends) -> None:
     eu = tls_mesh.sites["eu"]
 
     async def count(side: str, name: str, times: int) -> Counter[str]:
-        """Which service answers each of so many connections."""
+        """Open connections, and count them by the service that responds."""
         found: Counter[str] = Counter()
         for _ in range(0, times, 20):
             asked = (answers(eu.address, eu.ports[side], ends.client, name) for _ in range(20))
@@ -212,7 +212,7 @@ async def test_routes_share_tls_out_by_weight(tls_mesh: Mesh, ends: Ends) -> Non
         assert await count("egress", "vault.shop.global", 20) == {f"eu/{VAULT}": 20}
 
 
-async def test_a_further_port_may_be_tls(tls_mesh: Mesh, ends: Ends) -> None:
+async def test_a_services_second_port_can_use_tls_passthrough(tls_mesh: Mesh, ends: Ends) -> None:
     eu, fleet = tls_mesh.sites["eu"], tls_mesh.fleet
     ports = [{"name": "http", "port": 80}, {"name": "sealed", "port": 8443, "protocol": "TLS"}]
     sealed = []

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The documentation's EnvoyFilter for doubled and escaped slashes, at every side of real gateways."""
+"""The documentation's EnvoyFilter for doubled and escaped slashes, on every listener of real gateways."""
 
 import pytest
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.integration
     ("side", "serving", "context"),
     [("egress", "eu", "ANY"), ("public", "eu", "ANY"), ("egress", "us", "SIDECAR_INBOUND")],
 )
-async def test_no_spelling_of_slashes_passes_a_denial(
+async def test_no_doubled_or_escaped_slash_bypasses_a_deny_policy(
     mesh: Mesh, side: str, serving: str, context: str
 ) -> None:
     async def answers() -> list[int]:

@@ -47,11 +47,11 @@ def port_of(mesh: Mesh, service: str = DB) -> int:
 
 
 async def ask(mesh: Mesh, site: Site, service: str = DB) -> str:
-    """The cluster that answers one connection to a site's egress side."""
+    """Return the cluster that serves one connection to a site's egress listener."""
     return (await answers(site.address, port_of(mesh, service))).partition("/")[0]
 
 
-async def test_shares_hold_for_connections_and_nothing_fails_while_backends_die(tcp_mesh: Mesh) -> None:
+async def test_connections_follow_the_shares_and_none_fails_when_backends_die(tcp_mesh: Mesh) -> None:
     eu, us = tcp_mesh.sites["eu"], tcp_mesh.sites["us"]
     assert {await ask(tcp_mesh, eu) for _ in range(4)} == {"eu"}
     tcp_mesh.route(DB, route("eu", {"eu": 50, "us": 50}), route("us", {"us": 100}, ["eu"]))
@@ -68,7 +68,7 @@ async def test_shares_hold_for_connections_and_nothing_fails_while_backends_die(
     assert await ask(tcp_mesh, us) == "us"
 
 
-async def test_an_ingress_leads_gateways_alone_to_exported_services_alone(
+async def test_an_ingress_admits_only_gateways_and_only_to_exported_services(
     tcp_mesh: Mesh, pki: LabPki, tmp_path: Path
 ) -> None:
     eu, port = tcp_mesh.sites["eu"], port_of(tcp_mesh)
@@ -103,7 +103,7 @@ async def test_an_ingress_leads_gateways_alone_to_exported_services_alone(
     assert await arrive(client_context(IdentityFiles(tmp_path))) == "closed"
 
 
-async def test_connections_of_one_service_outlive_every_change_of_others(tcp_mesh: Mesh) -> None:
+async def test_connections_survive_adding_and_removing_other_services(tcp_mesh: Mesh) -> None:
     eu, us = tcp_mesh.sites["eu"], tcp_mesh.sites["us"]
     tcp_mesh.route(DB, route("eu", {"us": 100}), route("us", {"us": 100}))
     await tcp_mesh.settle()
@@ -148,12 +148,12 @@ def access(action: str, rules: str) -> Document:
     return policy_document(text)
 
 
-async def test_policies_that_speak_of_callers_addresses_and_ports_act(tcp_mesh: Mesh) -> None:
+async def test_policies_on_principals_addresses_and_ports_apply_to_connections(tcp_mesh: Mesh) -> None:
     eu, port = tcp_mesh.sites["eu"], port_of(tcp_mesh)
     public = (tcp_service(DB, port, ("db.example.com",)),)
 
     async def passes(**changes: object) -> bool:
-        """Whether a connection from eu is of use."""
+        """Publish the changes, and return whether a connection from eu gets an echo."""
         tcp_mesh.publish(**changes)
         await tcp_mesh.settle()
         line = await dial(eu.address, port)
@@ -230,7 +230,7 @@ spec:
 """
 
 
-async def test_routes_lead_connections_by_where_they_come_from(tcp_mesh: Mesh) -> None:
+async def test_tcp_routes_match_by_source_and_split_by_weight(tcp_mesh: Mesh) -> None:
     eu, us, cache = tcp_mesh.sites["eu"], tcp_mesh.sites["us"], "shop/cache"
     for site in (eu, us):
         site.labels[f"{site.name}/{DB}/1"] = {"role": "reader"}
@@ -279,7 +279,7 @@ spec:
 """
 
 
-async def test_no_connection_fails_while_routes_go_to_subsets_that_are_new(tcp_mesh: Mesh) -> None:
+async def test_no_connection_fails_while_routes_switch_to_new_subsets(tcp_mesh: Mesh) -> None:
     eu, port = tcp_mesh.sites["eu"], port_of(tcp_mesh)
     eu.labels[f"eu/{DB}/1"] = {"role": "reader"}
     found, done = Counter[str](), asyncio.Event()
@@ -333,7 +333,7 @@ def treatment(policy: str) -> tuple[Document]:
     return (policy_document(text),)
 
 
-async def test_a_pool_of_connections_is_as_large_and_lasts_as_long_as_written(tcp_mesh: Mesh) -> None:
+async def test_connection_pool_limits_on_count_idle_time_and_duration_apply(tcp_mesh: Mesh) -> None:
     eu, port = tcp_mesh.sites["eu"], port_of(tcp_mesh)
     tcp_mesh.publish(policies=treatment("{connectionPool: {tcp: {maxConnections: 2}}}"))
     await tcp_mesh.settle()
@@ -357,7 +357,7 @@ async def test_a_pool_of_connections_is_as_large_and_lasts_as_long_as_written(tc
         await line.close()
 
 
-async def test_an_endpoint_that_fails_stays_out_for_as_long_as_written(tcp_mesh: Mesh) -> None:
+async def test_an_ejected_endpoint_gets_no_connection_during_its_ejection_time(tcp_mesh: Mesh) -> None:
     eu = tcp_mesh.sites["eu"]
     outlier = (
         "{splitExternalLocalOriginErrors: true, consecutiveLocalOriginFailures: 1, baseEjectionTime: 1h}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What real gateways tell of requests: lines, spans and metrics, as documents say."""
+"""Access logs, traces and metrics of real gateways, as Telemetry resources configure them."""
 
 import json
 import re
@@ -70,7 +70,7 @@ spec:
 
 @pytest.fixture
 async def collector() -> AsyncIterator[Collector]:
-    """One for OTLP over gRPC."""
+    """A collector for OTLP over gRPC."""
     found = await Collector().serve_grpc(NEAR)
     yield found
     await found.close()
@@ -81,13 +81,13 @@ def lines(path: Path) -> list[dict[str, Any]]:
 
 
 async def hold(mesh: Mesh, *documents: Document) -> None:
-    """Publish, and have connections that come from now on meet the new listeners."""
+    """Publish the resources, and wait until new connections reach the new listeners."""
     mesh.publish(policies=documents, routes=ACROSS)
     await mesh.settle()
 
 
 async def fresh(site: Site, count: int = 1, **request: Any) -> list[dict[str, object]]:
-    """What backends saw of so many requests, each on a connection of its own."""
+    """Send each request on a new connection, and return what the backends received."""
     found = []
     for _ in range(count):
         async with aiohttp.ClientSession() as session:
@@ -95,7 +95,9 @@ async def fresh(site: Site, count: int = 1, **request: Any) -> list[dict[str, ob
     return found
 
 
-async def test_lines_tell_who_asked_where_it_went_and_why_and_no_secret(mesh: Mesh, tmp_path: Path) -> None:
+async def test_access_logs_name_the_source_destination_and_reason_and_omit_secrets(
+    mesh: Mesh, tmp_path: Path
+) -> None:
     log, text = tmp_path / "access.json", tmp_path / "access.text"
     labels = {"path": str(text), "logFormat": {"text": "%REQ(:METHOD)% %RESPONSE_CODE%"}}
     files = providers(json={"envoyFileAccessLog": {"path": str(log)}}, text={"envoyFileAccessLog": labels})
@@ -130,7 +132,7 @@ async def test_lines_tell_who_asked_where_it_went_and_why_and_no_secret(mesh: Me
     assert sorted(text.read_text().splitlines()) == ["GET 200"] * 4 + ["GET 404"]
 
 
-async def test_standard_output_is_written_whatever_it_is(mesh: Mesh) -> None:
+async def test_access_logs_reach_stdout_as_json_and_text(mesh: Mesh) -> None:
     both = "[{providers: [{name: envoy}, {name: stdout-text}], filter: {expression: response.code < 300}}]"
     await hold(mesh, telemetry(f"{{accessLogging: {both}}}"))
     eu = mesh.sites["eu"]
@@ -144,7 +146,7 @@ async def test_standard_output_is_written_whatever_it_is(mesh: Mesh) -> None:
     assert 'service="shop/web" source_cluster="eu" cluster="us"' in text
 
 
-async def test_lines_of_text_tell_locality_cluster_and_reason(mesh: Mesh, tmp_path: Path) -> None:
+async def test_text_access_logs_name_the_locality_cluster_and_reason(mesh: Mesh, tmp_path: Path) -> None:
     eu, log = mesh.sites["eu"], tmp_path / "access.text"
     assert eu.envoy is not None
     said = eu.envoy.stdout
@@ -179,7 +181,7 @@ async def test_a_service_whose_log_is_off_has_no_lines(mesh: Mesh) -> None:
     assert [json.loads(line)["path"] for line in said.lines()] == ["/before", "/after"]
 
 
-async def test_a_service_is_switched_off_and_on_without_touching_a_listener(
+async def test_toggling_a_services_access_log_changes_no_listener(
     mesh: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
     log, eu = tmp_path / "access.json", mesh.sites["eu"]
@@ -205,7 +207,7 @@ async def test_a_service_is_switched_off_and_on_without_touching_a_listener(
 
 
 def whole(spans: list[Span]) -> list[list[Span]]:
-    """Traces whose spans lead from one that nobody began before, through both clusters."""
+    """Return the traces that run from a root span through both clusters."""
     found = []
     for trace in {span.trace for span in spans}:
         chain = [span for span in spans if span.trace == trace and not span.parent]
@@ -216,7 +218,7 @@ def whole(spans: list[Span]) -> list[list[Span]]:
     return found
 
 
-async def test_one_trace_leads_over_both_gateways_to_an_otlp_collector(
+async def test_one_trace_spans_both_gateways_and_reaches_an_otlp_collector(
     mesh: Mesh, collector: Collector
 ) -> None:
     eu = mesh.sites["eu"]
@@ -243,7 +245,7 @@ async def test_one_trace_leads_over_both_gateways_to_an_otlp_collector(
     await eventually(lambda: any(span.trace == known for span in collector.spans), "the caller's own trace")
 
 
-async def test_otlp_over_http_brings_whole_traces_with_the_providers_headers(mesh: Mesh) -> None:
+async def test_otlp_over_http_exports_whole_traces_with_the_providers_headers(mesh: Mesh) -> None:
     collector = await Collector().serve_http(NEAR)
     try:
         http = {"path": "/v1/traces", "timeout": "5s", "headers": [{"name": "x-tenant", "value": "a%20b"}]}
@@ -261,7 +263,9 @@ async def test_otlp_over_http_brings_whole_traces_with_the_providers_headers(mes
         await collector.close()
 
 
-async def test_lines_reach_an_otlp_collector_while_documents_say_so(mesh: Mesh, collector: Collector) -> None:
+async def test_access_logs_reach_an_otlp_collector_only_while_enabled(
+    mesh: Mesh, collector: Collector
+) -> None:
     where = {"service": NEAR, "port": collector.port}
     form = {"text": "%REQ(:METHOD)% %PATH(NQ)% %RESPONSE_CODE%"}
     both = providers(fields={"envoyOtelAls": where}, text={"envoyOtelAls": {**where, "logFormat": form}})
@@ -284,7 +288,7 @@ async def test_lines_reach_an_otlp_collector_while_documents_say_so(mesh: Mesh, 
     assert "hidden" not in str(collector.logs)
 
 
-async def test_zipkin_gets_whole_traces_and_both_contexts_travel(mesh: Mesh) -> None:
+async def test_zipkin_gets_whole_traces_and_both_b3_and_w3c_headers_propagate(mesh: Mesh) -> None:
     collector = await Collector().serve_http(NEAR)
     try:
         zipkin = providers(zipkin={"zipkin": {"service": NEAR, "port": collector.port}})
@@ -299,7 +303,7 @@ async def test_zipkin_gets_whole_traces_and_both_contexts_travel(mesh: Mesh) -> 
         await collector.close()
 
 
-async def test_nothing_is_sampled_unless_asked_and_a_dead_collector_costs_no_request(
+async def test_zero_sampling_exports_no_span_and_a_dead_collector_fails_no_request(
     mesh: Mesh, session: aiohttp.ClientSession, collector: Collector
 ) -> None:
     eu, nobody = mesh.sites["eu"], free_port(NEAR)
@@ -322,7 +326,7 @@ async def test_nothing_is_sampled_unless_asked_and_a_dead_collector_costs_no_req
     assert collector.spans == []
 
 
-async def test_metrics_by_service_cluster_reason_and_class(mesh: Mesh) -> None:
+async def test_metrics_are_labelled_by_service_cluster_reason_and_status_class(mesh: Mesh) -> None:
     eu = mesh.sites["eu"]
     override = "{match: {metric: RESPONSE_SIZE}, disabled: true}"
     label = "{match: {metric: REQUEST_COUNT}, tagOverrides: {method: {value: request.method}}}"
@@ -353,7 +357,7 @@ async def test_metrics_by_service_cluster_reason_and_class(mesh: Mesh) -> None:
             assert (await scrape(path, method))[0] == 404, path
 
 
-async def test_gateways_take_every_expression_and_format_that_documents_may_have(
+async def test_gateways_accept_every_log_filter_and_format_that_passes_validation(
     mesh: Mesh, tmp_path: Path
 ) -> None:
     log = tmp_path / "all.json"

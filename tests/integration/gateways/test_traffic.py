@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 
 async def clusters_answering(session: aiohttp.ClientSession, site: Site, count: int) -> Counter[str]:
-    """Which clusters answered so many requests; each must succeed."""
+    """Send requests that must all succeed, and count them by cluster."""
     found: Counter[str] = Counter()
     for _ in range(count):
         status, headers, body = await ask(session, site)
@@ -41,7 +41,7 @@ async def test_own_cluster_first_then_failover_when_its_endpoints_are_reported_d
     assert await clusters_answering(session, eu, 20) == {"eu": 20}
 
 
-async def test_clusters_on_the_other_side_of_the_world_are_reached(
+async def test_a_cluster_behind_a_high_latency_link_is_reached(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     us = mesh.sites["us"]
@@ -153,7 +153,7 @@ async def test_no_idempotent_request_fails_when_all_own_backends_die_unreported(
 
 
 async def under_load(session, site, victim, kill, other=None) -> None:  # type: ignore[no-untyped-def]
-    """Four callers; the victim dies when 40 requests are through; 200 in all, none may fail."""
+    """Send 200 requests from four callers, and stop the victim after 40. No request may fail."""
     answers: list[tuple[int, str]] = []
     passed = asyncio.Event()
 
@@ -175,10 +175,10 @@ async def under_load(session, site, victim, kill, other=None) -> None:  # type: 
     assert answers[-1] == (200, survivor)
 
 
-async def test_an_unserved_post_goes_elsewhere_and_the_mark_never_reaches_the_caller(
+async def test_an_unserved_post_fails_over_and_the_unserved_header_never_reaches_the_caller(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
-    """us's backends are gone and eu wasn't told: us's ingress says so, and eu may send the POST elsewhere."""
+    """eu does not know that us has no backends. us's ingress marks the POST as unserved, so eu retries it."""
     mesh.route("shop/web", route("eu", {"us": 100}, ["eu"]), route("us", {"us": 100}))
     await mesh.settle()
     us = mesh.sites["us"]
@@ -192,7 +192,9 @@ async def test_an_unserved_post_goes_elsewhere_and_the_mark_never_reaches_the_ca
     us.backends["shop/web"] = kept
 
 
-async def test_a_backend_cannot_say_unserved(mesh: Mesh, session: aiohttp.ClientSession) -> None:
+async def test_a_backend_cannot_trigger_a_retry_with_the_unserved_header(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
     mesh.route("shop/web", route("eu", {"us": 100}, ["eu"]), route("us", {"us": 100}))
     await mesh.settle()
     backends = mesh.sites["us"].backends["shop/web"]

@@ -230,7 +230,7 @@ async def test_only_order_service_is_allowed_locally_remotely_and_during_a_failo
         ("DENY", "notPrincipals: ['*']", [200, 200], [200, 200], [403, 403]),
     ],
 )
-async def test_conditions_on_the_caller(
+async def test_each_source_condition_allows_or_denies_the_right_callers(
     lab: Lab, action: str, source: str, orders: list[int], other: list[int], plaintext: list[int]
 ) -> None:
     await lab.apply(lab.settings(), access(source, action))

@@ -47,6 +47,6 @@ def test_an_address_that_has_not_passed_stays_down():
     assert history("aBa", start=False) == ["", "", "a"]
 
 
-def test_the_first_check_decides():
+def test_the_first_check_sets_the_initial_health():
     assert history("bAa", start=None) == ["b", "b", "ab"]
     assert history("bAAAaa", start=None) == ["b"] * 5 + ["ab"]

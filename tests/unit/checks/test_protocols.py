@@ -81,7 +81,7 @@ RESPONSES = {
 
 
 @pytest.mark.parametrize("name", RESPONSES)
-async def test_http_responses(name):
+async def test_each_http_response_passes_or_fails_with_its_reason(name):
     response, reason = RESPONSES[name]
     async with Site(response).running() as site:
         assert await prepare(site.port, expect={"status": ["2xx"], "body": "ok"}).run() == reason
@@ -134,7 +134,7 @@ async def test_dripping_headers_do_not_extend_the_timeout():
     ],
     ids=["across two reads", "past the limit", "silence"],
 )
-async def test_tcp_responses(response, timeout, reason):
+async def test_each_tcp_response_passes_or_fails_with_its_reason(response, timeout, reason):
     async with Site(response).running() as site:
         check = prepare(site.port, protocol="TCP", send="?\r\n\r\n", expect={"body": "ok"}, timeout=timeout)
         assert await check.run() == reason
@@ -152,7 +152,7 @@ async def test_a_replica_that_keeps_the_connection_open_has_responded():
         assert await check.run() == "timeout after 1s without the expected data"
 
 
-async def test_the_request_over_ipv6(tmp_path):
+async def test_a_check_over_ipv6_sends_the_encoded_path_and_the_configured_headers(tmp_path):
     (tmp_path / "token").write_bytes(b"\xef\xbb\xbfs3cret\r\n")
     headers = [
         {"name": "Authorization", "prefix": "Bearer ", "valueFile": "token"},
@@ -223,7 +223,9 @@ def test_unusable_secret_files_are_local_errors(tmp_path, name, error):
         ({"days": 3}, {"insecureSkipVerify": True, "minValidity": "7d"}, "certificate expires within 7d"),
     ],
 )
-async def test_certificates(ca, issued, tls, reason, busy):
+async def test_an_https_check_sends_sni_and_verifies_the_certificate_as_configured(
+    ca, issued, tls, reason, busy
+):
     context, names = server_context(ca.issue(**issued)), []
     context.sni_callback = lambda _, name, __: names.append(name)
     tls = {**tls, "ca": ca.pem} if "ca" in tls else tls
@@ -237,7 +239,7 @@ async def test_certificates(ca, issued, tls, reason, busy):
     assert set(names) == {tls.get("serverName", "www.shop.test")}
 
 
-async def test_a_ca_from_a_file(ca, tmp_path):
+async def test_a_ca_file_is_trusted_and_an_unusable_one_is_a_local_error(ca, tmp_path):
     (tmp_path / "trusted.pem").write_bytes(b"\xef\xbb\xbf" + ca.pem.replace("\n", "\r\n").encode())
     (tmp_path / "token").write_text("s3cret")
     async with Site().running(tls=server_context(ca.issue())) as site:
@@ -291,7 +293,7 @@ async def test_a_resumed_session_does_not_hide_expiry(ca):
 @pytest.mark.parametrize(
     ("protocol", "reason"), [("HTTPS", "not a TLS response"), ("GRPC", "not a gRPC health response")]
 )
-async def test_a_server_that_speaks_another_protocol(protocol, reason):
+async def test_a_server_that_speaks_another_protocol_fails_the_check(protocol, reason):
     done = asyncio.Event()
 
     async def greet(reader, writer):
@@ -306,7 +308,7 @@ async def test_a_server_that_speaks_another_protocol(protocol, reason):
 
 
 @pytest.mark.parametrize("use_tls", [False, True])
-async def test_grpc_against_the_reference_server(ca, use_tls):
+async def test_a_grpc_check_reports_each_status_of_the_reference_server(ca, use_tls):
     servicer, server = health.aio.HealthServicer(), grpc.aio.server()
     await servicer.set("down", health_pb2.HealthCheckResponse.NOT_SERVING)
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)

@@ -186,7 +186,7 @@ def test_a_name_keeps_its_addresses_until_the_resolver_is_sure():
     ]
 
 
-def test_the_system_resolver():
+def test_the_system_resolver_resolves_localhost():
     assert HERE in system_lookup("localhost")
 
 

@@ -76,7 +76,7 @@ def test_a_stored_check_loads_again(protocol):
     assert HealthCheck.model_validate_json(check.model_dump_json()) == check
 
 
-def test_status_ranges():
+def test_expected_statuses_match_codes_ranges_and_classes():
     expected = (200, "301-302", "4xx")
     assert [s for s in (200, 201, 301, 302, 303, 400, 499, 500) if is_expected_status(s, expected)] == [
         200, 301, 302, 400, 499,

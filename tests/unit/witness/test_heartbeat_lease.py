@@ -23,7 +23,7 @@ async def heartbeat(store: MemoryStore) -> WitnessHeartbeat | None:
     return record
 
 
-async def test_a_report_comes_with_the_first_heartbeat_and_compares_it_later() -> None:
+async def test_the_first_write_creates_the_heartbeat_and_later_writes_leave_it_unchanged() -> None:
     store = MemoryStore()
     eu = tenure(store)
     await eu.write([Put("clusters/eu/profile", b"1")])
@@ -71,7 +71,7 @@ async def test_a_lost_lease_is_replaced() -> None:
     await store.close()
 
 
-async def test_a_restored_older_store_is_no_takeover() -> None:
+async def test_restoring_an_older_backup_is_not_mistaken_for_a_takeover() -> None:
     store = MemoryStore()
     before = tenure(store)
     await before.beat()
@@ -86,7 +86,7 @@ async def test_a_restored_older_store_is_no_takeover() -> None:
     await store.close()
 
 
-async def test_a_wiped_store_gets_heartbeat_and_report_again() -> None:
+async def test_a_write_to_a_wiped_store_recreates_the_heartbeat() -> None:
     store = MemoryStore()
     eu = tenure(store)
     await eu.beat()
@@ -96,7 +96,7 @@ async def test_a_wiped_store_gets_heartbeat_and_report_again() -> None:
     await store.close()
 
 
-async def test_an_unreachable_store_is_told_and_survived() -> None:
+async def test_a_heartbeat_raises_while_the_store_is_unreachable_and_succeeds_afterwards() -> None:
     store = MemoryStore()
     eu = tenure(store)
     await eu.beat()

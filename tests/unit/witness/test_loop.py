@@ -39,7 +39,7 @@ QUICK = WitnessTiming(
 
 
 class Site:
-    """Authorities of a control plane and of one cluster, and identities issued by them."""
+    """The CAs of a control plane and of one cluster, and the identities that they issue."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -54,7 +54,7 @@ class Site:
         return self.identity("agent", self.control, SpiffeId.of(CONTROL, "agent", "eu"))
 
     def gateway_context(self, spiffe_id: SpiffeId) -> ssl.SSLContext:
-        """As an ingress: shows a cluster's identity, lets in the control plane's."""
+        """An ingress's TLS context, which presents a cluster's identity and trusts the control plane."""
         files = self.identity("gateway", self.us, spiffe_id)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(files.svid_path, files.key_path)
@@ -85,7 +85,7 @@ async def running(
 
 
 async def until(store: MemoryStore, key: str, condition: Callable[[object], bool]) -> None:
-    """Wait until the record under a key is as wanted."""
+    """Wait until the record under a key satisfies a condition."""
     async with asyncio.timeout(45):
         async for news in store.follow(key):
             pairs = (
@@ -127,7 +127,7 @@ async def plain_public() -> tuple[web.AppRunner, int]:
 SIGHT, BEAT = "witnesses/eu/vantage/us", "witnesses/eu/heartbeat"
 
 
-async def test_votes_follow_what_the_gateway_answers(site: Site) -> None:
+async def test_votes_follow_the_reachability_of_each_gateway_listener(site: Site) -> None:
     store = MemoryStore()
     ingress = ReadyServer("127.0.0.1", 0, site.gateway_context(gateway_id("us.test", "us")))
     port = await ingress.start()
@@ -174,8 +174,8 @@ async def test_a_witness_without_file_descriptors_keeps_its_vote_and_says_why(si
     await store.close()
 
 
-async def test_of_a_load_balancer_of_others_only_a_connection_is_asked(site: Site) -> None:
-    """It knows no `/.gtm/ready`, and closes whatever comes."""
+async def test_an_external_load_balancer_gets_only_a_tcp_check(site: Site) -> None:
+    """The load balancer does not serve `/.gtm/ready`, and closes every connection."""
     store = MemoryStore()
     balancer = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     port = balancer.sockets[0].getsockname()[1]
@@ -200,7 +200,7 @@ async def test_of_a_load_balancer_of_others_only_a_connection_is_asked(site: Sit
         (None, b"HTTP/1.1 " + b"9" * 5000 + b" OK\r\n\r\n"),
     ],
 )
-async def test_what_a_cluster_reports_or_answers_ends_no_witness(
+async def test_a_bad_gateway_address_or_response_does_not_crash_the_witness(
     site: Site, where: tuple[str, int] | None, answer: bytes
 ) -> None:
     async def odd(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -221,7 +221,7 @@ async def test_what_a_cluster_reports_or_answers_ends_no_witness(
 
 
 @pytest.mark.parametrize("wrong", ["spiffe://us.test/gtm/gateway/eu", "spiffe://us.test/gtm/agent/us"])
-async def test_a_peer_with_another_identity_is_no_gateway(site: Site, wrong: str) -> None:
+async def test_an_ingress_with_the_wrong_identity_is_voted_unreachable(site: Site, wrong: str) -> None:
     store = MemoryStore()
     ingress = ReadyServer("127.0.0.1", 0, site.gateway_context(SpiffeId.parse(wrong)))
     port = await ingress.start()
@@ -234,7 +234,7 @@ async def test_a_peer_with_another_identity_is_no_gateway(site: Site, wrong: str
     await store.close()
 
 
-async def test_without_a_bundle_nothing_is_said_of_an_ingress(site: Site) -> None:
+async def test_an_ingress_gets_no_vote_without_its_trust_bundle(site: Site) -> None:
     store = MemoryStore()
     public, public_port = await plain_public()
     edge = [gateway("us-1", free_port(), public_port)]
@@ -245,7 +245,7 @@ async def test_without_a_bundle_nothing_is_said_of_an_ingress(site: Site) -> Non
     await store.close()
 
 
-async def test_a_manager_elsewhere_makes_a_vote_valid(site: Site) -> None:
+async def test_a_witness_is_not_cut_off_while_it_reaches_a_manager_at_another_site(site: Site) -> None:
     store = MemoryStore()
     files = site.identity("manager", site.control, SpiffeId.of(CONTROL, "manager", "m1"))
     ready = ReadyServer("127.0.0.1", 0, server_ssl_context(files))
@@ -261,7 +261,7 @@ async def test_a_manager_elsewhere_makes_a_vote_valid(site: Site) -> None:
     await store.close()
 
 
-async def test_a_newer_process_ends_this_one(site: Site) -> None:
+async def test_a_witness_stops_when_a_newer_process_takes_over(site: Site) -> None:
     store = MemoryStore()
     await store.commit((), puts([cluster("eu")], {}, {}))
     async with running(store, site.agent()) as (old, task):
@@ -274,7 +274,7 @@ async def test_a_newer_process_ends_this_one(site: Site) -> None:
     await store.close()
 
 
-async def test_a_store_away_is_waited_for(site: Site) -> None:
+async def test_a_witness_waits_for_an_unreachable_store_at_startup(site: Site) -> None:
     store = MemoryStore()
     store.interrupt()
     async with running(store, site.agent()) as (_, task):

@@ -4,7 +4,7 @@ from gtm.witness.targets import find_targets
 from tests.unit.witness.worlds import cluster, gateway, witness, world
 
 
-def test_both_sides_of_every_gateway_at_other_sites() -> None:
+def test_targets_are_the_ingress_and_public_listeners_of_gateways_at_other_sites() -> None:
     seen = world(
         [cluster("eu"), cluster("us"), cluster("ap", state="joining"), cluster("eu2", site="eu")],
         {"eu": [gateway("eu-1")], "us": [gateway("us-1"), gateway("us-2", public=0)], "eu2": [gateway("e")]},
@@ -25,7 +25,7 @@ def test_both_sides_of_every_gateway_at_other_sites() -> None:
     )
 
 
-def test_declared_witnesses_elsewhere_that_answer() -> None:
+def test_peer_witnesses_are_those_at_other_sites_that_have_an_address() -> None:
     seen = world(
         [
             cluster("eu"),
@@ -42,6 +42,6 @@ def test_declared_witnesses_elsewhere_that_answer() -> None:
     ]
 
 
-def test_only_the_chosen_clusters() -> None:
+def test_only_clusters_limits_the_targets() -> None:
     seen = world([cluster("eu"), cluster("us"), cluster("ap")], {"us": [gateway("g")], "ap": [gateway("g")]})
     assert find_targets(seen, "eu", "eu", only_clusters=["ap"]).clusters == ("ap",)

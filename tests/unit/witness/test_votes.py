@@ -21,7 +21,7 @@ def rounds(tally: ClusterProbeTally, *oks: bool, start: int = 1) -> ClusterProbe
     return tally
 
 
-def test_three_failures_turn_a_side_and_five_successes_turn_it_back() -> None:
+def test_a_listener_is_down_after_three_failures_and_up_after_five_successes() -> None:
     up = rounds(ClusterProbeTally(), True)
     assert up.vantage.gateways == {"g1": GatewayReachability(ingress=True, public=True, changed_round=1)}
     two = rounds(up, False, False, start=2)
@@ -33,7 +33,7 @@ def test_three_failures_turn_a_side_and_five_successes_turn_it_back() -> None:
     assert rounds(four, True, start=9).vantage.gateways["g1"].ingress is True
 
 
-def test_a_side_that_could_not_be_probed_stays_as_it_was() -> None:
+def test_a_listener_keeps_its_vote_without_a_probe_result_until_it_is_removed() -> None:
     up = rounds(ClusterProbeTally(), True)
     same = apply_probe_round(up, OFFERED, {}, 2, T)
     assert same.vantage == up.vantage
@@ -43,7 +43,7 @@ def test_a_side_that_could_not_be_probed_stays_as_it_was() -> None:
     assert apply_probe_round(up, (), {}, 2, T).vantage.gateways == {}
 
 
-def test_a_load_balancer_that_never_answered_is_no_vote() -> None:
+def test_a_load_balancer_gets_no_vote_until_its_first_response() -> None:
     failed = WitnessProbeResult(ok=False, failure_reason="timeout", is_ignored_until_first_reply=True)
     tally = ClusterProbeTally()
     for number in range(1, 9):
@@ -60,7 +60,7 @@ def test_a_load_balancer_that_never_answered_is_no_vote() -> None:
     assert again.vantage.gateways["g1"].public is False, "a restart forgets no verdict here either"
 
 
-def test_a_restart_forgets_no_verdict() -> None:
+def test_a_restored_tally_keeps_its_votes() -> None:
     down = rounds(ClusterProbeTally(), False, False, False)
     again = restore_tally(down.vantage)
     assert again.vantage == down.vantage
@@ -71,7 +71,7 @@ def one_round_trip(tally: ClusterProbeTally, milliseconds: float) -> ClusterProb
     return apply_probe_round(tally, (IN,), {IN: WitnessProbeResult(True, milliseconds)}, 1, T)
 
 
-def test_the_round_trip_is_published_anew_only_beyond_its_band() -> None:
+def test_the_round_trip_time_is_republished_only_outside_its_tolerance() -> None:
     tally = one_round_trip(ClusterProbeTally(), 100.0)
     assert tally.vantage.round_trip_ms == 100.0
     for _ in range(50):
@@ -84,7 +84,7 @@ def test_the_round_trip_is_published_anew_only_beyond_its_band() -> None:
     assert 120 < published <= 150
 
 
-def test_a_busy_host_doesnt_look_like_a_longer_way() -> None:
+def test_latency_spikes_do_not_raise_the_published_round_trip_time() -> None:
     tally = one_round_trip(ClusterProbeTally(), 20.0)
     for waited in (900.0, 400.0, 21.0, 700.0) * 5:
         tally = one_round_trip(tally, waited)
@@ -93,7 +93,7 @@ def test_a_busy_host_doesnt_look_like_a_longer_way() -> None:
 
 
 @given(st.lists(st.floats(0.1, 1000), min_size=1, max_size=50))
-def test_what_is_published_is_never_further_off_than_the_band(times: list[float]) -> None:
+def test_the_published_round_trip_time_stays_within_20_percent_or_5_ms(times: list[float]) -> None:
     tally = ClusterProbeTally()
     for milliseconds in times:
         tally = one_round_trip(tally, milliseconds)
