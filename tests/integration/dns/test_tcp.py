@@ -14,8 +14,9 @@ import dns.message
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import ServerOptions, TcpLimits
+from gtm.dns.config import ServerOptions, TcpLimits, WorkerOptions
 from gtm.dns.supervisor.standalone import WorkerPool
+from gtm.dns.worker import WorkerEventLoop
 from tests.support.dns import table
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
@@ -181,26 +182,37 @@ async def test_keepalive_advertises_the_idle_timeout_rfc7828(tmp_path: Path) -> 
 async def test_keepalive_is_zero_on_shutdown_rfc7828_3_2_2(tmp_path: Path) -> None:
     """RFC 7828 section 3.2.2: a timeout of 0 asks the client to close the connection.
 
-    Queries that are pending when the worker shuts down are answered with that timeout.
+    Queries that are pending when the worker shuts down are answered with that timeout. The test steps the
+    worker's event loop itself, because a worker process could answer the query before it begins to stop.
     """
-    async with serving(tmp_path, TcpLimits()) as (port, pool, _):
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        await asks((reader, writer), 1)
-        found: list[bytes] = []
-        closing = asyncio.create_task(pool.close())
-        ident = 2
-        while not closing.done() and not reader.at_eof():
-            writer.write(framed("www.example.com", ident, "A", dns.edns.GenericOption("11", b"")))
-            try:
-                reply = await read_reply(reader)
-            except (asyncio.IncompleteReadError, ConnectionResetError):
-                break
-            found += [option.to_wire() or b"" for option in reply.options if int(option.otype) == 11]
-            ident += 1
-        await closing
-        assert set(found) <= {(100).to_bytes(2, "big"), b"\0\0"}
-        assert found[-1:] != [] or ident == 2
-        writer.close()
+    address = ("127.0.0.1", free_port())
+    worker = WorkerEventLoop(
+        WorkerOptions(listen=(address,), state_dir=tmp_path, worker_index=0, is_saved_table_stale=False)
+    )
+    worker.open()
+    reader, writer = await asyncio.open_connection(*address)
+    query = framed("www.example.com", 5, "A", dns.edns.GenericOption("11", b""))
+
+    def handle_next_event() -> None:
+        (event,) = worker._poller.poll(60)
+        worker._handle_event(*event)
+
+    async def read_keepalive() -> list[bytes | None]:
+        return [option.to_wire() for option in (await read_reply(reader)).options if int(option.otype) == 11]
+
+    with contextlib.closing(writer):
+        try:
+            handle_next_event()  # accepts the connection
+            writer.write(query)
+            handle_next_event()
+            assert await read_keepalive() == [(100).to_bytes(2, "big")]
+            writer.write(query)
+            assert worker._poller.poll(60), "the second query is pending"
+        finally:
+            worker.stop()
+            worker.run()
+        assert await read_keepalive() == [b"\0\0"]
+        assert await reader.read() == b""
 
 
 async def test_idle_connections_are_closed_rfc9210_4_2(tmp_path: Path) -> None:

@@ -148,13 +148,30 @@ def test_strict_servers_answer_clients_without_cookies_rfc7873_5_2_1() -> None:
     assert response_to(dns.message.make_query("www.example.com", "A").to_wire(), STRICT).answer
 
 
-def test_responses_without_a_valid_cookie_fit_the_nocookie_size() -> None:
+@pytest.mark.parametrize(
+    ("cookie", "is_limited"),
+    [(None, True), (CLIENT_COOKIE, True), (CLIENT_COOKIE + bytes(16), True), (GOOD, False)],
+    ids=["no cookie", "client cookie", "invalid server cookie", "valid server cookie"],
+)
+def test_responses_without_a_valid_cookie_fit_the_nocookie_size(
+    cookie: bytes | None, is_limited: bool
+) -> None:
     """The limit reduces amplification, like max_nocookie_response in other servers."""
-    capped = ResponderSettings(cookies=KNOWN, nocookie_size=512)
-    big = with_cookie(CLIENT_COOKIE, "big.example.com", "NS")
-    assert response_to(big, capped).flags & dns.flags.AA
-    large = dns.message.make_query("example.com", "DNSKEY", use_edns=0).to_wire()
-    assert len(answer(large, CLIENT, TABLE, secrets=capped) or b"") <= 512
+    text = "@ 60 SOA n h 1 2 3 4 5\n@ 60 NS n\nn 60 A 192.0.2.1\n@ 60 TXT" + f' "{"x" * 200}"' * 4 + "\n"
+    answers = compile_table([parse_zone(text, "wide.test")])
+    options = [dns.edns.GenericOption("10", cookie)] if cookie else []
+    query = dns.message.make_query("wide.test", "TXT", use_edns=0, payload=1232, options=options).to_wire()
+
+    def respond(nocookie_size: int, transport: str = "udp") -> bytes:
+        settings = ResponderSettings(cookies=KNOWN, nocookie_size=nocookie_size)
+        wire = answer(query, CLIENT, answers, transport=transport, now=NOW, secrets=settings)
+        assert wire is not None
+        return wire
+
+    assert len(respond(0)) > 800
+    assert len(respond(512, "tcp")) > 800
+    assert (len(respond(512)) <= 512) == is_limited
+    assert bool(dns.message.from_wire(respond(512)).flags & dns.flags.TC) == is_limited
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Host claims, SRV records, multicluster names, affinity and HTTPS hints of services."""
 
-import random
 from collections import Counter
 from ipaddress import ip_address
 
@@ -158,13 +157,15 @@ AFFINE = {"shop/web": ServiceDns(affinity_prefixlens=(24, 56))}
 
 def test_affinity_keeps_a_prefix_with_its_cluster() -> None:
     table = build(plan(web=both()), services=AFFINE)
-    for _ in range(50):
-        prefix = f"198.51.{random.Random(1).randrange(256)}"
+    clusters = set()
+    for network in range(50):
         answers = {
-            tuple(addresses(ask(table, "web.shop.example.com", client=f"{prefix}.{host}", draw=host)))
-            for host in range(1, 30)
+            tuple(addresses(ask(table, "web.shop.example.com", client=f"198.51.{network}.{host}", draw=draw)))
+            for draw, host in enumerate(range(1, 255, 9))
         }
-        assert len(answers) == 1
+        assert len(answers) == 1, network
+        clusters.add("us" if answers == {("203.0.113.11",)} else "eu")
+    assert clusters == {"eu", "us"}
 
 
 def test_affinity_scope_is_never_wider_than_its_prefix_rfc7871_7_2_1() -> None:

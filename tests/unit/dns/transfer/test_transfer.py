@@ -180,14 +180,18 @@ def test_ixfr_over_udp_returns_only_the_soa_rfc1995_2() -> None:
 
 def test_a_catalog_lists_only_transferable_zones_rfc9432_4() -> None:
     """RFC 9432 section 4: version 2, and a PTR record with a label of its own for each member."""
-    other = replace(parse_zone(ZONE, "example.org"), transfer=None)
+    private = replace(parse_zone(ZONE, "example.org"), transfer=None)
+    second = replace(parse_zone(ZONE, "example.net"), transfer=ALLOW_ALL)
     text = "@ SOA invalid. invalid. 1 60 60 3600 0\n@ NS invalid.\n"
     catalog = replace(parse_zone(text, "catalog.test"), transfer=ALLOW_ALL, catalog=True)
-    table = compile_table([zone_of(ZONE), other, catalog])
-    found = {one.rtype: one for one in zone_records(table, table.zones[b"\7catalog\4test\0"], 0)}
-    assert found[16].owner == b"\7version\7catalog\4test\0"
-    assert found[16].rdatas == (b"\x012",)
-    assert found[12].rdatas == (b"\7example\3com\0",)
+    table = compile_table([zone_of(ZONE), private, second, catalog])
+    rrsets = list(zone_records(table, table.zones[b"\7catalog\4test\0"], 0))
+    versions = [(rrset.owner, rrset.rdatas) for rrset in rrsets if rrset.rtype == dns.rdatatype.TXT]
+    assert versions == [(b"\7version\7catalog\4test\0", (b"\x012",))]
+    members = [rrset for rrset in rrsets if rrset.rtype == dns.rdatatype.PTR]
+    assert sorted(rrset.rdatas for rrset in members) == [(b"\7example\3com\0",), (b"\7example\3net\0",)]
+    assert len({rrset.owner for rrset in members}) == 2
+    assert all(rrset.owner.endswith(b"\5zones\7catalog\4test\0") for rrset in members)
 
 
 def test_a_signed_zone_with_secondaries_raises_its_own_serial_daily() -> None:
