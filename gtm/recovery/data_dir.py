@@ -23,7 +23,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from gtm.files.atomic import sync_to_disk
 from gtm.model.errors import GtmError
 
-# Record types and field numbers of etcd's walpb and raftpb, which are the same from 3.4 to 3.6.
+# Record types and field numbers of etcd's walpb and raftpb, which are the same from 3.4 to 3.7.
 _METADATA, _ENTRY, _STATE, _CRC_RECORD, _SNAPSHOT = 1, 2, 3, 4, 5
 _RECORD_TYPE, _RECORD_CRC, _RECORD_DATA = 1, 2, 3
 _METADATA_MEMBER, _METADATA_CLUSTER = 1, 2

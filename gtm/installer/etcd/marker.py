@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Keeps a member's regular pod from starting etcd, with a marker in its data directory.
 
-etcd 3.4 to 3.6 exit before they open any data if the directory has a file named `proxy`. That needs no shell
+etcd 3.4 to 3.7 exit before they open any data if the directory has a file named `proxy`. That needs no shell
 and no change to the StatefulSet, so it works with every release's chart and under a GitOps controller.
 This source runs with `python -c` in the images of older releases, so it imports only released names.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Implements gtm.store.protocol on etcd's v3 API (3.4 to 3.6).
+"""Implements gtm.store.protocol on etcd's v3 API (3.4 to 3.7).
 
 Every read is linearizable and is checked for a replaced history (see gtm.store.etcd.history_check). After a
 replacement, followers get a new Listing.
