@@ -69,7 +69,7 @@ spec:
                 items:
                   type: string
               steady-state-hypothesis:
-                description: The steady state. It always requires a heartbeat from every agent and no active alerts.
+                description: The steady state. It also requires a heartbeat from every agent and no related incident.
                 type: object
                 properties:
                   title:
@@ -105,6 +105,7 @@ spec:
                           minimum: 1
                           maximum: 100
                         provider:
+                          description: An `http` request from the drill's runner, or a `gtm` check of a service.
                           x-kubernetes-preserve-unknown-fields: true
               method:
                 description: Faults, in order. Each lasts until the last phase ends, except for a `load` with a `duration`.
@@ -129,6 +130,7 @@ spec:
                       maxLength: 200
                       minLength: 1
                     provider:
+                      description: The fault. `fault` selects its kind, and with that its other fields.
                       x-kubernetes-preserve-unknown-fields: true
                     pauses:
                       description: Time to wait around an activity.

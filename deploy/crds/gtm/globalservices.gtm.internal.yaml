@@ -68,8 +68,9 @@ spec:
             type: object
             properties:
               hosts:
-                description: Public host names, each within a DnsZone. A name may start with `*.`. If several services claim
-                  a name, the oldest wins.
+                description: Public host names, each within a DnsZone. A name may start with `*.`. The namespace that serves
+                  a name keeps it, unless another namespace lists it with `gtm apply`. Within a namespace, the oldest service
+                  that lists it wins.
                 type: array
                 items:
                   type: string

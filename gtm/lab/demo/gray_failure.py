@@ -22,11 +22,12 @@ SHIFT_WITHIN_S = 45.0
 RETURN_WITHIN_S = 90.0
 TRICKLE_PERCENT = 5
 MAX_SHARE = 0.15
-"""The largest measured share that counts as a trickle. It leaves room for sampling error."""
+"""The largest measured share that counts as a trickle, unless the planned percentage is known."""
+_SAMPLING_ERROR = 0.06
+_FIRST_STEP_PERCENT = 20
 MAX_FAILED_SHARE = 0.05
 _WAIT_S = 240.0
 _SAMPLE_S = 30.0
-"""About 200 gateway requests. With 80, a trickle of 8 % exceeds `MAX_SHARE` by chance in one run of 100."""
 _WARM_UP_S = 6.0
 _TTL_S = 3.0
 _NORMAL_BEHAVIOR = {"serviceTime": "20ms"}
@@ -59,6 +60,9 @@ class GrayFailureDemoResult:
     shifted_after_s: float | None
     failback_after_s: float | None
     traffic_at_fault_end: CallerTrafficSummary
+    max_share: float = MAX_SHARE
+    """The planned share plus sampling error. DNS and the gateways both apply it, so the lab needs about 13 %
+    to leave the cluster 5 % of its requests."""
 
 
 def summarize_caller_traffic(
@@ -130,7 +134,9 @@ async def measure_gray_failure(
             else:
                 await runner.collect_samples(max(0.0, SHIFT_WITHIN_S - detected_s))
             start = time.monotonic() + _TTL_S
+            planned = await shares()
             await runner.collect_samples(_TTL_S + _SAMPLE_S + 1)  # The last requests need time to complete.
+            planned += await shares()
             during = summarize_caller_traffic(
                 runner.observations.between(start, start + _SAMPLE_S), cluster, gateways
             )
@@ -144,6 +150,7 @@ async def measure_gray_failure(
         shifted_after_s=shifted_s,
         failback_after_s=returned_s,
         traffic_at_fault_end=during,
+        max_share=min(max(planned), _FIRST_STEP_PERCENT) / 100 + _SAMPLING_ERROR,
     )
 
 
@@ -166,8 +173,9 @@ def evaluate_shift(step_result: StepResult, measurement: GrayFailureDemoResult) 
             f"the return took {measurement.failback_after_s:.1f} s from the end of the fault"
         )
     step_result.expect(shifted_s <= SHIFT_WITHIN_S, f"the shift took more than {SHIFT_WITHIN_S:.0f} s")
-    step_result.expect(during.local_request_fraction <= MAX_SHARE, "gateways still sent more than a trickle")
-    step_result.expect(during.local_dns_answer_fraction <= MAX_SHARE, "DNS still sent more than a trickle")
+    limit = measurement.max_share
+    step_result.expect(during.local_request_fraction <= limit, "gateways still sent more than a trickle")
+    step_result.expect(during.local_dns_answer_fraction <= limit, "DNS still sent more than a trickle")
     step_result.expect(
         during.failed_fraction < MAX_FAILED_SHARE,
         f"{MAX_FAILED_SHARE:.0%} or more of the requests still failed",
