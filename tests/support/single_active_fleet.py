@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from gtm.model.document import GlobalService, Routing
 from gtm.model.ids import ServiceKey
+from gtm.model.override import Action
 from gtm.model.report import FailingEndpoint, ServiceReport
 from gtm.model.single_active import ActiveRecord, GateReport
 from gtm.store import codec, keys
@@ -59,6 +60,11 @@ def failing(world, *clusters, reason="HTTP 503"):
 
 def silent(world, cluster):
     return world.evolve(heartbeats=world.heartbeats.delete(cluster))
+
+
+def forced_down(world, cluster, **fields):
+    override = worlds.override(Action.FORCE_DOWN, cluster, **fields)["x"]
+    return world.evolve(overrides=world.overrides.set(cluster, override))
 
 
 async def report_gates(store, clusters):

@@ -1,22 +1,45 @@
 # SPDX-License-Identifier: Apache-2.0
 """The conditions for moving a single-active record without an operator."""
 
+import dataclasses
+
 import pytest
 
+from gtm.health.target_quorum import UNRESOLVED, ClusterDestinations, DnsDestination
+from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.lineage import Lineage, Takeover
+from gtm.model.report import LocalityHealth
 from gtm.routing.inputs.fleet import fleet_inputs_of
-from gtm.routing.single_active.following import leader_changes
-from tests.support.single_active_fleet import failing, tcp_fleet
+from gtm.routing.single_active.following import _check_result, group_members, leader_changes
+from gtm.store import keys
+from gtm.store.fold import restore_world
+from tests.support.fleet_records import WEB
+from tests.support.single_active_fleet import (
+    DB,
+    QUEUE,
+    failing,
+    fleet,
+    forced_down,
+    silent,
+    tcp_fleet,
+    with_reports,
+)
+
+EU_TO_US = [("eu", "us")]
 
 
 def moves(world):
     return [(change.previous, change.cluster) for change in leader_changes(fleet_inputs_of(world))]
 
 
+def only_us_passes(mode="healthCheck", active="eu"):
+    return failing(tcp_fleet(mode, active), "eu", "ap")
+
+
 @pytest.mark.parametrize("mode", ["healthCheck", "leader"])
 def test_the_record_stays_while_a_rival_takeover_is_known(mode):
-    world = failing(tcp_fleet(mode), "eu", "ap")
-    assert moves(world) == [("eu", "us")]
+    world = only_us_passes(mode)
+    assert moves(world) == EU_TO_US
     rival = Lineage(id="rival", epoch=2, takeover=Takeover(id="rival", site="ap"))
     assert moves(world.evolve(rivals=(rival,))) == []
 
@@ -26,7 +49,7 @@ def test_the_record_stays_while_a_rival_takeover_is_known(mode):
     ("failed", "expected"),
     [
         (["eu"], []),
-        (["eu", "ap"], [("eu", "us")]),
+        (["eu", "ap"], EU_TO_US),
         (["eu", "us"], [("eu", "ap")]),
         (["eu", "us", "ap"], []),
         (["us", "ap"], []),
@@ -34,3 +57,79 @@ def test_the_record_stays_while_a_rival_takeover_is_known(mode):
 )
 def test_the_record_moves_only_to_the_single_cluster_that_passes(mode, failed, expected):
     assert moves(failing(tcp_fleet(mode), *failed)) == expected
+
+
+@pytest.mark.parametrize(("mode", "expected"), [("healthCheck", [("", "us")]), ("manual", [])])
+def test_a_service_without_a_record_opens_by_itself_unless_it_is_manual(mode, expected):
+    assert moves(only_us_passes(mode, active="")) == expected
+
+
+@pytest.mark.parametrize("key", [keys.active(DB), "config/globalservice/shop/db"])
+@pytest.mark.parametrize(("field", "value"), [("rejected", "invalid"), ("held", 7)])
+def test_the_record_stays_while_it_or_its_service_is_unreadable_or_pending_deletion(key, field, value):
+    world = only_us_passes()
+    assert moves(world.evolve(**{field: getattr(world, field).set(key, value)})) == []
+
+
+def test_a_manual_service_does_not_stop_other_services_from_following():
+    world = failing(fleet(mode="healthCheck", group=None), "eu", "ap")
+    for manual in (DB, QUEUE):
+        document = fleet(group=None).global_services()[manual]
+        assert moves(restore_world(world, {keys.document(document.key): document})) == EU_TO_US
+
+
+@pytest.mark.parametrize("mode", ["healthCheck", "leader"])
+def test_the_record_never_moves_to_a_cluster_that_is_forced_down(mode):
+    assert moves(forced_down(only_us_passes(mode), "us")) == []
+
+
+def test_the_record_never_moves_to_a_cluster_whose_result_is_unknown():
+    assert moves(silent(only_us_passes(), "us")) == []
+    assert moves(with_reports(only_us_passes(), "us", doubt="the check timed out")) == []
+
+
+def test_a_silent_cluster_that_last_passed_blocks_the_move_until_it_is_lost_or_forced_down():
+    world = silent(failing(tcp_fleet("healthCheck"), "ap"), "eu")
+    lost = ClusterLedger(silent=HeartbeatLoss(at=1.0), lost=Withdrawal(at=2.0))
+    assert moves(world) == []
+    assert moves(forced_down(world, "eu")) == EU_TO_US
+    assert moves(restore_world(world, {keys.cluster_ledger("eu"): lost})) == EU_TO_US
+
+
+@pytest.mark.parametrize(("healthy", "degraded"), [(0, 1), (1, 1)])
+def test_a_degraded_endpoint_in_the_active_cluster_blocks_the_move(healthy, degraded):
+    counts = LocalityHealth(total=2, healthy=healthy, degraded=degraded)
+    assert moves(with_reports(only_us_passes(), "eu", localities=(counts,))) == []
+
+
+def test_only_services_of_one_group_share_an_active_cluster():
+    assert set(group_members(fleet(), DB)) == {DB, QUEUE}
+    assert group_members(fleet(group=None), DB) == [DB]
+    assert group_members(fleet(), WEB) == [WEB]
+
+
+UNCONFIRMED_FAILURE = {"healthy": False, "is_health_provisional": True}
+
+
+@pytest.mark.parametrize(
+    ("active", "fields", "expected"),
+    [
+        ("eu", {"has_passing_majority": True}, "PASSES"),
+        ("eu", {"has_health_check": False}, "PASSES"),
+        ("eu", {}, "UNKNOWN"),
+        ("eu", {"healthy": False}, "FAILS"),
+        ("eu", UNCONFIRMED_FAILURE, "UNKNOWN"),
+        ("us", UNCONFIRMED_FAILURE, "FAILS"),
+        ("", UNCONFIRMED_FAILURE, "FAILS"),
+        ("us", UNCONFIRMED_FAILURE | {"address_or_cname": UNRESOLVED}, "UNKNOWN"),
+    ],
+)
+def test_a_target_passes_by_majority_and_the_active_one_fails_only_once_confirmed(active, fields, expected):
+    target = DnsDestination(
+        target_key="db", **{"address_or_cname": "192.0.2.1", "has_health_check": True} | fields
+    )
+    service = dataclasses.replace(
+        fleet_inputs_of(tcp_fleet("healthCheck", active)).service_inputs(DB),
+        destinations_by_cluster={"eu": ClusterDestinations((target,))},
+    )
+    assert _check_result(service, "eu").name == expected

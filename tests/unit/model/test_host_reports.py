@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: Apache-2.0
+"""How the reports of Ingresses are split and merged into one report for each host."""
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.model.hosts.host_services import HostServices, group_by_host
+from gtm.model.ids import ServiceKey
+from gtm.model.multicluster_service import Export
+from gtm.model.report import (
+    BackendHealth,
+    Exposure,
+    FailingEndpoint,
+    HostGroup,
+    HttpHost,
+    LocalityHealth,
+    Served,
+    ServiceReport,
+)
+from gtm.model.world import World
+from gtm.store import keys
+from gtm.store.fold import restore_world
+from tests.support.host_owners import HOST, zone
+
+OF_HOST = ServiceKey("shop", "shop-example-com")
+FAILING = (FailingEndpoint(address="192.0.2.9", port=80, reason="not ready"),)
+
+
+def ingress(healthy=2, *, hosts=(HOST,), gateway="lb:443", is_optional=False, **fields):
+    counts = (LocalityHealth(total=2, healthy=healthy),)
+    exposure = Exposure(
+        hosts=hosts,
+        ready_http_hosts=tuple(HttpHost(host=host, gateway=gateway) for host in hosts),
+        host_groups=(HostGroup(hosts=hosts, gateways=(gateway,), backends=("shop/web",)),),
+        backends=(BackendHealth(name="shop/web", localities=counts, is_optional=is_optional),),
+    )
+    return ServiceReport(localities=counts, served=Served(public=(gateway,)), exposure=exposure, **fields)
+
+
+def state(**reports_by_name):
+    rules = zone(servicePerHost=True)
+    records = {
+        keys.service_report("eu", ServiceKey("shop", name)): each for name, each in reports_by_name.items()
+    }
+    return restore_world(World(), records | {keys.document(rules.key): rules})
+
+
+def host_report(**reports_by_name):
+    return group_by_host(state(**reports_by_name), HostServices()).reports[OF_HOST]["eu"]
+
+
+@pytest.mark.parametrize(("healthy", "failing"), [(1, FAILING), (2, ())])
+def test_a_host_lists_failing_endpoints_only_if_its_own_backends_have_some(healthy, failing):
+    assert host_report(a=ingress(healthy, failing=FAILING)).failing == failing
+
+
+def test_witnesses_request_only_the_hosts_own_name():
+    report = host_report(a=ingress(hosts=("admin.example.com", HOST)))
+    assert [entry.host for entry in report.exposure.ready_http_hosts] == [HOST]
+
+
+@pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
+def test_the_worse_probe_of_a_shared_backend_decides(first, second):
+    report = host_report(a=ingress(first), b=ingress(second))
+    assert (report.healthy, report.exposure.backends[0].localities[0].healthy) == (1, 1)
+
+
+@pytest.mark.parametrize(("second", "expected"), [(True, True), (False, False)])
+def test_a_shared_backend_is_optional_only_if_it_is_for_every_ingress(second, expected):
+    report = host_report(a=ingress(is_optional=True), b=ingress(is_optional=second))
+    assert report.exposure.backends[0].is_optional is expected
+
+
+def test_an_exported_service_keeps_the_health_of_its_own_pods():
+    exported = replace(ingress(2, hosts=("shop.example.org",)), export=Export())
+    assert host_report(**{OF_HOST.name: exported}, b=ingress(1)).healthy == 2
+
+
+def test_an_ingress_named_like_its_hosts_service_keeps_its_hosts_in_other_zones():
+    hosts = (HOST, "shop.example.org")
+    assert host_report(**{OF_HOST.name: ingress(hosts=hosts)}).hosts == hosts
+
+
+def test_removing_an_ingress_leaves_no_parts_and_reuses_the_zones():
+    world = state(a=ingress())
+    before = group_by_host(world, HostServices())
+    after = group_by_host(world.evolve(services=world.services.delete(ServiceKey("shop", "a"))), before)
+    assert (len(after.reports), len(after.parts), len(after.targets)) == (0, 0, 0)
+    assert after.zones is before.zones

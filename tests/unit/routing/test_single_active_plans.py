@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The routes, gate orders and TTL that follow from a single-active service's record."""
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.model.ids import Side
+from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
+from gtm.model.plan import Source, SourceKind
+from gtm.model.reason import Reason
+from gtm.model.report import Served
+from gtm.model.single_active import ActiveCluster, ActiveRecord, Switchover, SwitchoverStage
+from gtm.routing.compute import compute_plan
+from gtm.store import keys
+from gtm.store.fold import restore_world
+from tests.support.fleet_records import CLIENTS, profile
+from tests.support.single_active_fleet import DB, failing, forced_down, silent, tcp_fleet, with_reports
+
+EU, US = Source(SourceKind.CLUSTER, "eu"), Source(SourceKind.CLUSTER, "us")
+TO_US = Switchover(target="us", stage=SwitchoverStage.CLOSING, grace_s=5.0)
+VOTED_OUT = Withdrawal(at=1.0)
+LOST = {"silent": HeartbeatLoss(at=1.0), "lost": VOTED_OUT}
+
+
+def planned(world):
+    return compute_plan(world)[0].services[str(DB)]
+
+
+def weights(world, source=CLIENTS):
+    return dict(planned(world).route(source).weights)
+
+
+def reasons(world, source=CLIENTS):
+    route = planned(world).route(source)
+    return sorted((each.cluster, each.because.reason) for each in (*route.targets, *route.excluded))
+
+
+def with_record(world, cluster="eu", **fields):
+    return world.evolve(active=world.active.set(DB, ActiveRecord(cluster=cluster, change_id="2", **fields)))
+
+
+def with_ledger(world, cluster, **fields):
+    return restore_world(world, {keys.cluster_ledger(cluster): ClusterLedger(**fields)})
+
+
+def with_external_gateways(world, *clusters):
+    for name in clusters:
+        gateways = tuple(replace(gateway, connect_only=True) for gateway in profile(name).gateways)
+        world = restore_world(world, {keys.profile(name): replace(profile(name), gateways=gateways)})
+    return world
+
+
+def without_gateways(world, cluster):
+    return world.evolve(profiles=world.profiles.delete(cluster))
+
+
+def targets_in(*clusters):
+    return [{"cluster": name, "address": f"192.0.2.{n}"} for n, name in enumerate(clusters, start=1)]
+
+
+@pytest.fixture(scope="module")
+def manual():
+    return tcp_fleet("manual")
+
+
+def test_a_confirmed_record_opens_its_cluster_to_every_source(manual):
+    assert planned(manual).active == ActiveCluster(cluster="eu", change_id="first")
+    assert [weights(manual, source) for source in (CLIENTS, EU, US)] == [{"eu": 100}] * 3
+    assert reasons(manual) == [("ap", Reason.PASSIVE), ("eu", Reason.ACTIVE), ("us", Reason.PASSIVE)]
+
+
+def test_a_record_from_before_a_takeover_is_unconfirmed_except_with_leader(manual):
+    assert ("eu", Reason.ACTIVE_UNCONFIRMED) in reasons(with_record(manual, lineage_id="old"))
+    assert planned(with_record(tcp_fleet("leader"), lineage_id="old")).active.is_confirmed
+
+
+def test_the_ttl_is_long_only_while_a_confirmed_cluster_is_healthy(manual):
+    worlds = (manual, with_record(manual, lineage_id="old"), failing(manual, "eu"))
+    assert [planned(world).ttl_s for world in worlds] == [60, 20, 20]
+
+
+def test_callers_in_the_active_cluster_do_not_depend_on_its_ingress(manual):
+    world = with_ledger(manual, "eu", sides={"ingress": VOTED_OUT})
+    assert (weights(world, EU), weights(world, US)) == ({"eu": 100}, {})
+
+
+def test_dns_keeps_the_address_of_an_active_cluster_that_is_lost(manual):
+    world = with_ledger(manual, "eu", **LOST)
+    assert (weights(world), weights(world, US)) == ({"eu": 100}, {})
+    assert reasons(world, US) == [("ap", Reason.PASSIVE), ("eu", Reason.LOST), ("us", Reason.PASSIVE)]
+
+
+def test_dns_names_no_passive_cluster_unless_the_active_one_is_forced_down(manual):
+    assert weights(without_gateways(manual, "eu")) == {}
+    world = forced_down(manual, "eu")
+    assert weights(world) == {"us": 100}
+    assert reasons(world) == [("ap", Reason.PASSIVE), ("eu", Reason.FORCED_DOWN), ("us", Reason.PASSIVE)]
+    assert planned(world).route(CLIENTS).outcome.reason is Reason.FORCED_DOWN
+
+
+def test_dns_names_no_passive_cluster_with_no_data():
+    assert weights(forced_down(tcp_fleet("manual", routing={"allDown": "noData"}), "eu")) == {}
+
+
+def test_dns_prefers_a_silent_passive_cluster_to_a_lost_one(manual):
+    world = with_ledger(silent(forced_down(manual, "eu"), "ap"), "us", **LOST)
+    assert weights(world) == {"ap": 100}
+
+
+def test_dns_does_not_fail_open_to_a_cluster_that_is_forbidden_or_forced_down(manual):
+    assert weights(tcp_fleet("manual", routing={"policy": {"allowedClusters": ["us"]}})) == {}
+    assert "eu" not in weights(forced_down(with_ledger(manual, "eu", **LOST), "eu"))
+
+
+def test_a_switchover_closes_every_cluster(manual):
+    world = with_record(manual, switchover=TO_US)
+    assert planned(world).active == ActiveCluster(cluster="", change_id="2", previous="eu", grace_s=5.0)
+    assert (weights(world, EU), weights(world, US)) == ({}, {})
+    assert planned(with_record(tcp_fleet("leader"), switchover=TO_US)).active.candidates == ()
+
+
+@pytest.mark.parametrize(
+    ("external", "without", "answer"),
+    [
+        pytest.param([], [], ["eu"], id="previous cluster closes its gateways"),
+        pytest.param(["eu"], [], ["us"], id="previous cluster cannot close"),
+        pytest.param(["eu"], ["us"], ["eu"], id="target has no address"),
+        pytest.param([], ["eu"], ["us"], id="only the closed target has an address"),
+        pytest.param(["us"], ["eu"], [], id="only a target that cannot close has an address"),
+        pytest.param([], ["eu", "us"], [], id="neither has an address"),
+    ],
+)
+def test_during_a_switchover_dns_prefers_gateways_that_are_closed(manual, external, without, answer):
+    world = with_external_gateways(with_record(manual, switchover=TO_US), *external)
+    for name in without:
+        world = without_gateways(world, name)
+    assert list(weights(world)) == answer
+
+
+@pytest.mark.parametrize(("external", "change_id"), [([], "2"), (["eu"], ""), (["us"], ""), (["ap"], "2")])
+def test_an_inherited_switchover_is_ignored_if_either_end_cannot_close(manual, external, change_id):
+    world = with_external_gateways(manual, *external)
+    inherited = with_record(world, switchover=TO_US, lineage_id="old", is_inherited=True)
+    assert planned(inherited).active.change_id == change_id
+    assert planned(with_record(world, switchover=TO_US, is_inherited=True)).active.change_id == "2"
+
+
+def test_a_cluster_with_targets_is_answered_by_them_and_has_no_gate_to_keep():
+    world = without_gateways(tcp_fleet("manual", targets=targets_in("eu")), "eu")
+    switching = with_record(world, switchover=TO_US)
+    assert planned(switching).active.previous == ""
+    assert weights(without_gateways(switching, "us")) == {"eu": 100}
+
+
+def test_callers_have_routes_only_if_a_cluster_exports_the_service():
+    world = tcp_fleet("manual", targets=targets_in("eu", "us"))
+    unexported = world.evolve(services=world.services.delete(DB))
+    assert {route.source.kind for route in planned(world).routes} == {SourceKind.CLIENTS, SourceKind.CLUSTER}
+    assert {route.source.kind for route in planned(unexported).routes} == {SourceKind.CLIENTS}
+
+
+@pytest.mark.parametrize(
+    "break_us",
+    [
+        pytest.param(lambda world: with_ledger(world, "us", **LOST), id="lost"),
+        pytest.param(lambda world: with_ledger(world, "us", sides={"public": VOTED_OUT}), id="unreachable"),
+        pytest.param(lambda world: with_reports(world, "us", served=Served()), id="routes not acknowledged"),
+        pytest.param(lambda world: with_external_gateways(world, "us"), id="external gateways"),
+        pytest.param(lambda world: forced_down(world, "us", side=Side.PUBLIC), id="forced down"),
+    ],
+)
+def test_with_leader_dns_names_the_first_candidate_whose_gateways_work(break_us):
+    world = with_ledger(tcp_fleet("leader"), "eu", **LOST)
+    assert (weights(world), weights(break_us(world))) == ({"us": 100}, {"ap": 100})
+
+
+def test_leader_candidates_follow_the_order_and_list_withdrawn_gateways_as_spares():
+    first, second = profile("eu").gateways
+    gateways = (first, replace(second, addresses=("127.0.0.2",)))
+    world = restore_world(
+        tcp_fleet("leader", ""), {keys.profile("eu"): replace(profile("eu"), gateways=gateways)}
+    )
+    eu, *others = planned(with_ledger(world, "eu", gateways={"eu-gw-2/ingress": VOTED_OUT})).active.candidates
+    assert [candidate.cluster for candidate in others] == ["us", "ap"]
+    assert (eu.gateways, eu.spare_gateways) == ((("127.0.0.1", 15443),), (("127.0.0.2", 15443),))
