@@ -1,12 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """Selects the witnesses for a cluster and decides whether their votes form a quorum.
 
-It reads only heartbeats, probe results and the cluster ledger. `gtm.health.withdrawal` proposes the writes.
+Invariant: a quorum means that more than half of the counted witnesses have seen the cluster fail, from at
+least two regions (two sites if all witnesses are in one region). Missing votes never form a quorum.
 
-A quorum needs more than half of the counted witnesses to vote "unreachable", from at least two regions (two
-sites if all witnesses are in one region). All registered witnesses count, except those at the cluster's own
-site, those at LOST sites and, if witnesses span three or more regions, silent ones in the cluster's own
-region. Any other witness that cannot vote counts as "reachable".
+It holds because the majority is taken over the counted witnesses, whether or not they vote. A witness that
+cannot vote therefore counts as "reachable", and at most one side of a partition can hold that majority.
+Two more rules reject votes that say nothing about the cluster. A witness that reached no other site may be
+cut off itself, so it has no vote. For a silent cluster, a probe round must have begun after the silence.
+
+Up to 15 witnesses at other sites are counted. Only recorded facts reduce their number: witnesses at LOST
+sites do not count, so a second site can fail over after the first. With three or more regions, neither do
+silent witnesses in the cluster's own region, so a large region cannot block its own failover.
+
+This module reads only heartbeats, probe results and the cluster ledger. `gtm.health.withdrawal` proposes the
+writes.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -1,8 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Decides when a service's record follows its database's leader to another cluster.
 
-With `healthCheck`, a group moves when all of its services pass in one cluster, and each other cluster is
-known to fail. With `leader`, the record is only a preference, so it needs no such proof.
+Invariant: with `healthCheck`, the record moves only to a cluster in which all of the group's services pass,
+and only while each other cluster is known to fail for at least one of them.
+
+It holds because a check has three results, and an unknown result blocks the move just as a second passing
+cluster does. A silent agent that last reported a pass is unknown until its cluster is LOST or forced down.
+Nothing moves while another writer may be deciding: during a switchover, or while a rival takeover is known.
+A record from before a takeover or restore may be outdated, so it waits for an operator.
+
+With `leader`, the record is only a preference, so one passing cluster is enough, and an old record may move.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,8 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plans a single-active service. Every route has at most one target, the same one, and no fallback.
+"""Plans a single-active service.
 
-Only the stored record selects that target. Health and overrides can remove it, but never replace it.
-Only DNS may name another cluster, whose gateways are closed, because resolvers cache an empty answer.
+Invariant: the plan opens at most one cluster, the one that the stored record names, and none during a
+switchover. Every route has at most one target and no fallback.
+
+It holds because `_active_cluster` reads only the record, and these services bypass the code for shares,
+ramps and fallbacks. Health and overrides can remove the target of a gateway's route, but never replace it.
+Only DNS may name another cluster, because resolvers cache an empty answer. That cluster's gateways are
+closed, or it is the target of a switchover. The agents enforce the plan at the receiver (ADR 0046).
+
 With `singleActive: leader`, routes show the preferred cluster, but gateways may find the leader elsewhere.
 """
 
