@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -90,6 +90,15 @@ fuzz-api: setup ## Fuzz the HTTP API for FUZZ_SECONDS (default 60; installs Sche
 	@test -x .cache/schemathesis/bin/schemathesis || { $(BIN)/python -m venv .cache/schemathesis && \
 		.cache/schemathesis/bin/pip install --quiet schemathesis; }
 	@$(BIN)/python -m tests.fuzz.api_fuzz $(CURDIR)/.cache/schemathesis/bin/schemathesis $${FUZZ_SECONDS:-60}
+
+# mutmut's directory comes last on the path, so that the tests keep their locked dependencies.
+MUTMUT := $(BIN)/python -c 'import sys; sys.path.append("$(CURDIR)/build/mutmut"); from mutmut.__main__ import cli; cli()'
+
+mutate: setup ## Change the safety rules one at a time, and print the changes that no unit test notices (installs mutmut in build)
+	@test -d build/mutmut || $(BIN)/python -m pip install --quiet --target build/mutmut mutmut==3.10.0
+	@rm -rf build/mutants
+	@$(MUTMUT) run $(ARGS)
+	@$(MUTMUT) results
 
 endurance: setup ## Disconnect a cluster from etcd and the managers for MINUTES (default 60) and count failed requests
 	@$(BIN)/python -m tests.endurance.cut_off --minutes $${MINUTES:-60}

@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A pytest plugin for `make mutate`, which runs each mutant against its own module's tests only.
+
+mutmut would run every test that calls the changed function, and nearly every test computes a plan.
+"""
+
+import os
+
+# A run ends at the first failure, so the quickest files come first.
+_TESTS_BY_PACKAGE = {
+    "gtm.health.": (
+        "health/test_quorum_rules.py",
+        "health/test_rotation_rules.py",
+        "health/test_shift_harm.py",
+        "health/test_quorum.py",
+        "health/test_rotation_status.py",
+        "routing/test_unreachable_last_resort.py",
+    ),
+    "gtm.routing.single_active.": (
+        "routing/test_following_rules.py",
+        "routing/test_single_active_plans.py",
+        "routing/test_passive_answers.py",
+        "routing/test_leader.py",
+        "routing/test_single_active.py",
+    ),
+    "gtm.drill.evidence.": (
+        "drill/evidence/test_clients.py",
+        "drill/evidence/test_moves.py",
+        "drill/evidence/test_stragglers.py",
+        "drill/evidence/test_evidence_rules.py",
+        "drill/evidence/test_measurability.py",
+        "drill/evidence/test_verdict.py",
+    ),
+    "gtm.model.hosts.": (
+        "model/test_host_ownership.py",
+        "model/test_host_reports.py",
+        "manager/test_host_services.py",
+        "manager/test_host_owners.py",
+    ),
+    "gtm.xds.": ("xds/resources/test_tcp_admission.py",),
+}
+
+
+def pytest_configure(config):
+    mutant = os.environ.get("MUTANT_UNDER_TEST", "")
+    packages = [name for name in _TESTS_BY_PACKAGE if mutant.startswith(name)] or _TESTS_BY_PACKAGE
+    files = [f"tests/unit/{file}" for name in packages for file in _TESTS_BY_PACKAGE[name]]
+    if config.args_source is config.ArgsSource.ARGS:
+        config.args = [test for file in files for test in sorted(config.args) if test.startswith(file)]
+    else:
+        config.args = files
