@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-python newest-kubernetes pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -153,6 +153,10 @@ test-upgrade: setup ## Upgrade a fleet from each earlier release process by proc
 test-install: setup ## Install gtm from the directory, a wheel and a git URL, and run each (needs PyPI and a C compiler)
 	@$(BIN)/python -m tests.install.routes
 
+test-newest-python: setup ## Install from wheels without a compiler on the newest Python, and run the README's example (needs micromamba)
+	@.ci/setup newest-python
+	@$(BIN)/python -m tests.install.without_compiler .cache/newest-python/bin/python
+
 soak: test-upgrade soak-store soak-retries soak-certificates endurance drills ## Run all long tests that CI leaves out (more than an hour)
 
 older-envoy: setup ## Run the gateway tests with Envoy 1.36 and 1.37
@@ -162,6 +166,11 @@ older-envoy: setup ## Run the gateway tests with Envoy 1.36 and 1.37
 older-kubernetes: setup kubernetes-tools ## Run the agent and chart tests with the oldest supported Kubernetes (1.24; needs micromamba)
 	@.ci/setup older-kubernetes
 	@.ci/test older-kubernetes
+
+newest-kubernetes: setup kubernetes-tools ## Run the agent and chart tests with the newest Kubernetes (needs Go)
+	@.ci/setup newest-kubernetes
+	@KUBEBUILDER_ASSETS=$(CURDIR)/.cache/newest-kubernetes/bin $(BIN)/python -m pytest -q \
+		tests/integration/deploy/test_{charts,kustomize,sync}.py tests/integration/kubernetes/test_{agents,hosts,imports,source}.py
 
 release: .venv/.installed ## Build wheels, images, charts, SBOMs and checksums in dist; REGISTRY=ghcr.io/OWNER names the images
 	rm -rf dist

@@ -4,9 +4,9 @@
 import asyncio
 import contextlib
 import http.client
+import os
 import subprocess
 import sys
-import venv
 from pathlib import Path
 
 import dns.exception
@@ -36,16 +36,24 @@ for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
 class Installation:
     """An empty virtual environment. Its programs see neither the checkout nor a compiler."""
 
-    def __init__(self, directory: Path):
+    def __init__(self, directory: Path, python=sys.executable):
         self.directory = directory
         self.bin = directory / "venv/bin"
-        venv.create(self.bin.parent, symlinks=True)
+        subprocess.run([python, "-m", "venv", "--without-pip", self.bin.parent], check=True)
         (self.packages,) = self.bin.parent.glob("lib/python*/site-packages")
         self.environment = {"PATH": str(self.bin), "HOME": str(directory), "TMPDIR": str(directory)}
 
     def pip_install(self, *arguments):
         command = [sys.executable, "-m", "pip", "--python", self.bin / "python", "install", "--quiet"]
         subprocess.run([*command, *arguments], cwd=ROOT, check=True)
+
+    def pip_install_without_compiler(self, *arguments):
+        """Install with this Python's own pip, and take every dependency from a wheel."""
+        self.run("python", "-m", "ensurepip")
+        command = [self.bin / "python", "-m", "pip", "install", "--quiet", "--only-binary", ":all:"]
+        environment = os.environ | {"PATH": str(self.bin), "CC": ""}
+        subprocess.run([*command, *arguments], cwd=ROOT, env=environment, check=True)
+        assert not list(self.packages.glob("gtm/**/*.so")), "the build found a compiler"
 
     def run(self, program, *arguments, status=0):
         """Run an installed program, check its exit status and return its output."""

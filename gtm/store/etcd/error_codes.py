@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Classifies etcd errors by gRPC status and message, to decide whether a request can be retried.
 
-The messages come from etcd's api/v3rpc/rpctypes/error.go, and are the same from 3.4 to 3.6.
+The messages come from etcd's api/v3rpc/rpctypes/error.go, and are the same from 3.4 to 3.7.
 """
 
 from enum import Enum, auto
