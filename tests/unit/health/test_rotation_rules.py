@@ -153,3 +153,12 @@ def test_a_silent_agent_is_reported_only_with_a_failed_ingress_check(key, cluste
     status = all_failing_status(view(**cluster), ClusterDestinations((target(key=key, healthy=False),)))
     failed_ingress = status.because.values.get(FAILED_INGRESS)
     assert (failed_ingress, status.fails_ingress_check, status.is_agent_silent) == expected
+
+
+@pytest.mark.parametrize(("voters", "text"), [(("ap", "us"), "ap, us"), ((), "nobody")])
+def test_the_reason_for_an_unreachable_listener_names_its_voters(voters, text):
+    cluster_view = view(sides={"public": Withdrawal(at=1.0, voters=voters)})
+    assert (
+        evaluate_rotation(cluster_view, HEALTHY, AccessPath.PUBLIC, overrides()).because.values["voters"]
+        == text
+    )

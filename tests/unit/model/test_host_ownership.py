@@ -4,14 +4,22 @@
 import pytest
 
 from gtm.model.hosts.host_services import host_service_name
-from gtm.model.hosts.ownership import RELEASE_AFTER_S, Claim, covering_wildcard, is_observed, next_owner
+from gtm.model.hosts.ownership import (
+    RELEASE_AFTER_S,
+    Claim,
+    claims_of,
+    covering_wildcard,
+    is_observed,
+    next_owner,
+)
 from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import HostOwner
 from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from tests.support.host_owners import HOST, listing, publication, zone
+from tests.support.fleet_records import cluster_document
+from tests.support.host_owners import HOST, listing, publication, report, zone
 
 NOW = 10_000.0
 RFC2136 = {"server": "192.0.2.53:53", "tsig": {"name": "gtm", "secretFile": "/etc/gtm/dns.key"}}
@@ -21,6 +29,10 @@ WITH_STATIC_RECORDS = {"staticRecords": True, "dnsEndpoint": None, "rfc2136": RF
 def state(*documents, owners=None):
     world = restore_world(World(clock=NOW), {keys.document(each.key): each for each in documents})
     return world.evolve(host_owners=world.host_owners.update(owners or {}))
+
+
+def renamed(document, name):
+    return document.model_copy(update={"metadata": document.metadata.model_copy(update={"name": name})})
 
 
 def claim(namespace, *, by_administrator=False):
@@ -114,8 +126,7 @@ def test_a_publication_takes_the_rules_that_it_omits_from_its_zone(documents, ex
 
 
 def test_only_the_most_specific_zone_decides_on_a_host():
-    child = zone(origin=HOST)
-    child = child.model_copy(update={"metadata": child.metadata.model_copy(update={"name": "child"})})
+    child = renamed(zone(origin=HOST), "child")
     assert [rules.origin for rules in ZoneIndex(state(zone(), child)).containing(f"www.{HOST}")] == [HOST]
 
 
@@ -133,3 +144,18 @@ def test_a_hosts_service_name_is_hashed_only_if_it_exceeds_a_label():
 def test_a_zones_default_routing_applies_only_to_the_namespaces_that_it_allows(namespace, applies):
     zones = ZoneIndex(state(zone(namespaces=["shop"], defaultRouting={"strategy": "spray"})))
     assert (zones.default_routing(namespace, [HOST]) is not None) is applies
+
+
+@pytest.mark.parametrize("documents", [[], [listing("shop/web", HOST)]], ids=["discovered", "listed"])
+def test_a_claim_without_a_creation_revision_is_older_than_any_other(documents):
+    key = ServiceKey("shop", "web")
+    world = state(cluster_document("eu", "eu"), *documents)
+    world = restore_world(world, {keys.service_report("eu", key): report("shop", HOST)})
+    assert claims_of(world.evolve(created=World().created), key)[HOST].age == 0
+
+
+@pytest.mark.parametrize("newer", [0, 1])
+def test_the_older_of_two_zones_with_one_origin_decides(newer):
+    zones = [zone(), renamed(zone(), "second")]
+    world = state(*zones).evolve(created=World().created.set(zones[newer].key, 1))
+    assert [rules.resource for rules in ZoneIndex(world).containing(HOST)] == [zones[1 - newer]]
