@@ -316,6 +316,11 @@ def test_every_target_is_an_eligible_cluster(world: World) -> None:
             side = "public" if route.source.kind is SourceKind.CLIENTS else "ingress"
             if side == "public" and is_dns_last_resort(world, route):
                 continue
+            if target.because.reason is Reason.UNREACHABLE_LAST_RESORT:
+                # Failed checks do not remove a caller's last cluster, but it never shares with another.
+                assert (side, target.weight) == ("ingress", 100)
+                assert all(each.because.reason is target.because.reason for each in route.fallbacks)
+                continue
             assert ledger.lost is None
             assert side not in ledger.sides
             assert getattr(part, f"{side}_gateways")
