@@ -2,6 +2,7 @@
 """One command operates two real `gtm up` name servers."""
 
 import json
+import re
 import shlex
 import signal
 
@@ -121,7 +122,7 @@ async def test_a_dry_run_has_the_exit_code_of_the_real_command_and_changes_no_no
 
 
 @pytest.mark.faults
-async def test_a_failback_reaches_the_peer(shell):
+async def test_the_failback_that_an_incident_suggests_reaches_the_peer_that_missed_it(shell):
     text = manifest().replace('"order":', '"failback": "manual", "order":')
     text = text.replace('"interval": "10s"', '"interval": "1s", "rise": 1, "fall": 1')
     text = text.replace('"timeout": "8s"', '"timeout": "1s"')
@@ -132,13 +133,23 @@ async def test_a_failback_reaches_the_peer(shell):
         await shell.output(f"ip rule add pref 100 lookup local; ip rule del pref 0; ip rule add {rule}")
         await ns1.until_answer("us")
         await ns2.until_answer("us")
-        await shell.output(f"ip rule del {rule}")
+        await shell.output(f"ip rule del {rule}; ip rule add pref 0 lookup local; ip rule del pref 100")
 
         async def both_wait():
             runs = [await node.gtm("failback shop/web --dry-run") for node in (ns1, ns2)]
             return all("would fail back" in ran.out for ran in runs)
 
         await until_answered(both_wait)
-        ran = await ns1.gtm("failback shop/web")
+        async with cut_link(shell):
+            assert (await ns1.gtm("failback shop/web")).code == 1
+        await ns1.until_answer("eu")
+
+        async def advice():
+            incidents = json.loads((await ns1.gtm("status -o json")).out)["incidents"]
+            return [each["next_step"] for each in incidents if each["kind"] == "name-servers-differ"]
+
+        await until_answered(advice)
+        (command,) = re.findall(r"`gtm ([^`]+)`", (await advice())[0])
+        ran = await ns1.gtm(command)
         assert (ran.code, f"peer {NS2}:5379: shop/web fails back to eu" in ran.out) == (0, True), ran
         await ns2.until_answer("eu")

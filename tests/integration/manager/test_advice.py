@@ -38,6 +38,8 @@ pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[3]
 NEED_HOOKS = {"active-is-standby", "two-primaries"}
 """Their commands need agents that run hooks, so test_recovery_operators.py runs them."""
+NEED_PEERS = {"name-servers-differ"}
+"""Its command needs two `gtm up` nodes, so drills/test_peer_commands.py runs it."""
 TESTED_ELSEWHERE = {
     "closed-without-etcd",
     "etcd-member-down",
@@ -91,7 +93,7 @@ def literals(tree):
 
 def test_every_kind_that_suggests_a_command_has_a_case():
     kinds = set(kinds_with_commands()) - WITHOUT_COMMAND
-    assert kinds - TESTED_ELSEWHERE - NEED_HOOKS == {case.kind for case in CASES}
+    assert kinds - TESTED_ELSEWHERE - NEED_HOOKS - NEED_PEERS == {case.kind for case in CASES}
 
 
 @pytest.fixture(scope="module")
