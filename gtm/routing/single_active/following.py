@@ -6,7 +6,7 @@ and only while each other cluster is known to fail for at least one of them.
 
 It holds because a check has three results, and an unknown result blocks the move just as a second passing
 cluster does. A silent agent that last reported a pass is unknown until its cluster is LOST or forced down.
-Nothing moves while another writer may be deciding: during a switchover, or while a rival takeover is known.
+The record stays while another writer may be deciding: during a switchover or a rival takeover.
 A record from before a takeover or restore may be outdated, so it waits for an operator.
 
 With `leader`, the record is only a preference, so one passing cluster is enough, and an old record may move.
