@@ -116,6 +116,7 @@ async def test_three_ca_rotations_open_no_incident_and_cut_no_stream(tmp_path):
 
         await eventually(is_done, "both links pass a check after the last rotation", 4 * CA_LIFETIME_S)
         assert first_seen == {}
-        assert "us" in fleet.manager.world.signal_reports, "the gateways have counted the calls"
+        # Rejected load reports can outlast the 15 s after which an agent withdraws its signals.
+        await eventually(lambda: "us" in fleet.manager.world.signal_reports, "the gateways count the calls")
         for site in sites:
             assert await count(site, "ssl.fail_verify_(error|san)") == 0
