@@ -626,8 +626,7 @@ spec:
                       By default an answer has the addresses of one cluster.
                     type: boolean
                   affinity:
-                    description: Pick the cluster by a hash of the client's prefix. By default each query gets a weighted
-                      random pick.
+                    description: Pick the cluster by a hash of the client's prefix. By default, queries take turns by weight.
                     type: object
                     properties:
                       ipv4Prefix:

@@ -124,8 +124,7 @@ class DnsPart(Part):
     It cannot be combined with weights, `capacity`, CNAME targets, `affinity` or `singleActive`. By default an
     answer has the addresses of one cluster."""
     affinity: AffinityPart | None = None
-    """Pick the cluster by a hash of the client's prefix. By default each query gets a weighted random pick.
-    """
+    """Pick the cluster by a hash of the client's prefix. By default, queries take turns by weight."""
     partial_family: Literal["noData", "answer"] | None = None
     """What to answer for an address family that only some of the clusters in an answer have. `noData`, the
     default: no addresses of that family, unless the clusters that have it hold more than half of the weight.

@@ -96,7 +96,7 @@ def analyze(
 
 
 def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a host that several services claim. The oldest service gets it, unless it is handed over."""
+    """Reports a host that several services list. Only one of them can serve it."""
     owners: dict[str, GlobalService] = {}
     for service in resources.services:
         for index, host in enumerate(service.spec.hosts):

@@ -10,7 +10,6 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from tests.architecture.tree import ROOT
 from tests.integration.dns_guides.shell import Guide, needs
 from tests.support.mmdb import write_mmdb
 
@@ -133,14 +132,3 @@ async def test_a_drill_a_failover_and_a_new_site_move_clients_as_printed(shell):
         server, query = GUIDE.block("# Johannesburg").splitlines()
         async with in_background(shell, "new-site", server):
             await until_printed_answers(shell, [query, *queries])
-
-
-async def test_the_short_form_in_the_readme_routes_by_region(shell):
-    failover, regions = re.findall(r"```yaml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
-    zone, _service = failover.split("---\n")
-    assert (await update_geoip(shell, city_download(shell, CITIES))).code == 0
-    async with (
-        shell.gtm_up(UP, ".", f"{zone}---\n{regions}".replace("timeout: 1s}", TEST_TIMES)),
-        in_background(shell, "sites", GUIDE.block("mkdir www")),
-    ):
-        await until_printed_answers(shell, QUERIES)

@@ -21,7 +21,7 @@ async def healthy(_request) -> web.Response:
 
 
 async def test_the_example_fails_over_to_the_standby(tmp_path):
-    manifest, _regions = re.findall(r"```yaml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    (manifest,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
     assert len(manifest.splitlines()) == 15
     up = Standalone(tmp_path)
     port = free_port()

@@ -256,7 +256,7 @@ def _reject_custom_action(action: object) -> object:
 
 
 class AuthorizationPolicySpec(TargetedSpec):
-    """Access control at the public and ingress listeners. DENY takes precedence over ALLOW."""
+    """Access control at gateways and sidecars. DENY takes precedence over ALLOW."""
 
     action: Annotated[AuthorizationAction, BeforeValidator(_reject_custom_action)] = "ALLOW"
     """ALLOW without rules denies everything. AUDIT only counts matching requests."""
