@@ -5,7 +5,8 @@ Invariant: with `healthCheck`, the record moves only to a cluster in which all o
 and only while each other cluster is known to fail for at least one of them.
 
 It holds because a check has three results, and an unknown result blocks the move just as a second passing
-cluster does. A silent agent that last reported a pass is unknown until its cluster is LOST or forced down.
+cluster does. A silent agent that last reported a pass is unknown until its cluster is LOST or forced down,
+and so is a report that cannot be read. A cluster without a report or a target has no writer to reach.
 The record stays while another writer may be deciding: during a switchover or a rival takeover.
 A record from before a takeover or restore may be outdated, so it waits for an operator.
 
@@ -16,6 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 
+from gtm.health.overrides import resolve_overrides
 from gtm.health.target_quorum import DnsDestination
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
@@ -75,6 +77,8 @@ def leader_changes(fleet: FleetInputs) -> Iterator[LeaderChange]:
             continue
         services = [fleet.service_inputs(key) for key in group]
         is_preference = services[0].spec.routing.single_active == "leader"
+        if not is_preference and any(_has_unreadable_report(fleet, key) for key in group):
+            continue
         leader = _only_passing_cluster(services[0]) if is_preference else _leader(services)
         recorded = {world.active[key].cluster if key in world.active else "" for key in group}
         if leader and (recorded != {leader} or not services[0].is_active_record_current):
@@ -92,6 +96,17 @@ def _follows_checks(world: World, service: GlobalService) -> bool:
     if record is None:
         return True
     return not record.switchover and (mode == "leader" or world.lineage.has_all_writes_of(record.lineage_id))
+
+
+def _has_unreadable_report(fleet: FleetInputs, service: ServiceKey) -> bool:
+    """Return whether a cluster may pass unseen. The last good report, if there is one, is outdated."""
+    world = fleet.world
+    return any(
+        keys.service_report(name, service) in world.rejected
+        and view.verdict.liveness is not Liveness.LOST
+        and not resolve_overrides(fleet.stored_overrides.get(name, ()), str(service), world.clock).down(None)
+        for name, view in fleet.cluster_views.items()
+    )
 
 
 def _only_passing_cluster(service: ServiceInputs) -> str:

@@ -6,11 +6,17 @@ import dataclasses
 import pytest
 
 from gtm.health.target_quorum import UNRESOLVED, ClusterDestinations, DnsDestination
+from gtm.model.ids import ServiceKey, Side
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.lineage import Lineage, Takeover
 from gtm.model.report import LocalityHealth
 from gtm.routing.inputs.fleet import fleet_inputs_of
-from gtm.routing.single_active.following import _check_result, group_members, leader_changes
+from gtm.routing.single_active.following import (
+    _check_result,
+    group_members,
+    leader_changes,
+    single_active_groups,
+)
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.support.fleet_records import WEB
@@ -133,3 +139,58 @@ def test_a_target_passes_by_majority_and_the_active_one_fails_only_once_confirme
         destinations_by_cluster={"eu": ClusterDestinations((target,))},
     )
     assert _check_result(service, "eu").name == expected
+
+
+def with_unreadable_report(world, cluster, *, has_last_good_copy):
+    reports = world.services[DB] if has_last_good_copy else world.services[DB].delete(cluster)
+    rejected = world.rejected.set(keys.service_report(cluster, DB), "invalid")
+    return world.evolve(services=world.services.set(DB, reports), rejected=rejected)
+
+
+@pytest.mark.parametrize("has_last_good_copy", [True, False])
+@pytest.mark.parametrize("routing", [None, {"strategy": "nearest", "order": []}])
+def test_an_unreadable_report_blocks_the_move_until_its_cluster_is_lost_or_forced_down(
+    routing, has_last_good_copy
+):
+    world = failing(tcp_fleet("healthCheck", routing=routing), "eu", "ap")
+    world = with_unreadable_report(world, "eu", has_last_good_copy=has_last_good_copy)
+    lost = ClusterLedger(silent=HeartbeatLoss(at=1.0), lost=Withdrawal(at=2.0))
+    assert moves(world) == []
+    assert moves(forced_down(world, "eu", side=Side.PUBLIC)) == []
+    assert moves(forced_down(world, "eu", service="shop/web")) == []
+    assert moves(forced_down(world, "eu")) == EU_TO_US
+    assert moves(restore_world(silent(world, "eu"), {keys.cluster_ledger("eu"): lost})) == EU_TO_US
+
+
+def test_the_record_never_moves_to_a_cluster_whose_report_is_unreadable():
+    assert moves(with_unreadable_report(only_us_passes(), "us", has_last_good_copy=True)) == []
+
+
+def test_an_unreadable_report_does_not_block_the_preference_of_gateways_that_follow_the_leader():
+    assert moves(with_unreadable_report(only_us_passes("leader"), "eu", has_last_good_copy=False)) == EU_TO_US
+
+
+@pytest.mark.parametrize("side", list(Side))
+def test_forcing_one_listener_down_does_not_overrule_a_silent_cluster_that_last_passed(side):
+    world = silent(failing(tcp_fleet("healthCheck"), "ap"), "eu")
+    assert moves(forced_down(world, "eu", side=side)) == []
+
+
+def test_the_record_never_moves_to_a_forbidden_region():
+    region = fleet().clusters()["us"].spec.locality.region
+    world = tcp_fleet("healthCheck", routing={"policy": {"forbiddenRegions": [region]}})
+    assert moves(failing(world, "eu", "ap")) == []
+
+
+@pytest.mark.parametrize("member", [DB, QUEUE])
+def test_a_group_stays_if_any_one_of_its_services_cannot_move(member):
+    world = failing(fleet(mode="healthCheck"), "eu", "ap")
+    assert moves(world) == EU_TO_US
+    assert moves(forced_down(world, "us", service=str(member))) == []
+    for key in (keys.active(member), keys.service_report("eu", member)):
+        assert moves(world.evolve(rejected=world.rejected.set(key, "invalid"))) == []
+
+
+def test_groups_of_the_same_name_in_two_namespaces_are_separate():
+    document, other = fleet().global_services()[DB], ServiceKey("other", "db")
+    assert single_active_groups({DB: document, other: document}) == [[DB], [other]]
