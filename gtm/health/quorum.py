@@ -2,10 +2,11 @@
 """Selects the witnesses for a cluster and decides whether their votes form a quorum.
 
 Invariant: a quorum means that more than half of the counted witnesses have seen the cluster fail, from at
-least two regions (two sites if all witnesses are in one region). Missing votes never form a quorum.
+least two regions (two sites if all surviving witnesses are in one region). Missing votes never form a quorum.
 
 It holds because the majority is taken over the counted witnesses, whether or not they vote. A witness that
-cannot vote therefore counts as "reachable", and at most one side of a partition can hold that majority.
+cannot vote therefore counts as "reachable". For any one cluster, at most one side of a partition can hold
+that majority, and only the side with etcd's quorum can record it.
 Two more rules reject votes that say nothing about the cluster. A witness that reached no other site may be
 cut off itself, so it has no vote. For a silent cluster, a probe round must have begun after the silence.
 

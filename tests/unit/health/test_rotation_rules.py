@@ -162,3 +162,17 @@ def test_the_reason_for_an_unreachable_listener_names_its_voters(voters, text):
         evaluate_rotation(cluster_view, HEALTHY, AccessPath.PUBLIC, overrides()).because.values["voters"]
         == text
     )
+
+
+@pytest.mark.parametrize(
+    ("forced", "out_of_rotation"),
+    [
+        ("force_down", set(AccessPath)),
+        ("public_down", {AccessPath.PUBLIC}),
+        ("east_west_down", {AccessPath.INGRESS}),
+    ],
+)
+def test_a_force_down_of_one_listener_takes_only_that_listener_out_of_rotation(forced, out_of_rotation):
+    for access in AccessPath:
+        status = evaluate_rotation(view(), HEALTHY, access, overrides(forced), "us")
+        assert status.is_in_rotation is (access not in out_of_rotation)

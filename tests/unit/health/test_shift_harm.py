@@ -4,8 +4,12 @@
 import pytest
 
 from gtm.health.gray_failure import GrayFailureDetector
+from gtm.health.shift_context import ShiftContext
 from gtm.health.shift_harm import client_error_outliers, local_callers_fail_too, with_all_failures
+from gtm.health.shift_review import ShiftChecks
 from gtm.model.document.gray_failure import GrayFailurePart
+from gtm.model.document.service_routing import RampPart
+from gtm.model.impairment import Impairment, ImpairmentEvidence, ShiftBlocker, Symptom
 from gtm.model.signals import UNANSWERED_BUCKET, CallerClass, Signal
 
 DETECTOR = GrayFailureDetector(GrayFailurePart())
@@ -30,6 +34,8 @@ def sample(attempts, *, rejected=0, hung=0, window_s=30.0, by_outcome=True, **fi
         pytest.param(sample(10, hung=4), sample(10), 0, id="hangs that may be chance"),
         pytest.param(sample(1000, rejected=300), sample(10), 0, id="reference that may be chance"),
         pytest.param(sample(10, rejected=3), sample(1000, rejected=80), 0, id="small sample"),
+        pytest.param(sample(20, rejected=6), sample(1000, rejected=80), 0, id="likely but not certain"),
+        pytest.param(sample(1000, rejected=300), sample(20), 0, id="reference likely but not certain"),
         pytest.param(sample(1000, rejected=400), sample(1000), 400, id="certain 4xx"),
         pytest.param(sample(1000, hung=400), sample(1000), 400, id="certain hangs"),
         pytest.param(sample(9, rejected=9), sample(1000), 0, id="below the smallest sample"),
@@ -103,3 +109,21 @@ def test_local_callers_share_the_errors_from_half_of_the_overall_error_ratio(loc
         for counts in local_counts
     ]
     assert local_callers_fail_too(signals) is expected
+
+
+@pytest.mark.parametrize(("receiver_errors", "blocker"), [(90, None), (150, ShiftBlocker.PEERS_DEGRADED)])
+def test_a_shift_for_latency_is_undone_if_it_fails_over_one_percent_more_requests(receiver_errors, blocker):
+    context = ShiftContext(
+        now=1000.0,
+        detector=DETECTOR,
+        ramp_settings=RampPart(),
+        clusters_in_rotation=("eu", "us"),
+        signal_by_cluster={"eu": sample(10_000), "us": sample(10_000, errors=receiver_errors)},
+        forced_up_clusters=(),
+        is_idle_by_plan=lambda _cluster: False,
+        receivers_of=lambda _cluster: ("us",),
+        receiver_utilisation_without=lambda _cluster, _others: 0.5,
+        may_fail_back=lambda _impairment: True,
+    )
+    slow = Impairment(evidence=ImpairmentEvidence(symptom=Symptom.LATENCY), percent=5)
+    assert ShiftChecks(context, "eu", slow, {}).reason_to_undo() is blocker

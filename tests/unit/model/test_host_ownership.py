@@ -10,7 +10,9 @@ from gtm.model.hosts.ownership import (
     claims_of,
     covering_wildcard,
     is_observed,
+    is_synced,
     next_owner,
+    valid_claims,
 )
 from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ServiceKey
@@ -159,3 +161,19 @@ def test_the_older_of_two_zones_with_one_origin_decides(newer):
     zones = [zone(), renamed(zone(), "second")]
     world = state(*zones).evolve(created=World().created.set(zones[newer].key, 1))
     assert [rules.resource for rules in ZoneIndex(world).containing(HOST)] == [zones[1 - newer]]
+
+
+@pytest.mark.parametrize(
+    ("in_zone", "in_publication", "is_valid"),
+    [("shop", "rival", True), ("rival", "shop", True), ("rival", "rival", False)],
+)
+def test_a_claim_is_valid_if_the_zone_or_a_publication_admits_it(in_zone, in_publication, is_valid):
+    world = state(zone(namespaces=[in_zone]), publication(namespaces=[in_publication]))
+    assert bool(valid_claims(world, ZoneIndex(world), HOST, [claim("shop")])) is is_valid
+
+
+def test_the_annotation_that_earlier_releases_stored_marks_a_service_as_synced():
+    service = listing("shop/web", HOST)
+    metadata = service.metadata.model_copy(update={"annotations": {"gtm.internal/source": "eu"}})
+    assert not is_synced(service)
+    assert is_synced(service.model_copy(update={"metadata": metadata}))

@@ -4,7 +4,14 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.drill.evidence.moves import describe_move, faulted_sites, list_names, named_services, switches_over
+from gtm.drill.evidence.moves import (
+    describe_move,
+    faulted_sites,
+    list_names,
+    moves_by_plan,
+    named_services,
+    switches_over,
+)
 from gtm.drill.evidence.stored_moves import expected_moves
 from gtm.drill.records import State
 from tests.support.drill_samples import scenario
@@ -45,6 +52,15 @@ def test_both_ends_of_a_cut_link_are_faulted(fault, sites):
 @pytest.mark.parametrize(("fault", "expected"), [("drain, cluster: us", False), (SWITCHOVER, True)])
 def test_a_switchover_fault_promotes_a_standby(fault, expected):
     assert switches_over(scenario("", "web", fault=fault)) is expected
+
+
+@pytest.mark.parametrize(
+    ("second_fault", "expected"), [("withdraw, cluster: eu", True), ("kill, process: backend", False)]
+)
+def test_the_plan_alone_moves_the_traffic_only_if_every_fault_is_an_override(second_fault, expected):
+    drain = scenario("", "web")
+    method = (*drain.method, *scenario("", "web", fault=second_fault).method)
+    assert moves_by_plan(drain.model_copy(update={"method": method})) is expected
 
 
 def test_a_scenario_names_the_services_of_its_faults_and_gtm_probes():
