@@ -185,7 +185,7 @@ HISTORIES = st.lists(st.tuples(FAULTS, DRAINS | FAULTS, WAITS), min_size=2, max_
 @example([*START, ("drain", 20), ("step_clocks", SITES, 8 * HOUR_S)]).via("a boot with a wrong clock")
 @example([*START, ("power_cut", 3 * HOUR_S), ("take_over", 1), ("wait", 3), ("drain", 20)]).via("a lost site")
 @example([*START, ("take_over", 25), ("wait", 3), ("drain", 20)]).via("a site that kept running")
-def test_no_override_ends_early_and_each_one_ends(events):
+def test_overrides_end_but_never_early_despite_wrong_clocks_and_outages(events):
     fleet = run_in_virtual_time(run_history(events))
     assert not fleet.early_by_s
     for site in SITES:

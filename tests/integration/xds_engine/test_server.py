@@ -245,7 +245,7 @@ def _accepted(name: str, version: str) -> Callable[[ClientStatus], bool]:
     return lambda status: status.acked_by_type.get(SECRET, {}).get(name) == version
 
 
-async def test_point_40_a_stalled_client_delays_no_other_and_then_gets_the_latest_state() -> None:
+async def test_a_stalled_client_delays_no_other_and_then_gets_the_latest_state() -> None:
     async with running() as harness:
         body = b"x" * 1_000_000
 

@@ -57,7 +57,7 @@ def test_lasting_failure_is_reported_within_100_s_and_ends_after_the_repair(fail
 
 
 @pytest.mark.parametrize("failure", [REFUSED, TIMEOUT, LinkFailure.PEER_REJECTS])
-def test_repeated_outages_of_45_s_are_no_failure(failure):
+def test_a_link_that_recovers_within_45_s_each_time_is_never_reported_as_failed(failure):
     cluster = Cluster()
     for _ in range(20):
         assert cluster.run(45, lambda *_: failure) == math.inf

@@ -130,7 +130,7 @@ def test_contradicting_settings_are_rejected(spec):
         resource(boundTo="eu", **spec)
 
 
-def test_the_field_is_not_stored_unless_it_is_set():
+def test_bound_to_is_not_stored_unless_it_is_set():
     assert b"boundTo" not in codec.encode(resource())
     assert b"boundTo" in codec.encode(resource(boundTo="eu", routing={"policy": {"allowedClusters": ["eu"]}}))
 

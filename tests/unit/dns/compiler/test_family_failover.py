@@ -47,7 +47,7 @@ def test_each_family_goes_to_the_cluster_where_it_works(strategy):
     assert responses(DUAL_STACK, FRA6, NYC4, **routing) == only(f"{FRA4} {FRA4_B}", NYC6)
 
 
-def test_the_other_clusters_keep_their_proportions():
+def test_when_one_family_fails_in_a_cluster_the_others_keep_their_proportions():
     sites = {"fra": (FRA4, FRA6), "nyc": (NYC4, NYC6), "sin": (SIN4, SIN6)}
     ipv4, ipv6 = responses(sites, FRA4, strategy="weighted", weights={"fra": 16, "nyc": 3, "sin": 1})
     assert ipv4 == {f"A {NYC4}": 15, f"A {SIN4}": 5}

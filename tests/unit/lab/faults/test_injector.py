@@ -67,7 +67,7 @@ def fault(kind: str, **parts: object) -> DrillFault:
     return ProcessFault.model_validate({"fault": kind, **parts})
 
 
-async def test_the_killed_live_again_once_it_is_lifted(sleepers: Sleepers, tmp_path: Path) -> None:
+async def test_killed_processes_restart_when_the_fault_is_lifted(sleepers: Sleepers, tmp_path: Path) -> None:
     faults = LabFaults(tmp_path / "faults.sock")
     assert await faults.inject(fault("kill", process="backend", cluster="ap")) == "killed a, b"
     assert [sleepers.processes.pid(name) for name in "ab"] == [None, None]
@@ -76,7 +76,9 @@ async def test_the_killed_live_again_once_it_is_lifted(sleepers: Sleepers, tmp_p
     await faults.lift()
 
 
-async def test_whoever_dies_leaves_nothing_frozen(sleepers: Sleepers, tmp_path: Path) -> None:
+async def test_frozen_processes_resume_when_the_injecting_client_dies(
+    sleepers: Sleepers, tmp_path: Path
+) -> None:
     faults = LabFaults(tmp_path / "faults.sock")
     assert await faults.inject(fault("pause", process="backend", cluster="ap", count="one")) == "froze a"
     await until(lambda: sleepers.state("a") == "T")
@@ -86,7 +88,9 @@ async def test_whoever_dies_leaves_nothing_frozen(sleepers: Sleepers, tmp_path: 
     await until(lambda: sleepers.state("a") == "S")
 
 
-async def test_what_cant_be_undone_is_said(sleepers: Sleepers, tmp_path: Path) -> None:
+async def test_lifting_a_fault_names_a_process_that_cannot_restart(
+    sleepers: Sleepers, tmp_path: Path
+) -> None:
     faults = LabFaults(tmp_path / "faults.sock")
     await faults.inject(fault("kill", process="backend", cluster="ap", count="one"))
     (tmp_path / "sleep-a").unlink()
@@ -94,7 +98,9 @@ async def test_what_cant_be_undone_is_said(sleepers: Sleepers, tmp_path: Path) -
         await faults.lift()
 
 
-async def test_what_was_asked_and_given_up_answers_nothing_else(sleepers: Sleepers, tmp_path: Path) -> None:
+async def test_the_reply_to_a_cancelled_request_is_not_used_for_the_next_one(
+    sleepers: Sleepers, tmp_path: Path
+) -> None:
     faults = LabFaults(tmp_path / "faults.sock")
     await faults.gateway_counts()
     given_up = asyncio.ensure_future(faults.inject(fault("kill", process="backend", cluster="ap")))
@@ -107,7 +113,7 @@ async def test_what_was_asked_and_given_up_answers_nothing_else(sleepers: Sleepe
     assert all(sleepers.processes.pid(name) for name in "abc")
 
 
-async def test_what_isnt_there_is_refused_before_anything_is_touched(
+async def test_a_fault_without_a_matching_process_is_rejected_before_any_injection(
     sleepers: Sleepers, tmp_path: Path
 ) -> None:
     faults = LabFaults(tmp_path / "faults.sock")
@@ -128,7 +134,7 @@ async def test_what_isnt_there_is_refused_before_anything_is_touched(
     await faults.lift()
 
 
-def test_what_killed_processes_shared_is_swept_up(tmp_path: Path) -> None:
+def test_only_the_faketime_files_of_ended_processes_are_removed(tmp_path: Path) -> None:
     ended, running = 2**22 + 1, os.getpid()
     for process in (ended, running):
         (tmp_path / f"faketime_shm_{process}").touch()

@@ -27,7 +27,7 @@ KEY = f"-----BEGIN PRIVATE KEY-----\n{SECRET_TEXT}\n-----END PRIVATE KEY-----\n"
         "x" * 490 + KEY,
     ],
 )
-def test_point_38_secrets_are_never_shown(message: str) -> None:
+def test_secrets_are_redacted_from_a_nack_message(message: str) -> None:
     shown = redact(message)
     assert SECRET_TEXT[:16] not in shown
     assert len(shown) <= MAX_MESSAGE_LENGTH
