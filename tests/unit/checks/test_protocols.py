@@ -362,6 +362,7 @@ async def test_a_connection_lost_during_a_stall_is_a_local_error():
 async def test_a_hanging_target_fails_even_if_the_loop_is_always_late():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         check = asyncio.ensure_future(prepare(silent.getsockname()[1], timeout="100ms").run())
-        while not (await asyncio.wait([check], timeout=0))[0]:
+        while not check.done():
+            await asyncio.sleep(0)
             time.sleep(0.05)  # noqa: ASYNC251 - stalls the loop
     assert check.result() == "timeout after 0.1s"

@@ -104,7 +104,7 @@ async def test_the_reply_to_a_cancelled_request_is_not_used_for_the_next_one(
     faults = LabFaults(tmp_path / "faults.sock")
     await faults.gateway_counts()
     given_up = asyncio.ensure_future(faults.inject(fault("kill", process="backend", cluster="ap")))
-    await asyncio.wait({given_up}, timeout=0)  # it has asked and waits
+    await asyncio.sleep(0)  # lets it send the request
     given_up.cancel()
     await asyncio.wait({given_up})
     assert given_up.cancelled()
