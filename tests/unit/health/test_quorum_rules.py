@@ -3,7 +3,14 @@
 
 import pytest
 
-from gtm.health.quorum import counted_witnesses, electorate, lost_sites, tally, witnesses_isolated_by
+from gtm.health.quorum import (
+    clusters_probed_by,
+    counted_witnesses,
+    electorate,
+    lost_sites,
+    tally,
+    witnesses_isolated_by,
+)
 from gtm.model.document import Witness
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.vote import WitnessHeartbeat
@@ -11,7 +18,7 @@ from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.support.fleet_records import profile
-from tests.support.targets import cluster
+from tests.support.targets import cluster, service
 
 LOST = ClusterLedger(lost=Withdrawal(at=1.0))
 SILENT = ClusterLedger(silent=HeartbeatLoss(at=1.0))
@@ -140,3 +147,16 @@ def test_a_vote_on_a_silent_cluster_needs_a_whole_round_after_the_silence(
 def test_a_witness_is_isolated_when_no_other_site_could_answer_its_probes(others, isolated):
     world = fleet(active("a"), active("z"), *others)
     assert witnesses_isolated_by(world, ["z"]) - {"b"} == isolated
+
+
+@pytest.mark.parametrize("state", ["joining", "leaving"])
+def test_no_witness_probes_a_cluster_that_is_not_active(state):
+    assert clusters_probed_by(fleet(active("a"), active("b"), active("c", state=state)), "a") == ("b",)
+
+
+def test_a_cluster_with_only_targets_gives_a_witness_no_other_site_to_reach():
+    documents = (active("fra"), service())
+    world = restore_world(
+        fleet(active("a"), active("z")), {keys.document(each.key): each for each in documents}
+    )
+    assert "a" in witnesses_isolated_by(world, ["z"])

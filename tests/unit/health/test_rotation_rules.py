@@ -176,3 +176,15 @@ def test_a_force_down_of_one_listener_takes_only_that_listener_out_of_rotation(f
     for access in AccessPath:
         status = evaluate_rotation(view(), HEALTHY, access, overrides(forced), "us")
         assert status.is_in_rotation is (access not in out_of_rotation)
+
+
+def test_one_resolved_target_is_enough_to_fail_open_or_to_force_a_cluster_up():
+    destinations = ClusterDestinations((target(healthy=False), target(UNRESOLVED, "other", healthy=False)))
+    assert evaluate_targets(view(), destinations, overrides()).is_usable_when_all_down
+    assert evaluate_targets(view(), destinations, overrides("force_up")).is_in_rotation
+
+
+def test_a_cluster_is_unresolved_only_while_no_witness_has_voted_on_any_target():
+    failed = target(UNRESOLVED, healthy=False, voting_site_count=2)
+    destinations = ClusterDestinations((failed, target(UNRESOLVED, "other", healthy=False)))
+    assert evaluate_targets(view(), destinations, overrides()).because.reason is Reason.NO_HEALTHY

@@ -127,3 +127,11 @@ def test_a_shift_for_latency_is_undone_if_it_fails_over_one_percent_more_request
     )
     slow = Impairment(evidence=ImpairmentEvidence(symptom=Symptom.LATENCY), percent=5)
     assert ShiftChecks(context, "eu", slow, {}).reason_to_undo() is blocker
+
+
+def test_a_peer_that_reports_no_statuses_does_not_dilute_the_comparison_of_4xx():
+    signals = {name: sample(1000, rejected=400) for name in ("eu", "us")}
+    signals["ap"] = sample(100_000, by_outcome=False)
+    assert dict(client_error_outliers(DETECTOR, signals)) == {}
+    signals["us"] = sample(1000)
+    assert dict(client_error_outliers(DETECTOR, signals))["eu"].attempts == 1000

@@ -19,7 +19,7 @@ from gtm.routing.single_active.following import (
 )
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from tests.support.fleet_records import WEB
+from tests.support.fleet_records import WEB, cluster_document
 from tests.support.single_active_fleet import (
     DB,
     QUEUE,
@@ -194,3 +194,32 @@ def test_a_group_stays_if_any_one_of_its_services_cannot_move(member):
 def test_groups_of_the_same_name_in_two_namespaces_are_separate():
     document, other = fleet().global_services()[DB], ServiceKey("other", "db")
     assert single_active_groups({DB: document, other: document}) == [[DB], [other]]
+
+
+def test_a_policy_that_forbids_only_another_cluster_does_not_block_the_move():
+    world = tcp_fleet("healthCheck", routing={"policy": {"forbiddenClusters": ["ap"]}})
+    assert moves(failing(world, "eu", "ap")) == EU_TO_US
+
+
+@pytest.mark.parametrize("mode", ["healthCheck", "leader"])
+@pytest.mark.parametrize("state", ["joining", "leaving"])
+def test_the_record_never_moves_to_a_cluster_that_is_not_active(mode, state):
+    document = cluster_document("us", "us", state)
+    assert moves(restore_world(only_us_passes(mode), {keys.document(document.key): document})) == []
+
+
+def test_a_cluster_passes_while_any_one_of_its_targets_passes():
+    passing, failed = (
+        DnsDestination(target_key=key, address_or_cname="192.0.2.1", has_health_check=True, **fields)
+        for key, fields in (("a", {"has_passing_majority": True}), ("b", {"healthy": False}))
+    )
+    service = dataclasses.replace(
+        fleet_inputs_of(tcp_fleet("healthCheck")).service_inputs(DB),
+        destinations_by_cluster={"eu": ClusterDestinations((passing, failed))},
+    )
+    assert _check_result(service, "eu").name == "PASSES"
+
+
+def test_a_new_member_of_a_group_does_not_hide_the_previous_cluster():
+    world = failing(fleet(mode="healthCheck"), "eu", "ap")
+    assert moves(world.evolve(active=world.active.delete(QUEUE))) == EU_TO_US

@@ -183,3 +183,63 @@ def test_leader_candidates_follow_the_order_and_list_withdrawn_gateways_as_spare
     eu, *others = planned(with_ledger(world, "eu", gateways={"eu-gw-2/ingress": VOTED_OUT})).active.candidates
     assert [candidate.cluster for candidate in others] == ["us", "ap"]
     assert (eu.gateways, eu.spare_gateways) == ((("127.0.0.1", 15443),), (("127.0.0.2", 15443),))
+
+
+def test_a_gateway_without_an_ingress_listener_is_no_way_to_the_leader():
+    gateways = tuple(replace(each, ports=replace(each.ports, ingress=0)) for each in profile("eu").gateways)
+    world = restore_world(
+        tcp_fleet("leader"), {keys.profile("eu"): replace(profile("eu"), gateways=gateways)}
+    )
+    eu = planned(world).active.candidates[0]
+    assert (eu.cluster, eu.gateways, eu.spare_gateways) == ("eu", (), ())
+
+
+def test_an_inherited_record_of_a_headless_service_opens_no_cluster():
+    world = with_record(tcp_fleet("manual", headless=True), lineage_id="old", is_inherited=True)
+    assert planned(world).active.cluster == ""
+
+
+def test_an_inherited_record_opens_no_cluster_that_has_targets():
+    world = with_record(tcp_fleet("manual", targets=targets_in("eu")), lineage_id="old", is_inherited=True)
+    assert planned(world).active.cluster == ""
+
+
+def test_a_record_without_a_cluster_keeps_the_service_closed(manual):
+    assert planned(with_record(manual, "")).route(CLIENTS).outcome.reason is Reason.NO_ACTIVE_CLUSTER
+
+
+@pytest.mark.parametrize(("all_down", "expected"), [("failOpen", {"eu": 100}), ("noData", {})])
+def test_an_unhealthy_active_cluster_keeps_its_traffic_only_with_fail_open(all_down, expected):
+    world = failing(tcp_fleet("manual", routing={"allDown": all_down}), "eu")
+    assert (weights(world), weights(world, US)) == (expected, expected)
+
+
+def test_dns_names_no_passive_cluster_of_a_headless_service():
+    assert weights(forced_down(tcp_fleet("manual", headless=True), "eu")) == {}
+
+
+@pytest.mark.parametrize(
+    ("previous", "target", "answer"), [("deleted", "us", ["us"]), ("eu", "deleted", ["eu"]), ("a", "b", [])]
+)
+def test_a_switchover_may_name_a_cluster_that_no_longer_exists(manual, previous, target, answer):
+    world = with_record(manual, previous, switchover=replace(TO_US, target=target))
+    assert list(weights(world)) == answer
+
+
+def without_report(world, cluster):
+    return world.evolve(services=world.services.set(DB, world.services[DB].delete(cluster)))
+
+
+def test_a_cluster_that_is_listed_but_exports_nothing_is_not_planned_or_answered(manual):
+    assert set(planned(without_report(manual, "ap")).clusters) == {"eu", "us"}
+    assert weights(without_report(manual, "eu")) == {}
+    assert weights(without_report(with_ledger(tcp_fleet("leader"), "eu", **LOST), "us")) == {"ap": 100}
+
+
+def test_dns_does_not_fail_open_for_a_service_that_no_gateway_serves_publicly():
+    world = with_reports(tcp_fleet("manual", hosts=[]), "eu", served=Served())
+    assert weights(world) == {}
+
+
+def test_with_leader_a_healthy_recorded_cluster_keeps_the_reason_active():
+    assert ("eu", Reason.ACTIVE) in reasons(tcp_fleet("leader"))
