@@ -68,6 +68,8 @@ _HEADERS_MS = "%COMMON_DURATION(DS_RX_BEG:US_RX_BEG:ms)%"
 _IS_LOCAL = (
     f"xds.upstream_host_metadata.filter_metadata['{SOCKET_MATCH}']['{PEER_LABEL}'] == '{names.LOCAL_ZONE}'"
 )
+_IS_FORWARDING = f"xds.route_name.startsWith('{names.FORWARDING_ROUTE}')"
+"""A forwarding route marks the request before the logs run, also if it selects a local endpoint."""
 _HEDGED = f"'{names.HEDGED_METADATA}' in xds.route_metadata.filter_metadata"
 _TIMED_OUT = (
     "response.code_details == 'response_timeout'"
@@ -181,12 +183,14 @@ def _count_streams(manager: hcm_pb2.HttpConnectionManager, caller: CallerClass) 
     is_open, ended = _log_type_filter(UpstreamPeriodic), _log_type_filter(UpstreamEnd)
     if manager.stat_prefix == "partner":  # these calls can be forwarded to other clusters
         is_open, ended = _all(is_open, cel_filter(_IS_LOCAL)), _all(ended, cel_filter(_IS_LOCAL))
+    elif manager.stat_prefix == ListenerName.INGRESS:
+        is_open = _all(is_open, _any(_forwarded_filter(is_forwarded=False), cel_filter(_IS_LOCAL)))
     router.upstream_log.append(_event_logger(caller, is_open, names.OPEN_STREAM))
     if manager.stat_prefix in _OUTSIDE_CALLERS:
         router.upstream_log.append(_event_logger(caller, ended, names.ENDED))
     elif manager.stat_prefix == ListenerName.INGRESS:
-        forwarded = _all(_forwarded_filter(is_forwarded=True), ended)
-        router.upstream_log.append(_event_logger(caller, forwarded, names.ENDED))
+        received = _all(_forwarded_filter(is_forwarded=True), ended, cel_filter(f"!{_IS_FORWARDING}"))
+        router.upstream_log.append(_event_logger(caller, received, names.ENDED))
     router.upstream_log_options.upstream_log_flush_interval.FromMilliseconds(SAMPLE_MS)
     manager.http_filters[-1].typed_config.CopyFrom(pack(router))
 
@@ -240,9 +244,11 @@ def _attempt_loggers(caller: CallerClass) -> tuple[AccessLog, ...]:
 def _signal_logger(
     caller: CallerClass, filters: list[AccessLogFilter], config: stats_pb2.Config
 ) -> AccessLog:
-    """Omit forwarded requests. The first ingress has counted them, and only it knows a partner's calls."""
-    direct = [_forwarded_filter(is_forwarded=False)] if caller is CallerClass.EAST_WEST else []
-    return _local_logger(caller, [*filters, *direct], config)
+    """Omit requests that pass two ingress listeners. The second cannot tell a partner's calls from others."""
+    if caller is CallerClass.EAST_WEST:
+        kept_here = cel_filter(f"{_IS_FORWARDING} && {_IS_LOCAL}")
+        filters = [*filters, _any(_forwarded_filter(is_forwarded=False), kept_here)]
+    return _local_logger(caller, filters, config)
 
 
 def _forwarded_filter(*, is_forwarded: bool) -> AccessLogFilter:
@@ -254,7 +260,7 @@ def _forwarded_filter(*, is_forwarded: bool) -> AccessLogFilter:
 
 
 def _local_logger(caller: CallerClass, filters: list[AccessLogFilter], config: stats_pb2.Config) -> AccessLog:
-    # The ingress listener has only local endpoints.
+    # An ingress listener reaches peers only on forwarding routes, which `filters` handle.
     local = [] if caller is CallerClass.EAST_WEST else [cel_filter(_IS_LOCAL)]
     return AccessLog(name=_LOGGER, filter=_all(*filters, *local), typed_config=pack(config))
 

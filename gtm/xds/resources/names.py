@@ -17,6 +17,9 @@ FORWARDED_MARK = ";forwarded"
 """Ends the source header of a request that an ingress listener has forwarded to another cluster.
 A workload's path, which can also follow a semicolon, starts with a slash."""
 
+FORWARDING_ROUTE = "forward/"
+"""Starts the name of each ingress route that follows the plan."""
+
 HOPS_HEADER = "x-gtm-hops"
 """One character for each egress or public listener that the request has entered."""
 

@@ -15,6 +15,7 @@ import yaml
 
 from gtm.model.document import Witness
 from gtm.model.interception import INJECTED_LABEL
+from gtm.model.signals import CallerClass
 from gtm.store import keys
 from gtm.store.protocol import Delete
 from gtm.xds.resource import ENDPOINT
@@ -22,14 +23,18 @@ from gtm.xds.resources import names
 from gtm.xds.resources.single_active import forwarded_tcp_name, update_decisions
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from tests.integration.agent.two_clusters import DB, two_clusters
-from tests.support.envoy import Backend, eventually, get_envoy_path
+from tests.support.envoy import REPORTS_LOAD, Backend, eventually, get_envoy_path
 from tests.support.gateway_world import policy_document
 from tests.support.ports import free_port
+from tests.support.skips import not_applicable
 from tests.support.tcp_backend import TcpBackend, answers, dial
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
 HOST = {"host": "db.shop.global:80"}
+needs_load_reports = pytest.mark.skipif(
+    not REPORTS_LOAD, reason=not_applicable("Envoy 1.36 reports no signals")
+)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -230,16 +235,55 @@ async def test_a_connection_closes_when_the_grace_period_ends(fleet, stack):
     assert await connection.ended(90)
 
 
-async def test_a_passive_cluster_forwards_a_request(fleet, stack):
+def call_from_eu_to_us(fleet, path):
+    """Return the arguments of a request like those that eu's gateway sends to the ingress of us."""
+    return {
+        "url": f"https://{fleet.us.address}:{fleet.us.ingress}{path}",
+        "headers": {**HOST, names.SUBSET_HEADER: "80/", names.SOURCE_HEADER: "eu"},
+        "ssl": as_gateway(fleet, "eu"),
+        "server_hostname": names.gateway_host("us"),
+    }
+
+
+async def post_to_ingress_of_us(fleet):
+    async with aiohttp.ClientSession() as session:
+        response = await session.post(**call_from_eu_to_us(fleet, "/body"))
+        assert response.ok, await response.text()
+        return (await response.json())["backend"]
+
+
+async def test_a_passive_cluster_forwards_a_request(fleet):
+    assert await post_to_ingress_of_us(fleet) == "eu"
+
+
+@needs_load_reports
+async def test_a_forwarded_stream_is_backend_traffic_only_in_the_active_cluster(fleet, stack):
+    async def open_streams(site):
+        return sum((await site.envoy.counters(f"east-west.*{names.OPEN_STREAM}")).values())
+
+    before = {site: await open_streams(site) for site in (fleet.eu, fleet.us)}
     session = await stack.enter_async_context(aiohttp.ClientSession())
-    response = await session.post(
-        f"https://{fleet.us.address}:{fleet.us.ingress}/body",
-        headers={**HOST, names.SUBSET_HEADER: "80/", names.SOURCE_HEADER: "eu"},
-        ssl=as_gateway(fleet, "eu"),
-        server_hostname=names.gateway_host("us"),
-    )
-    assert response.ok, await response.text()
-    assert (await response.json())["backend"] == "eu"
+    await stack.enter_async_context(session.ws_connect(**call_from_eu_to_us(fleet, "/socket")))
+
+    async def eu_counts_it():
+        return await open_streams(fleet.eu) > before[fleet.eu]
+
+    await eventually(eu_counts_it, "eu counts the stream")
+    assert await open_streams(fleet.us) == before[fleet.us]
+
+
+@needs_load_reports
+async def test_a_signal_counts_calls_from_other_clusters_only_at_its_own_endpoints(tmp_path):
+    async with two_clusters(tmp_path) as fleet:
+        await fleet.record("eu")
+        await fleet.eu.reports(is_open=True)
+        await served_by("eu", fleet.us.address, fleet.db_port)
+        assert [await post_to_ingress_of_us(fleet) for _ in range(5)] == ["eu"] * 5
+        await fleet.record("us")
+        await fleet.us.reports(is_open=True)
+        assert await post_to_ingress_of_us(fleet) == "us"
+        await eventually(lambda: "us" in fleet.manager.world.signals.get(DB, {}), "us has a signal")
+        assert fleet.manager.world.signals[DB]["us"].callers == {CallerClass.EAST_WEST: (1, 0)}
 
 
 async def test_a_passive_cluster_forwards_a_connection_once_and_applies_the_policies(fleet, stack):

@@ -112,11 +112,10 @@ async def test_three_ca_rotations_open_no_incident_and_cut_no_stream(tmp_path):
                 return False
             passed = {site: await count(site, "gtm-link-peers.upstream_rq_200$") for site in sites}
             passed_checks.append(passed)
-            return all(passed[site] > passed_checks[0][site] for site in sites)
+            has_signal = "us" in fleet.manager.world.signal_reports
+            return has_signal and all(passed[site] > passed_checks[0][site] for site in sites)
 
-        await eventually(is_done, "both links pass a check after the last rotation", 4 * CA_LIFETIME_S)
+        await eventually(is_done, "links and signals work after the last rotation", 4 * CA_LIFETIME_S)
         assert first_seen == {}
-        # Rejected load reports can outlast the 15 s after which an agent withdraws its signals.
-        await eventually(lambda: "us" in fleet.manager.world.signal_reports, "the gateways count the calls")
         for site in sites:
             assert await count(site, "ssl.fail_verify_(error|san)") == 0

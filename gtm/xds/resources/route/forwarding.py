@@ -187,7 +187,7 @@ def _forwarding_routes(
         template.response_headers_to_remove.remove(names.UNSERVED_HEADER)
     for name, retries in retry_policy.outbound_retry_routes(port.timeouts, HttpRoutingRule(name=""), Match()):
         route = Route.FromString(template.SerializeToString() + retries)
-        route.name = f"forward/{name}"
+        route.name = f"{names.FORWARDING_ROUTE}{name}"
         yield route
 
 

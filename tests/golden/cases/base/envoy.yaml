@@ -1926,13 +1926,21 @@ Listener:
                       '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                       expression: response.code_details == 'response_timeout' || (response.code_details == 'stream_idle_timeout'
                         && response.code == 504)
-                - header_filter:
-                    header:
-                      invert_match: true
-                      name: x-gtm-source
-                      string_match:
-                        suffix: ;forwarded
-                      treat_missing_header_as_empty: true
+                - or_filter:
+                    filters:
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                            == '@local'
             name: envoy.access_loggers.stats
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -1957,13 +1965,21 @@ Listener:
                       op: LE
                       value:
                         default_value: 399
-                - header_filter:
-                    header:
-                      invert_match: true
-                      name: x-gtm-source
-                      string_match:
-                        suffix: ;forwarded
-                      treat_missing_header_as_empty: true
+                - or_filter:
+                    filters:
+                    - header_filter:
+                        header:
+                          invert_match: true
+                          name: x-gtm-source
+                          string_match:
+                            suffix: ;forwarded
+                          treat_missing_header_as_empty: true
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                            == '@local'
             name: envoy.access_loggers.stats
             typed_config:
               '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2070,13 +2086,21 @@ Listener:
                           op: GE
                           value:
                             default_value: 1
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2098,13 +2122,21 @@ Listener:
                     - status_code_filter:
                         comparison:
                           value: {}
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2185,13 +2217,21 @@ Listener:
                               op: LE
                               value:
                                 default_value: 32800
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2258,13 +2298,21 @@ Listener:
                                   op: GE
                                   value:
                                     default_value: 1
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2319,13 +2367,21 @@ Listener:
                               op: GE
                               value:
                                 default_value: 4100
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2357,13 +2413,21 @@ Listener:
                           op: LE
                           value:
                             default_value: 7325
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2396,13 +2460,21 @@ Listener:
                           op: LE
                           value:
                             default_value: 11425
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2435,13 +2507,21 @@ Listener:
                           op: LE
                           value:
                             default_value: 20225
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2474,13 +2554,21 @@ Listener:
                           op: LE
                           value:
                             default_value: 36225
-                    - header_filter:
-                        header:
-                          invert_match: true
-                          name: x-gtm-source
-                          string_match:
-                            suffix: ;forwarded
-                          treat_missing_header_as_empty: true
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2495,9 +2583,26 @@ Listener:
                     value_fixed: '1'
                   stat_prefix: gtm_attempts
               - filter:
-                  log_type_filter:
-                    types:
-                    - UpstreamPeriodic
+                  and_filter:
+                    filters:
+                    - log_type_filter:
+                        types:
+                        - UpstreamPeriodic
+                    - or_filter:
+                        filters:
+                        - header_filter:
+                            header:
+                              invert_match: true
+                              name: x-gtm-source
+                              string_match:
+                                suffix: ;forwarded
+                              treat_missing_header_as_empty: true
+                        - extension_filter:
+                            name: envoy.access_loggers.extension_filters.cel
+                            typed_config:
+                              '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                              expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                == '@local'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -2522,6 +2627,11 @@ Listener:
                     - log_type_filter:
                         types:
                         - UpstreamEnd
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: '!xds.route_name.startsWith(''forward/'')'
                 name: envoy.access_loggers.stats
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config

@@ -602,15 +602,23 @@ Listener:
                               '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                               expression: response.code_details == 'response_timeout' || (response.code_details
                                 == 'stream_idle_timeout' && response.code == 504)
-                          header_filter: (removed)
+                          or_filter: (removed)
                         '[3]':
-                          header_filter:
-                            header:
-                              invert_match: true
-                              name: x-gtm-source
-                              string_match:
-                                suffix: ;forwarded
-                              treat_missing_header_as_empty: true
+                          or_filter:
+                            filters:
+                            - header_filter:
+                                header:
+                                  invert_match: true
+                                  name: x-gtm-source
+                                  string_match:
+                                    suffix: ;forwarded
+                                  treat_missing_header_as_empty: true
+                            - extension_filter:
+                                name: envoy.access_loggers.extension_filters.cel
+                                typed_config:
+                                  '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                  expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                    == '@local'
                   typed_config:
                     counters:
                       '[0]':
@@ -638,13 +646,21 @@ Listener:
                             op: LE
                             value:
                               default_value: 399
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config

@@ -400,13 +400,21 @@ Listener:
                         '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
                         expression: response.code_details == 'response_timeout' || (response.code_details == 'stream_idle_timeout'
                           && response.code == 504)
-                  - header_filter:
-                      header:
-                        invert_match: true
-                        name: x-gtm-source
-                        string_match:
-                          suffix: ;forwarded
-                        treat_missing_header_as_empty: true
+                  - or_filter:
+                      filters:
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
               name: envoy.access_loggers.stats
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -431,13 +439,21 @@ Listener:
                         op: LE
                         value:
                           default_value: 399
-                  - header_filter:
-                      header:
-                        invert_match: true
-                        name: x-gtm-source
-                        string_match:
-                          suffix: ;forwarded
-                        treat_missing_header_as_empty: true
+                  - or_filter:
+                      filters:
+                      - header_filter:
+                          header:
+                            invert_match: true
+                            name: x-gtm-source
+                            string_match:
+                              suffix: ;forwarded
+                            treat_missing_header_as_empty: true
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                              == '@local'
               name: envoy.access_loggers.stats
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -544,13 +560,21 @@ Listener:
                             op: GE
                             value:
                               default_value: 1
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -572,13 +596,21 @@ Listener:
                       - status_code_filter:
                           comparison:
                             value: {}
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -659,13 +691,21 @@ Listener:
                                 op: LE
                                 value:
                                   default_value: 32800
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -732,13 +772,21 @@ Listener:
                                     op: GE
                                     value:
                                       default_value: 1
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -793,13 +841,21 @@ Listener:
                                 op: GE
                                 value:
                                   default_value: 4100
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -831,13 +887,21 @@ Listener:
                             op: LE
                             value:
                               default_value: 7325
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -870,13 +934,21 @@ Listener:
                             op: LE
                             value:
                               default_value: 11425
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -909,13 +981,21 @@ Listener:
                             op: LE
                             value:
                               default_value: 20225
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -948,13 +1028,21 @@ Listener:
                             op: LE
                             value:
                               default_value: 36225
-                      - header_filter:
-                          header:
-                            invert_match: true
-                            name: x-gtm-source
-                            string_match:
-                              suffix: ;forwarded
-                            treat_missing_header_as_empty: true
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.route_name.startsWith('forward/') && xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -969,9 +1057,26 @@ Listener:
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
                 - filter:
-                    log_type_filter:
-                      types:
-                      - UpstreamPeriodic
+                    and_filter:
+                      filters:
+                      - log_type_filter:
+                          types:
+                          - UpstreamPeriodic
+                      - or_filter:
+                          filters:
+                          - header_filter:
+                              header:
+                                invert_match: true
+                                name: x-gtm-source
+                                string_match:
+                                  suffix: ;forwarded
+                                treat_missing_header_as_empty: true
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: xds.upstream_host_metadata.filter_metadata['envoy.transport_socket_match']['gw']
+                                  == '@local'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
@@ -996,6 +1101,11 @@ Listener:
                       - log_type_filter:
                           types:
                           - UpstreamEnd
+                      - extension_filter:
+                          name: envoy.access_loggers.extension_filters.cel
+                          typed_config:
+                            '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                            expression: '!xds.route_name.startsWith(''forward/'')'
                   name: envoy.access_loggers.stats
                   typed_config:
                     '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
