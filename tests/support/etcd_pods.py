@@ -59,9 +59,6 @@ async def etcd_pods(test_fleet, names):
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         for node in nodes.values():
             stack.push_async_callback(node.close)
-        # All members stop first, because asyncio leaks a connection that arrives while its listener closes.
-        for node in nodes.values():
-            stack.push_async_callback(node.lose)
         await asyncio.gather(*(node.add_machine() for node in nodes.values()))
         finished = asyncio.Event()
         for node in nodes.values():
@@ -153,6 +150,11 @@ class Node:
         await self._plane.kubectl("delete", "nodes", *self._node_names)
 
     async def block_load_balancer(self):
+        # asyncio takes three loop iterations to hand over a connection, and leaks it if the listener closes.
+        for listener in self._listeners:
+            asyncio.get_running_loop().remove_reader(listener.sockets[0])
+        for _ in range(3):
+            await asyncio.sleep(0)
         while self._listeners:
             self._listeners.pop().close()
         for connection in self._connections:
