@@ -16,6 +16,7 @@ from tests.support.drill_samples import drill_state, lab_world, rejections, scen
 CDN, MINE = "https://cdn.example.net/", "shop/mine from clients:us"
 BUDGET = "failedShare: 1%"
 KILL = "kill, process: gateway, cluster: us"
+WINDOW = FaultWindow(began_at=10.0, fault_at=10.0, ended_at=30.0)
 
 
 @pytest.fixture(scope="module")
@@ -28,9 +29,7 @@ def requests(label, site, *times, ok=True, kind="visit"):
 
 
 def evidence(world, spec, samples):
-    """The fault lasts from 10 to 30 s."""
-    window = FaultWindow(began_at=10.0, fault_at=10.0, ended_at=30.0)
-    return gather_evidence(spec, drill_state(world, spec), {}, samples, window)
+    return gather_evidence(spec, drill_state(world, spec), {}, samples, WINDOW)
 
 
 def moved(label, at=15, **options):
@@ -175,6 +174,7 @@ def test_a_move_of_dns_answers_alone_moves_no_request(world):
         ("http://meshed.shop.global/", KILL, True),
         ("meshed", "load, requestsPerSecond: 1, service: shop/meshed, source: eu", True),
         ("meshed", "load, requestsPerSecond: 1, service: shop/meshed, source: ap", False),
+        ("meshed", "load, requestsPerSecond: 1, service: shop/meshed", True),
     ],
 )
 def test_a_move_of_one_clusters_callers_needs_requests_from_there(world, probe, fault, is_requested):
@@ -191,3 +191,127 @@ def test_a_move_of_one_clusters_callers_needs_requests_from_there(world, probe, 
 def test_other_probes_need_not_move_if_the_fault_is_limited_to_a_probed_service(world):
     spec = scenario(BUDGET, "mine", CDN, fault="drain, cluster: us, service: shop/mine")
     assert evidence(world, spec, [*moved(MINE), *requests("probe 2", "us", *range(30))]).missing() == ""
+
+
+def test_a_probe_of_an_unknown_service_must_move_if_the_faults_service_has_no_requests(world):
+    spec = scenario(BUDGET, CDN, fault="drain, cluster: us, service: shop/mine")
+    assert evidence(world, spec, moved("probe 1")).missing() == ""
+    stayed = evidence(world, spec, requests("probe 1", "us", *range(30)))
+    assert stayed.missing() == "no request of probe 1 moved to another site"
+
+
+def test_an_unknown_probe_that_moves_does_not_hide_a_service_whose_clients_were_elsewhere(world):
+    samples = [*requests(MINE, "eu", *range(30)), *moved("probe 2")]
+    found = evidence(world, scenario(BUDGET, "mine", CDN), samples)
+    assert found.missing() == "no request of shop/mine moved to another site"
+    assert found.seconds_until_moved(0.99) is None
+
+
+def test_a_service_that_is_neither_probed_nor_named_needs_no_moved_request(world):
+    spec = scenario(BUDGET, "mine")
+    samples = [*moved(MINE), *requests("shop/web from cluster:us", "us", *range(30), kind="call")]
+    found = gather_evidence(spec, drill_state(world, spec, is_lab=True), {}, samples, WINDOW)
+    assert {client.service for client in found.clients} == {"shop/mine", "shop/web"}
+    assert found.missing() == ""
+
+
+@pytest.mark.parametrize(
+    ("fault", "missing"),
+    [
+        ("drain, cluster: us", "no request of probe 1 moved to another site"),
+        ("switchover, service: shop/db, cluster: us, to: eu", ""),
+    ],
+)
+def test_a_probe_of_an_unknown_service_need_not_move_in_a_switchover(world, fault, missing):
+    state = replace(drill_state(world, scenario("")), forecast={"moves": {}, "moved_services": ["shop/db"]})
+    samples = requests("probe 1", "us", *range(30))
+    assert (
+        gather_evidence(scenario(BUDGET, CDN, fault=fault), state, {}, samples, WINDOW).missing() == missing
+    )
+
+
+def test_a_pass_without_probes_or_moving_clients_names_every_moved_service(world):
+    found = evidence(world, scenario(""), requests("shop/other from clients:us", "eu", 5, 15))
+    assert found.caveat() == "no request of shop/checkout, shop/meshed, shop/mine, shop/web was measured"
+
+
+@pytest.mark.parametrize(
+    ("spec", "samples", "message"),
+    [
+        pytest.param(
+            scenario(BUDGET, "mine"),
+            requests(MINE, "us", 1, kind="dns"),
+            "no request was sent",
+            id="only DNS queries",
+        ),
+        pytest.param(
+            scenario(BUDGET, "mine", fault="drain, cluster: us, service: shop/mine"),
+            requests(MINE, "eu", 1),
+            "no tested client of shop/mine is served by us",
+            id="fault limited to the service",
+        ),
+        pytest.param(
+            scenario(BUDGET, "gtm:mine", CDN),
+            requests("probe 2", "eu", 1),
+            "no tested client of shop/mine is served by us",
+            id="unknown probe at another site",
+        ),
+        pytest.param(
+            scenario(BUDGET, "mine"),
+            [*requests(MINE, "eu", 1), SampledRequest(at=2, kind="visit", label=MINE, ok=False, clusters=())],
+            "no tested client of shop/mine is served by us",
+            id="one response without a site",
+        ),
+    ],
+)
+def test_a_drill_is_rejected_if_the_faulted_site_served_none_of_its_first_requests(
+    world, spec, samples, message
+):
+    (rejection,) = unmeasurable_expectations(spec, drill_state(world, spec), samples)
+    assert message in rejection
+
+
+def test_the_forecast_of_an_older_manager_rejects_nothing_without_the_earlier_shares(world):
+    spec = scenario(BUDGET, "mine")
+    state = drill_state(world, spec, without=("moves", "moved_services"))
+    assert unmeasurable_expectations(spec, state, requests(MINE, "eu", 1)) == []
+
+
+def test_the_suggested_probe_requests_a_service_that_needs_evidence(world):
+    spec = scenario(BUDGET, "gtm:mine")
+    moves = {"shop/meshed": ServiceMove(), "shop/mine": ServiceMove(needs_evidence=True)}
+    expected = replace(forecast(world, spec), moves=moves)
+    (rejection,) = check_expectations(compute_plan(world)[0], spec, expected, is_lab=False)
+    assert "https://mine.shop.example.com/" in rejection
+
+
+def test_a_service_that_a_lab_calls_only_from_clusters_need_not_wait_for_the_ttl(world):
+    spec = scenario("moved: 1m", "gtm:checkout", fault=KILL, phases="{hold: 1s}")
+    expected = forecast(world, spec, is_lab=True)
+    move = expected.moves["shop/checkout"]
+    assert move.waits_for_ttl
+    expected = replace(expected, moves={"shop/checkout": move})
+    assert check_expectations(compute_plan(world)[0], spec, expected, is_lab=True) == []
+
+
+def test_the_dns_answers_of_a_service_without_moving_requests_do_not_count_for_another(world):
+    spec = scenario("", "mine")
+    other_answers = requests("shop/web from clients:us", "us", *range(30), kind="dns")
+    samples = [*moved(MINE, 10), *moved(MINE, 18, kind="dns"), *other_answers]
+    found = gather_evidence(spec, drill_state(world, spec, is_lab=True), {}, samples, WINDOW)
+    assert found.seconds_until_moved(0.99, with_dns=True) == 8
+
+
+def test_the_suggested_probe_has_a_placeholder_if_the_plan_lacks_the_moved_service(world):
+    spec, older_plan = scenario(BUDGET, "gtm:mine"), compute_plan(lab_world())[0]
+    (rejection,) = check_expectations(older_plan, spec, forecast(world, spec), is_lab=False)
+    assert "https://HOST/" in rejection
+
+
+def test_a_probe_of_a_gateway_is_suggested_if_the_plan_has_no_host_for_the_moved_service(world):
+    spec, plan = scenario(BUDGET, "web", "gtm:meshed"), compute_plan(world)[0]
+    services = {**plan.services, "shop/meshed": replace(plan.services["shop/meshed"], hosts=())}
+    (rejection,) = check_expectations(
+        replace(plan, services=services), spec, forecast(world, spec), is_lab=False
+    )
+    assert "egress listener with `Host: meshed.shop.global`" in rejection

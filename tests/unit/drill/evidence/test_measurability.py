@@ -20,10 +20,14 @@ from tests.support.drill_samples import (
     scenario,
     targets,
 )
+from tests.unit.drill.evidence.scenarios import with_fault
 
 SCENARIOS = sorted((Path(__file__).parents[4] / "multicluster-kind" / "scenarios").glob("*.yaml"))
 CDN = "https://cdn.example.net/"
 BUDGET = "failedShare: 1%"
+SWITCHOVER = "switchover, service: shop/web, cluster: us, to: eu"
+WITHDRAW = "withdraw, cluster: us"
+PAUSE = "pause, process: agent, cluster: us"
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +64,26 @@ def test_the_services_of_the_lab_are_those_that_its_load_requests(tmp_path):
         (scenario("moved: 1m", "other", fault="drain, cluster: us, service: shop/other"), "moves none"),
         (scenario("moved: 1m", "checkout", fault="backend, cluster: us, errorRate: 50%"), "use shifted"),
         (scenario("pause: 5s"), "pause is measured only in a switchover"),
+        (scenario(BUDGET), "url: 'https://checkout.shop.example.com/'"),
+        (scenario("moved: 1m", "web", fault="pause, process: agent"), "moves none"),
+        (
+            with_fault(scenario("moved: 70s", "mine", phases="{share: 50%, hold: 1m}, {hold: 1m}"), PAUSE),
+            "the hold of 60 s is too short",
+        ),
+        (with_fault(scenario("moved: 1m", CDN, phases="{share: 50%, hold: 9s}"), PAUSE), "only 50 % will"),
+        (
+            with_fault(
+                scenario(
+                    "moved: 1m",
+                    "checkout",
+                    "mine",
+                    fault=f"{WITHDRAW}, service: shop/mine",
+                    phases="{hold: 70s}",
+                ),
+                "backend, cluster: us, errorRate: 50%",
+            ),
+            "use shifted",
+        ),
     ],
 )
 def test_an_unmeasurable_expectation_is_rejected_with_advice(world, spec, message):
@@ -77,11 +101,29 @@ def test_an_unmeasurable_expectation_is_rejected_with_advice(world, spec, messag
         scenario("moved: 5s", "meshed"),
         scenario(BUDGET, "checkout", fault="withdraw, cluster: us, side: ingress"),
         scenario(f"moved: 5s, {BUDGET}", "gtm:mine", CDN),
-        scenario(BUDGET, "web", fault="pause, process: agent, cluster: us"),
+        scenario(BUDGET, "web", fault=PAUSE),
+        scenario("moved: 1m", "web", fault=PAUSE),
+        scenario("pause: 5s", fault=SWITCHOVER),
+        with_fault(scenario("pause: 5s", fault=SWITCHOVER), PAUSE),
+        scenario("moved: 30s", "mine", fault=WITHDRAW, phases="{share: 50%, hold: 40s}, {hold: 30s}"),
+        with_fault(scenario("moved: 30s", "mine", fault=WITHDRAW, phases="{hold: 40s}, {hold: 30s}"), PAUSE),
     ],
 )
 def test_a_measurable_scenario_is_accepted(world, spec):
     assert rejections(world, spec) == []
+
+
+def test_the_hold_must_outlast_the_longest_ttl_of_the_probed_services():
+    world = lab_world(brief=targets("eu", "us"), mine=targets("eu", "us", more="dns: {ttl: 60s}"))
+    (rejection,) = rejections(world, scenario("moved: 70s", "brief", "mine"))
+    assert "the DNS answers of shop/mine have a TTL of 60 s" in rejection
+
+
+def test_a_load_fault_may_call_its_service_from_a_cluster_whose_calls_stay(world):
+    spec = with_fault(
+        scenario(BUDGET, "mine"), "load, requestsPerSecond: 1, service: shop/meshed, source: eu"
+    )
+    assert rejections(world, spec, is_lab=True) == []
 
 
 def test_the_load_of_a_lab_does_not_measure_another_service(world):

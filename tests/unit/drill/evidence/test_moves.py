@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The moves that a drill expects, from the shares before and during its fault."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -8,13 +9,16 @@ from gtm.drill.evidence.moves import (
     describe_move,
     faulted_sites,
     list_names,
+    misses_moved_services,
     moves_by_plan,
     named_services,
     switches_over,
 )
 from gtm.drill.evidence.stored_moves import expected_moves
 from gtm.drill.records import State
+from gtm.model.impact import StaleAnswers
 from tests.support.drill_samples import scenario
+from tests.unit.drill.evidence.scenarios import with_fault
 
 STATE = State(id="drill-1", title="t", owner="ann", reason="r", began_at=1.0, wall_time_s=1.0)
 SWITCHOVER = "switchover, service: shop/web, cluster: us, to: eu"
@@ -49,23 +53,37 @@ def test_both_ends_of_a_cut_link_are_faulted(fault, sites):
     assert faulted_sites(scenario("", "web", fault=fault)) == sites
 
 
-@pytest.mark.parametrize(("fault", "expected"), [("drain, cluster: us", False), (SWITCHOVER, True)])
-def test_a_switchover_fault_promotes_a_standby(fault, expected):
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [("drain, cluster: us", False), (SWITCHOVER, True), ("recovery, plan: shop/db", True)],
+)
+def test_a_switchover_or_recovery_fault_promotes_a_standby(fault, expected):
     assert switches_over(scenario("", "web", fault=fault)) is expected
+
+
+def test_a_switchover_beside_another_fault_promotes_a_standby():
+    assert switches_over(with_fault(scenario("", "web"), SWITCHOVER))
+
+
+@pytest.mark.parametrize(("fault", "misses"), [("drain, cluster: us", True), (SWITCHOVER, False)])
+def test_only_a_switchover_may_probe_none_of_the_services_that_it_moves(fault, misses):
+    assert misses_moved_services(scenario("", "other", fault=fault), {}, ["shop/web"]) is misses
 
 
 @pytest.mark.parametrize(
     ("second_fault", "expected"), [("withdraw, cluster: eu", True), ("kill, process: backend", False)]
 )
 def test_the_plan_alone_moves_the_traffic_only_if_every_fault_is_an_override(second_fault, expected):
-    drain = scenario("", "web")
-    method = (*drain.method, *scenario("", "web", fault=second_fault).method)
-    assert moves_by_plan(drain.model_copy(update={"method": method})) is expected
+    assert moves_by_plan(with_fault(scenario("", "web"), second_fault)) is expected
 
 
 def test_a_scenario_names_the_services_of_its_faults_and_gtm_probes():
     spec = scenario("", "gtm:cart", fault="drain, cluster: us, service: shop/web")
     assert named_services(spec) == {"shop/web", "shop/cart"}
+
+
+def test_the_service_of_a_load_fault_is_not_a_named_service():
+    assert named_services(scenario("", fault="load, requestsPerSecond: 1, service: shop/web")) == set()
 
 
 @pytest.mark.parametrize(("names", "end"), [("abcdefghij", "i, j"), ("abcdefghijk", "i, j and others")])
@@ -129,3 +147,16 @@ def test_without_forecast_shares_a_site_that_takes_no_moved_traffic_is_a_bystand
     }
     move = inferred_moves(scenario("", "web"), shares)["shop/web"]
     assert [shift.bystanders for shift in move.requests if "clients:eu" in shift.sources] == [("ap",)]
+
+
+def test_a_change_of_dns_answers_alone_is_an_inferred_move():
+    shares = {"shop/web from clients:us": {"us": 100}, "shop/web from cluster:us": {"eu": 100}}
+    move = inferred_moves(scenario("", "web"), shares)["shop/web"]
+    assert (move.requests, [shift.emptied for shift in move.answers]) == ((), [{"us"}])
+
+
+def test_an_inferred_move_has_the_longest_ttl_of_the_forecast():
+    stale = [StaleAnswers(after_s, percent=0.0) for after_s in (10.0, 60.0, 30.0)]
+    state = replace(STATE, forecast={"stale": msgspec.to_builtins(stale)})
+    moves = expected_moves(scenario("", "web"), state, {"shop/web from clients:us": {"us": 100}}, ()).moves
+    assert moves["shop/web"].ttl_s == 60

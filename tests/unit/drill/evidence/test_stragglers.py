@@ -2,14 +2,17 @@
 """The deadlines by which name servers and clients must have left an emptied site."""
 
 import pytest
+from msgspec.structs import replace
 
 from gtm.drill.evidence.clients import FaultWindow
 from gtm.drill.evidence.moves import ServiceMove, SourceShift
 from gtm.drill.evidence.stragglers import find_stragglers
 from gtm.drill.report.measurements import SampledRequest
 from tests.support.drill_samples import scenario
+from tests.unit.drill.evidence.scenarios import with_fault
 
 DRAIN = scenario("", "web")
+KILL = "kill, process: gateway, cluster: us"
 DNS, CLIENTS = "DNS answers for shop/web", "clients of shop/web"
 
 
@@ -55,6 +58,23 @@ def test_a_failed_query_is_no_answer():
     assert results([sample("dns", 5.0, "us"), sample("dns", 6.0, "eu", ok=False)]) == {DNS: False}
 
 
+def test_an_answer_without_a_known_site_does_not_hide_a_stale_answer():
+    assert results([sample("dns", 5.0, "us"), replace(sample("dns", 6.0, "eu"), clusters=())]) == {DNS: False}
+
+
+@pytest.mark.parametrize(
+    ("site", "server", "measured"),
+    [
+        ("us", "ns1", "ns1 still answered us"),
+        ("us", "", "a name server still answered us"),
+        ("eu", "ns1", "changed on every name server that responded"),
+    ],
+)
+def test_the_dns_result_says_which_name_server_kept_the_site(site, server, measured):
+    found = stragglers([replace(sample("dns", 5.0, site), name_server=server)])
+    assert [each.measured for each in found.expectations] == [measured]
+
+
 @pytest.mark.parametrize(("later_answers", "holds"), [(4, False), (5, True)])
 def test_a_site_with_half_of_the_answers_must_be_absent_from_the_last_five(later_answers, holds):
     answers = [sample("dns", 5.0, "us"), *[sample("dns", 6.0, "eu")] * later_answers]
@@ -64,10 +84,23 @@ def test_a_site_with_half_of_the_answers_must_be_absent_from_the_last_five(later
 @pytest.mark.parametrize("fault", ["freeze, cluster: us", "cut, cluster: us"])
 def test_answers_may_stay_while_reports_are_frozen_or_a_link_is_cut(fault):
     answers = [sample("dns", 0.0, "eu"), sample("dns", 9.0, "us")]
-    assert results(answers, spec=scenario("", "web", fault="kill, process: gateway, cluster: us")) == {
-        DNS: False
-    }
+    kill = scenario("", "web", fault=KILL)
+    assert results(answers, spec=kill) == {DNS: False}
     assert results(answers, spec=scenario("", "web", fault=fault)) == {}
+    assert results(answers, spec=with_fault(kill, fault)) == {}
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("drain, cluster: us", {}), (KILL, {DNS: False})])
+def test_a_partial_last_phase_excuses_old_answers_after_a_drain_but_not_after_a_failure(fault, expected):
+    spec = scenario("", "web", fault=fault, phases="{share: 50%, hold: 30s}")
+    assert results([sample("dns", 0.0, "eu"), sample("dns", 9.0, "us")], spec=spec) == expected
+
+
+def test_an_answer_that_may_omit_the_site_by_chance_does_not_show_that_a_failure_was_detected():
+    answers = [sample("dns", 0.0, "eu"), sample("dns", 9.0, "us")]
+    found = stragglers(answers, {"shop/web": leaving_us(50)}, scenario("", "web", fault=KILL))
+    assert found.expectations == []
+    assert found.not_tested == ["The fault ended before the DNS answers for shop/web had to change."]
 
 
 def test_a_service_that_is_skipped_or_stale_does_not_hide_the_next():
@@ -104,3 +137,22 @@ def test_a_client_of_a_source_that_need_not_move_is_no_straggler():
     assert results([sample("dns", 5.0, "eu"), sample("visit", 29.0, "us", source="clients:ap")]) == {
         DNS: True
     }
+
+
+def test_a_service_that_keeps_a_share_at_the_site_is_not_checked():
+    assert results([sample("dns", 9.0, "us")], {"shop/web": leaving_us(left=10)}) == {}
+
+
+def test_a_client_of_another_service_does_not_hide_a_straggler():
+    visits = [sample("visit", 28.0, "us"), sample("visit", 29.0, "eu", service="shop/cart")]
+    assert results([sample("dns", 5.0, "eu"), *visits]) == {DNS: True, CLIENTS: False}
+
+
+@pytest.mark.parametrize(("old_answers_at", "decided_s"), [((1.0, 8.0), None), ((1.0,), 8.0)])
+@pytest.mark.parametrize(("visit_at", "holds"), [(19.9, True), (20.0, False)])
+def test_the_ttl_counts_from_the_later_of_the_decision_and_the_last_old_answer(
+    old_answers_at, decided_s, visit_at, holds
+):
+    answers = [*(sample("dns", at, "us") for at in old_answers_at), sample("dns", 11.0, "eu")]
+    found = results([*answers, sample("visit", visit_at, "us")], decided_s=decided_s)
+    assert found == {DNS: True, CLIENTS: holds}
