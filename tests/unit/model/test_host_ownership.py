@@ -135,6 +135,7 @@ def test_only_the_most_specific_zone_decides_on_a_host():
 def test_indexes_are_equal_only_if_their_rules_are():
     assert ZoneIndex(state(zone())) == ZoneIndex(state(zone()))
     assert ZoneIndex(state(zone())) != ZoneIndex(state(zone(namespaces=["shop"])))
+    assert ZoneIndex(state(zone())) != object()
 
 
 def test_a_hosts_service_name_is_hashed_only_if_it_exceeds_a_label():
@@ -177,3 +178,20 @@ def test_the_annotation_that_earlier_releases_stored_marks_a_service_as_synced()
     metadata = service.metadata.model_copy(update={"annotations": {"gtm.internal/source": "eu"}})
     assert not is_synced(service)
     assert is_synced(service.model_copy(update={"metadata": metadata}))
+
+
+@pytest.mark.parametrize(("in_zone", "in_publication"), [("shop", "rival"), ("rival", "shop")])
+def test_an_owner_keeps_its_host_while_the_zone_or_a_publication_allows_it(in_zone, in_publication):
+    documents = zone(namespaces=[in_zone]), publication(namespaces=[in_publication])
+    world = state(*documents, owners={HOST: HostOwner(namespace="shop")})
+    assert owner_of(world, claim("rival")).namespace == "shop"
+
+
+def test_an_observed_service_has_no_valid_claim():
+    world = state(zone(), listing("shop/web", HOST, mode="observe"))
+    assert valid_claims(world, ZoneIndex(world), HOST, [claim("shop"), claim("rival")]) == [claim("rival")]
+
+
+def test_a_publications_default_routing_applies_if_its_zone_has_none():
+    zones = ZoneIndex(state(zone(), publication(defaultRouting={"strategy": "spray"})))
+    assert zones.default_routing("shop", [HOST]).strategy == "spray"

@@ -37,12 +37,16 @@ def ingress(healthy=2, *, hosts=(HOST,), gateway="lb:443", is_optional=False, **
     return ServiceReport(localities=counts, served=Served(public=(gateway,)), exposure=exposure, **fields)
 
 
-def state(**reports_by_name):
-    rules = zone(servicePerHost=True)
+def state(*, namespaces=(), **reports_by_name):
+    rules = zone(servicePerHost=True, namespaces=list(namespaces))
     records = {
         keys.service_report("eu", ServiceKey("shop", name)): each for name, each in reports_by_name.items()
     }
     return restore_world(World(), records | {keys.document(rules.key): rules})
+
+
+def with_exposure(report, **fields):
+    return replace(report, exposure=replace(report.exposure, **fields))
 
 
 def host_report(**reports_by_name):
@@ -65,9 +69,11 @@ def test_the_worse_probe_of_a_shared_backend_decides(first, second):
     assert (report.healthy, report.exposure.backends[0].localities[0].healthy) == (1, 1)
 
 
-@pytest.mark.parametrize(("second", "expected"), [(True, True), (False, False)])
-def test_a_shared_backend_is_optional_only_if_it_is_for_every_ingress(second, expected):
-    report = host_report(a=ingress(is_optional=True), b=ingress(is_optional=second))
+@pytest.mark.parametrize(
+    ("first", "second", "expected"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+def test_a_shared_backend_is_optional_only_if_it_is_for_every_ingress(first, second, expected):
+    report = host_report(a=ingress(is_optional=first), b=ingress(is_optional=second))
     assert report.exposure.backends[0].is_optional is expected
 
 
@@ -87,3 +93,51 @@ def test_removing_an_ingress_leaves_no_parts_and_reuses_the_zones():
     after = group_by_host(world.evolve(services=world.services.delete(ServiceKey("shop", "a"))), before)
     assert (len(after.reports), len(after.parts), len(after.targets)) == (0, 0, 0)
     assert after.zones is before.zones
+
+
+def test_a_zone_gives_no_service_to_a_host_of_a_namespace_that_it_excludes():
+    assert OF_HOST not in group_by_host(state(namespaces=["rival"], a=ingress()), HostServices()).reports
+
+
+def test_a_host_is_as_old_as_its_oldest_ingress():
+    report = host_report(a=with_exposure(ingress(), since=20.0), b=with_exposure(ingress(), since=10.0))
+    assert report.exposure.since == 10.0
+
+
+def test_a_gateway_without_a_port_in_its_name_does_not_hide_its_port_80():
+    assert host_report(a=ingress(gateway="lb"), b=ingress(gateway="lb:80")).served.public == ("lb", "lb:80")
+
+
+def test_an_exported_service_that_keeps_a_host_keeps_the_health_of_its_own_pods():
+    exported = ingress(1, hosts=(HOST, "shop.example.org"), export=Export())
+    exported = replace(exported, localities=ingress(2).localities)
+    reports = group_by_host(state(a=exported), HostServices()).reports
+    assert reports[ServiceKey("shop", "a")]["eu"].healthy == 2
+
+
+@pytest.mark.parametrize(
+    ("in_us", "clusters"),
+    [
+        (ingress(), {"eu"}),
+        (ingress(export=Export()), {"eu", "us"}),
+        (ServiceReport(localities=ingress().localities), {"eu", "us"}),
+    ],
+    ids=["its host has moved", "it is also exported", "it has no ingress"],
+)
+def test_a_cluster_leaves_a_service_only_if_all_it_had_were_hosts_that_have_moved(in_us, clusters):
+    key = ServiceKey("shop", "a")
+    world = state(a=ingress(hosts=("shop.example.org",)))
+    world = restore_world(world, {keys.service_report("us", key): in_us})
+    assert set(group_by_host(world, HostServices()).reports[key]) == clusters
+
+
+def test_an_ingress_whose_hosts_have_all_moved_adds_no_health_to_the_service_with_its_name():
+    moved = ingress(1, hosts=("admin.example.com",))
+    moved = with_exposure(moved, host_groups=(), backends=())
+    assert host_report(**{OF_HOST.name: moved}, b=ingress(2)).healthy == 2
+
+
+def test_a_host_merges_with_a_service_of_its_name_that_has_no_ingress():
+    plain = ServiceReport(localities=ingress(1).localities)
+    report = host_report(**{OF_HOST.name: plain}, b=ingress(2))
+    assert (report.hosts, report.healthy) == ((HOST,), 1)

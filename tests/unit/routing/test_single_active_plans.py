@@ -8,7 +8,7 @@ from gtm.model.ids import Side
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
 from gtm.model.plan import Source, SourceKind
 from gtm.model.reason import Reason
-from gtm.model.report import Served
+from gtm.model.report import Exposure, Served
 from gtm.model.single_active import ActiveCluster, ActiveRecord, Switchover, SwitchoverStage
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
@@ -243,3 +243,38 @@ def test_dns_does_not_fail_open_for_a_service_that_no_gateway_serves_publicly():
 
 def test_with_leader_a_healthy_recorded_cluster_keeps_the_reason_active():
     assert ("eu", Reason.ACTIVE) in reasons(tcp_fleet("leader"))
+
+
+def test_a_cluster_that_is_out_of_rotation_gives_its_own_reason_for_an_empty_route():
+    world = failing(tcp_fleet("manual", routing={"allDown": "noData"}), "eu")
+    assert ("eu", Reason.NO_HEALTHY) in reasons(world)
+
+
+def test_dns_fails_open_for_listed_hosts_although_no_gateway_reports_serving_them(manual):
+    assert weights(with_reports(failing(manual, "eu"), "eu", served=Served())) == {"eu": 100}
+
+
+def test_a_service_without_listed_hosts_gets_those_that_its_clusters_report():
+    world = with_reports(tcp_fleet("manual", hosts=[]), "eu", exposure=Exposure(hosts=("db.example.com",)))
+    assert planned(world).hosts == ("db.example.com",)
+
+
+def test_one_external_gateway_beside_its_own_keeps_a_passive_cluster_out_of_dns(manual):
+    own = profile("us").gateways
+    gateways = (*own, replace(own[0], name="external", connect_only=True))
+    world = restore_world(manual, {keys.profile("us"): replace(profile("us"), gateways=gateways)})
+    assert weights(forced_down(world, "eu")) == {"ap": 100}
+
+
+def test_callers_have_routes_to_a_service_without_targets_before_any_cluster_exports_it(manual):
+    assert planned(manual.evolve(services=manual.services.delete(DB))).route(US) is not None
+
+
+def test_callers_have_no_routes_to_a_service_with_targets_and_no_ports():
+    world = tcp_fleet("manual", targets=targets_in("eu"), ports=[])
+    assert {route.source.kind for route in planned(world).routes} == {SourceKind.CLIENTS}
+
+
+def test_dns_prefers_a_passive_cluster_whose_public_gateways_work(manual):
+    world = with_ledger(forced_down(manual, "eu"), "us", sides={"public": VOTED_OUT})
+    assert weights(world) == {"ap": 100}
