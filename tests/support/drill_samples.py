@@ -137,3 +137,8 @@ def failures(drill_report):
     failed = {each.what: each.measured for each in drill_report.expectations if not each.holds}
     assert drill_report.outcome is (Outcome.FAILED if failed else Outcome.PASSED)
     return failed
+
+
+def with_fault(spec, fault):
+    """Return the scenario with a further fault."""
+    return spec.model_copy(update={"method": (*spec.method, *scenario("", fault=fault).method)})

@@ -122,7 +122,8 @@ def _check_probes(
         prefixes = requested.get(service, ())
         if not move.sources or any(source.startswith(prefixes) for source in move.sources):
             continue
-        if any(source.startswith(CLIENTS) for source in move.sources) and plan.services[service].hosts:
+        has_hosts = service in plan.services and plan.services[service].hosts
+        if has_hosts and any(source.startswith(CLIENTS) for source in move.sources):
             advice = _add_probe(plan, [service])
         else:
             namespace, _, name = service.partition("/")

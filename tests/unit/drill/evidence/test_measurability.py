@@ -6,21 +6,23 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gtm.drill.evidence.measurability import unmeasurable_expectations
+from gtm.drill.evidence.measurability import check_expectations, unmeasurable_expectations
 from gtm.drill.evidence.moves import CALLERS, CLIENTS, LAB_SOURCES, describe_move
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.lab.setup.config_files import LabPaths, _load_generator_config
 from gtm.lab.topology import make_topology
+from gtm.routing.compute import compute_plan
 from tests.support.drill_samples import (
     FAULT_AT,
     client,
     drill_state,
+    forecast,
     lab_world,
     rejections,
     scenario,
     targets,
+    with_fault,
 )
-from tests.unit.drill.evidence.scenarios import with_fault
 
 SCENARIOS = sorted((Path(__file__).parents[4] / "multicluster-kind" / "scenarios").glob("*.yaml"))
 CDN = "https://cdn.example.net/"
@@ -158,3 +160,10 @@ def test_sources_that_move_alike_are_stored_once():
     move = describe_move(before, after, {"us"}, ())
     assert sorted(move.sources) == sorted(sources)
     assert len(msgspec.json.encode(move)) < 2000
+
+
+def test_a_service_that_is_newer_than_the_plan_gets_a_rejection_and_no_error():
+    spec = scenario(BUDGET, "web", "gtm:mine")
+    moves = forecast(lab_world(mine=targets("eu", "us")), spec)
+    rejected = check_expectations(compute_plan(lab_world())[0], spec, moves, is_lab=False)
+    assert any("shop/mine" in str(each) for each in rejected)

@@ -17,8 +17,7 @@ from gtm.drill.evidence.moves import (
 from gtm.drill.evidence.stored_moves import expected_moves
 from gtm.drill.records import State
 from gtm.model.impact import StaleAnswers
-from tests.support.drill_samples import scenario
-from tests.unit.drill.evidence.scenarios import with_fault
+from tests.support.drill_samples import scenario, with_fault
 
 STATE = State(id="drill-1", title="t", owner="ann", reason="r", began_at=1.0, wall_time_s=1.0)
 SWITCHOVER = "switchover, service: shop/web, cluster: us, to: eu"

@@ -8,8 +8,7 @@ from gtm.drill.evidence.clients import FaultWindow
 from gtm.drill.evidence.moves import ServiceMove, SourceShift
 from gtm.drill.evidence.stragglers import find_stragglers
 from gtm.drill.report.measurements import SampledRequest
-from tests.support.drill_samples import scenario
-from tests.unit.drill.evidence.scenarios import with_fault
+from tests.support.drill_samples import scenario, with_fault
 
 DRAIN = scenario("", "web")
 KILL = "kill, process: gateway, cluster: us"
