@@ -171,7 +171,9 @@ def _passive_answer(service: ServiceInputs, active: str) -> str:
     def rank(name: str) -> tuple[bool, ...]:
         verdict = service.cluster_views[name].verdict
         return (
-            verdict.liveness is Liveness.LOST or not verdict.public_gateways,
+            verdict.liveness is Liveness.LOST
+            or not verdict.public_gateways
+            or Side.PUBLIC in verdict.sides_out,
             verdict.liveness is not Liveness.FRESH,
             bool(service.active_overrides[name].drains),
         )

@@ -10,6 +10,7 @@ from gtm.model.plan import Source, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.report import Exposure, Served
 from gtm.model.single_active import ActiveCluster, ActiveRecord, Switchover, SwitchoverStage
+from gtm.model.vote import GatewayReachability, Vantage
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
@@ -275,6 +276,14 @@ def test_callers_have_no_routes_to_a_service_with_targets_and_no_ports():
     assert {route.source.kind for route in planned(world).routes} == {SourceKind.CLIENTS}
 
 
-def test_dns_prefers_a_passive_cluster_whose_public_gateways_work(manual):
+def test_dns_avoids_a_passive_cluster_whose_public_listener_is_voted_out(manual):
     world = with_ledger(forced_down(manual, "eu"), "us", sides={"public": VOTED_OUT})
+    assert weights(world) == {"ap": 100}
+
+
+def test_dns_avoids_a_passive_cluster_whose_gateways_fail_their_own_agents_probe(manual):
+    probes = {
+        gateway.name: GatewayReachability(ingress=True, public=False) for gateway in profile("us").gateways
+    }
+    world = restore_world(forced_down(manual, "eu"), {keys.vantage("us", "us"): Vantage(gateways=probes)})
     assert weights(world) == {"ap": 100}
