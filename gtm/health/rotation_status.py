@@ -7,14 +7,14 @@ It reads only recorded facts, and ignores shares, ramps and other clusters.
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gtm.health.fleet import ClusterView
+from gtm.health.fleet import ClusterView, gateways_with_listener
 from gtm.health.overrides import ActiveOverrides
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
 from gtm.model.override import Override
 from gtm.model.plan import Liveness
 from gtm.model.reason import FAILED_INGRESS, Because, Reason
-from gtm.model.report import ServiceReport
+from gtm.model.report import Served, ServiceReport
 
 
 class AccessPath(StrEnum):
@@ -188,11 +188,17 @@ def _is_only_unreachable(
     source_cluster: str | None,
 ) -> bool:
     has_addresses = _unaddressable_reason(cluster_view, report, None) is None and cluster_view.offers(side)
-    return (
-        has_addresses
-        and overrides.down(side) is None
-        and _vote_withdrawal_reason(cluster_view, side, source_cluster) is not None
-    )
+    is_voted_out = _vote_withdrawal_reason(cluster_view, side, source_cluster) is not None
+    fails_checks = is_voted_out or bool(_failing_gateways(cluster_view, report, side))
+    return has_addresses and overrides.down(side) is None and fails_checks
+
+
+def _failing_gateways(cluster_view: ClusterView, report: ServiceReport | None, side: Side) -> tuple[str, ...]:
+    """Return the gateways that have this service's routes, but fail their own agent's check."""
+    served = report.served if report else Served()
+    failing = (served.failing_ingress if side is Side.INGRESS else served.failing_public) or ()
+    listening = gateways_with_listener(cluster_view.verdict.gateways, side) if failing else ()
+    return tuple(name for name in listening if name in failing)
 
 
 def usable_gateways(cluster_view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:

@@ -97,7 +97,7 @@ SENTENCES: dict[Reason, str] = {
     Reason.NO_ENDPOINTS: "{cluster} lists no endpoints",
     Reason.NO_HEALTHY: "{cluster} reports 0 of {total} endpoints healthy",
     Reason.UNRESOLVED: "no witness has resolved the host names of {cluster} yet",
-    Reason.NOT_SERVED: "no gateway of {cluster} has acknowledged routes for the service",
+    Reason.NOT_SERVED: "no healthy gateway of {cluster} has acknowledged routes for the service",
     Reason.NO_GATEWAY: "{cluster} has no gateway with this listener",
     Reason.LOST: "{cluster} is LOST: no heartbeat, and unreachable by quorum",
     Reason.UNREACHABLE: "{cluster} can't be reached, by quorum of {voters}",

@@ -119,6 +119,10 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
     """For other clusters."""
     public: tuple[GatewayName, ...] = ()
     """For clients."""
+    failing_ingress: tuple[GatewayName, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Gateways that `ingress` omits only because they fail their agent's check. They are a last resort."""
+    failing_public: tuple[GatewayName, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The same for `public`."""
 
 
 class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

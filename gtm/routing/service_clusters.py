@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.health.fleet import gateways_with_listener
-from gtm.health.rotation_status import usable_gateways
+from gtm.health.rotation_status import _failing_gateways, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
 from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind
@@ -62,7 +62,7 @@ def _resolution(service: ServiceInputs, targets: ClusterDestinations) -> HostRes
 def unreachable_last_resorts(
     service: ServiceInputs, clusters: Mapping[str, ServiceCluster], routes: Sequence[Route]
 ) -> dict[str, ServiceCluster]:
-    """Give all their gateways to the clusters that a route uses although none of those gateways is usable."""
+    """Give gateways to the clusters that a route uses although none of their gateways is usable."""
     last_resorts: dict[str, ServiceCluster] = {}
     for route in routes:
         if route.outcome is None:
@@ -73,14 +73,19 @@ def unreachable_last_resorts(
         fallbacks = () if is_dns else [fallback.cluster for fallback in route.fallbacks]
         for name in clusters.keys() & {*route.weights, *fallbacks}:
             cluster = last_resorts.get(name, clusters[name])
-            gateways = service.cluster_views[name].verdict.gateways
             if is_dns and not (cluster.public_gateways or cluster.addresses or cluster.cnames):
-                public = gateways_with_listener(gateways, Side.PUBLIC)
+                public = _last_resort_gateways(service, name, Side.PUBLIC)
                 last_resorts[name] = replace(cluster, public_gateways=public)
             elif not is_dns and not cluster.ingress_gateways:
-                ingress = gateways_with_listener(gateways, Side.INGRESS)
+                ingress = _last_resort_gateways(service, name, Side.INGRESS)
                 last_resorts[name] = replace(cluster, ingress_gateways=ingress)
     return last_resorts
+
+
+def _last_resort_gateways(service: ServiceInputs, cluster_name: str, side: Side) -> tuple[str, ...]:
+    """Prefer the gateways that are known to have the service's routes."""
+    view, report = service.cluster_views[cluster_name], service.report_by_cluster.get(cluster_name)
+    return _failing_gateways(view, report, side) or gateways_with_listener(view.verdict.gateways, side)
 
 
 def _health_counts(targets: ClusterDestinations) -> EndpointCounts:

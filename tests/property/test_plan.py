@@ -84,7 +84,12 @@ def reports(draw: st.DrawFn, name: str) -> ServiceReport:
     healthy, degraded, rest = (draw(st.integers(0, 8)) for _ in range(3))
     listed = LocalityHealth(total=healthy + degraded + rest, healthy=healthy, degraded=degraded)
     served = st.sampled_from([gateways(name), gateways(name)[:1], ()])
-    return ServiceReport(localities=(listed,), served=Served(ingress=draw(served), public=draw(served)))
+    healthy_gateways = {side: draw(served) for side in ("ingress", "public")}
+    failing_gateways = {
+        f"failing_{side}": tuple(gateway for gateway in draw(served) if gateway not in names)
+        for side, names in healthy_gateways.items()
+    }
+    return ServiceReport(localities=(listed,), served=Served(**healthy_gateways, **failing_gateways))
 
 
 policies = st.one_of(
@@ -291,9 +296,14 @@ def test_every_exporting_cluster_is_in_exactly_one_list(world: World) -> None:
 
 def is_dns_last_resort(world: World, route: Any) -> bool:
     """A route that fails open keeps unreachable gateways only in place of an empty answer."""
-    ledgers = [world.cluster_ledgers.get(target.cluster, ClusterLedger()) for target in route.targets]
+
+    def fails_checks(cluster):
+        ledger = world.cluster_ledgers.get(cluster, ClusterLedger())
+        is_voted_out = ledger.lost is not None or "public" in ledger.sides
+        return is_voted_out or world.services[WEB][cluster].served.failing_public
+
     fails_open = route.outcome is not None and route.outcome.reason is Reason.FAIL_OPEN
-    return fails_open and all(ledger.lost is not None or "public" in ledger.sides for ledger in ledgers)
+    return fails_open and all(fails_checks(target.cluster) for target in route.targets)
 
 
 @MANY

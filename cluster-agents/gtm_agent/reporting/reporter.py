@@ -7,6 +7,7 @@ gtm_agent.reporting.etcd_writer decides when they are written.
 import math
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -29,6 +30,17 @@ from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 _URGENT_AFTER_SWITCHOVER_S = 5.0
 """A switchover uses up the deferred writes, but a recovery's next `move` waits for synced gateways."""
+
+_ServicesByGateway = dict[str, frozenset[ServiceKey] | None]
+"""The services that each gateway has routes for. None means all services."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _GatewayHealth:
+    """The gateways that pass and that fail the agent's own check, by listener."""
+
+    healthy: dict[Side, _ServicesByGateway]
+    failing: dict[Side, _ServicesByGateway]
 
 
 class ClusterReporter:
@@ -63,7 +75,8 @@ class ClusterReporter:
         self._region = ""
         self._subsets: Mapping[ServiceKey, Mapping[str, Mapping[str, str]]] = {}
         self._served: dict[ServiceKey, Served] = {}
-        self._last_healthy_gateways: _GatewayServicesByListener = {}
+        self._last_gateway_health = _GatewayHealth(healthy={}, failing={})
+        self._failing_at_start: dict[Side, _ServicesByGateway] = {listener: {} for listener in Side}
         self._statuses: dict[str, GatewayStatus] = {}
         self._gate_changes: dict[ServiceKey, str] = {}
         self._urgent_until_s = 0.0
@@ -115,7 +128,7 @@ class ClusterReporter:
 
     def publish_services(self, changed_services: Iterable[ServiceKey]) -> None:
         observed_services = self._observed_services()
-        healthy_gateways = self._healthy_gateways()
+        gateway_health = self._gateway_health()
         for key in changed_services:
             observed = observed_services.get(key)
             report_key = keys.service_report(self._cluster, key)
@@ -125,7 +138,7 @@ class ClusterReporter:
                 self._gate_changes.pop(key, None)
                 self._publisher.drop(report_key)
                 continue
-            served = self._served[key] = self._served_by(key, observed, healthy_gateways)
+            served = self._served[key] = self._served_by(key, observed, gateway_health)
             subsets = self._subsets.get(key, {})
             report = summarize(
                 observed.service, observed.evaluated_endpoints, served, self._region, subsets, self._cluster
@@ -170,14 +183,14 @@ class ClusterReporter:
             self._publisher.want(
                 keys.gateway_status(self._cluster, name), encode(status), is_urgent=is_urgent
             )
-        healthy_gateways = self._healthy_gateways()
-        if healthy_gateways != self._last_healthy_gateways:
-            self._last_healthy_gateways = healthy_gateways
+        gateway_health = self._gateway_health()
+        if gateway_health != self._last_gateway_health:
+            self._last_gateway_health = gateway_health
             self.publish_services(
                 [
                     key
                     for key, observed in self._observed_services().items()
-                    if self._served_by(key, observed, healthy_gateways) != self._served.get(key)
+                    if self._served_by(key, observed, gateway_health) != self._served.get(key)
                 ]
             )
 
@@ -187,10 +200,7 @@ class ClusterReporter:
 
     def restore(self) -> None:
         """Restore the previous run's gateway addresses and served services from etcd."""
-        served_by_gateway: dict[str, dict[Side, set[ServiceKey]]] = {
-            name: {listener: set() for listener in Side} for name in self._replicas
-        }
-        public_gateways: dict[ServiceKey, tuple[str, ...]] = {}
+        served: dict[ServiceKey, Served] = {}
         prefix = self._services_prefix
         for etcd_key, value in self._publisher.stored().items():
             if etcd_key != keys.profile(self._cluster) and not etcd_key.startswith(prefix):
@@ -203,53 +213,56 @@ class ClusterReporter:
                 self._previous_gateways = report.gateways
                 self._routes_by_host = {entry.name: entry.routes_by_host is True for entry in report.gateways}
             if isinstance(report, ServiceReport):
-                key = ServiceKey.parse(etcd_key.removeprefix(prefix))
-                public_gateways[key] = report.served.public
-                for listener, names in (
-                    (Side.INGRESS, report.served.ingress),
-                    (Side.PUBLIC, report.served.public),
-                ):
-                    for name in names:
-                        if name in served_by_gateway:
-                            served_by_gateway[name][listener].add(key)
-        self._balancers.restore(public_gateways, self._previous_gateways)
-        for name, by_listener in served_by_gateway.items():
-            ingress, public = frozenset(by_listener[Side.INGRESS]), frozenset(by_listener[Side.PUBLIC])
-            self._replicas[name].restore_serving(ServicesByListener(ingress=ingress, public=public))
+                served[ServiceKey.parse(etcd_key.removeprefix(prefix))] = report.served
+        self._balancers.restore({key: served[key].public for key in served}, self._previous_gateways)
+        for name, replicas in self._replicas.items():
+            self._failing_at_start[Side.INGRESS][name] = frozenset(
+                key for key in served if name in (served[key].failing_ingress or ())
+            )
+            self._failing_at_start[Side.PUBLIC][name] = frozenset(
+                key for key in served if name in (served[key].failing_public or ())
+            )
+            ingress = frozenset(key for key in served if name in served[key].ingress)
+            public = frozenset(key for key in served if name in served[key].public)
+            replicas.restore_serving(ServicesByListener(ingress=ingress, public=public))
 
     def _served_by(
-        self,
-        key: ServiceKey,
-        observed_service: ObservedService,
-        healthy_gateways: "_GatewayServicesByListener",
+        self, key: ServiceKey, observed_service: ObservedService, gateways: _GatewayHealth
     ) -> Served:
-        ingress, public = (
-            tuple(
-                name
-                for name, services in healthy_gateways[listener].items()
-                if services is None or key in services
-            )
-            for listener in (Side.INGRESS, Side.PUBLIC)
+        service = observed_service.service
+        served = Served(
+            ingress=_serving(gateways.healthy[Side.INGRESS], key),
+            public=_serving(gateways.healthy[Side.PUBLIC], key),
+            failing_ingress=_serving(gateways.failing[Side.INGRESS], key) or UNSET,
+            failing_public=_serving(gateways.failing[Side.PUBLIC], key) or UNSET,
         )
-        if observed_service.service.load_balancers is not None:
-            # An Ingress without an address does not displace the local gateways.
-            public = self._balancers.names(key) or (() if observed_service.service.has_only_hosts else public)
-        return Served(ingress=() if observed_service.service.has_only_hosts else ingress, public=public)
+        # An Ingress without an address does not displace the local gateways.
+        if service.load_balancers is not None and (self._balancers.names(key) or service.has_only_hosts):
+            served = replace(served, public=self._balancers.names(key), failing_public=UNSET)
+        return replace(served, ingress=(), failing_ingress=UNSET) if service.has_only_hosts else served
 
-    def _healthy_gateways(self) -> "_GatewayServicesByListener":
+    def _gateway_health(self) -> _GatewayHealth:
         # External gateways report nothing. By contract they serve every exported service.
         external = [gateway for gateway in self._gateways_in_region("") if gateway.name not in self._replicas]
-        by_listener: _GatewayServicesByListener = {}
+        health = _GatewayHealth(healthy={}, failing={})
         for listener in Side:
-            serving: dict[str, frozenset[ServiceKey] | None] = {
+            serving: _ServicesByGateway = {
                 name: replicas.serving.of(listener) for name, replicas in self._replicas.items()
             }
             serving |= {gateway.name: None for gateway in external if getattr(gateway.ports, listener.value)}
-            by_listener[listener] = {
-                name: serving[name] for name in sorted(serving) if self._is_listener_up(name, listener)
+            healthy = {name: serving[name] for name in serving if self._is_listener_up(name, listener)}
+            failing = {name: serving[name] for name in serving if name not in healthy}
+            # A gateway that has stalled since before this agent started cannot confirm its services.
+            failing |= {
+                name: services
+                for name, services in self._failing_at_start[listener].items()
+                if not serving[name] and not self._replicas[name].is_synced
             }
-        return by_listener
+            health.healthy[listener], health.failing[listener] = healthy, failing
+        return health
 
 
-_GatewayServicesByListener = dict[Side, dict[str, frozenset[ServiceKey] | None]]
-"""The healthy gateways of each listener and the services that they serve. None means all services."""
+def _serving(services_by_gateway: _ServicesByGateway, key: ServiceKey) -> tuple[str, ...]:
+    return tuple(
+        sorted(name for name, services in services_by_gateway.items() if services is None or key in services)
+    )

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The agent's reports about headless services, and their withdrawal."""
+"""The agent's reports about services and gateways."""
 
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 from gtm.model.ids import ServiceKey
-from gtm.model.report import GatewayStatus, HeadlessEndpointShard, ServicePort
+from gtm.model.report import GatewayStatus, HeadlessEndpointShard, Served, ServicePort
 from gtm.model.single_active import GateReport
 from gtm.store.codec import decode
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
@@ -31,6 +31,9 @@ class Wanted:
 
     def drop(self, key: str) -> None:
         self.values.pop(key, None)
+
+    def stored(self) -> dict[str, bytes]:
+        return self.values
 
     def endpoints(self) -> dict[str, int]:
         """Endpoints by shard."""
@@ -107,3 +110,36 @@ def test_a_synced_gateway_is_urgent_only_after_a_switchover() -> None:
     assert not is_urgent("first", "b", "b")
     assert not is_urgent("closed", "b", "c")
     assert is_urgent("opened", "c", "c")
+
+
+def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_restarts() -> None:
+    wanted, key = Wanted(), "clusters/eu/services/shop/web"
+    web = ServicesByListener(ingress=frozenset([WEB]), public=frozenset([WEB]))
+    gateway = SimpleNamespace(serving=web, is_synced=True, is_up=True, status=GatewayStatus(connected=True))
+    gateway.restore_serving = lambda services: setattr(gateway, "serving", services)
+
+    def start_agent():
+        balancers = ExternalLoadBalancerTracker(lambda: None)
+        services = {WEB: judgement(1)}
+        return ClusterReporter(
+            "eu", lambda _: (), {"gw": gateway}, lambda *_: gateway.is_up, lambda: services, balancers, wanted
+        )
+
+    def served_after(**changes):
+        vars(gateway).update(changes)
+        reporter.publish_gateways()
+        return decode(key, wanted.values[key]).served
+
+    healthy = Served(ingress=("gw",), public=("gw",))
+    failing = Served(failing_ingress=("gw",), failing_public=("gw",))
+    reporter = start_agent()
+    assert served_after() == healthy
+    assert b"failing_public" not in wanted.values[key]
+    assert served_after(is_up=False) == failing
+
+    reporter = start_agent()
+    reporter.restore()
+    assert served_after(is_up=True, is_synced=False) == failing  # The new agent has no result yet.
+    assert served_after(is_up=False) == failing
+    assert served_after(is_up=True, serving=web) == healthy
+    assert served_after(is_synced=True, serving=ServicesByListener()) == Served()

@@ -217,6 +217,22 @@ async def test_a_gateway_that_does_not_answer_is_not_served(eu: Stage) -> None:
         await eu.until(lambda: is_served(manager.report(), 2), "it is back")
 
 
+async def test_a_frozen_gateway_of_the_only_cluster_stays_in_the_dns_answers(eu: Stage) -> None:
+    def answered_gateways():
+        service = compute_plan(manager.world)[0].services[str(WEB)]
+        clusters = {name for route in service.client_routes() for name in route.weights}
+        return [gateway for name in clusters for gateway in service.clusters[name].public_gateways]
+
+    async with eu.manager() as manager, eu.agent(), eu.envoy() as envoy:
+        await eu.until(lambda: is_served(manager.report(), 2), "served and healthy")
+        assert answered_gateways() == [GATEWAY]
+        envoy.stop()
+        await eu.until(lambda: manager.report().served.public == (), "the agent's check fails")
+        while_frozen = answered_gateways()
+        envoy.cont()
+        assert while_frozen == [GATEWAY]
+
+
 async def test_envoys_come_and_go_behind_one_address(eu: Stage) -> None:
     seen: list[ServiceReport] = []
     async with eu.manager() as manager, eu.agent(), eu.envoy("a") as first:

@@ -45,6 +45,11 @@ def view(state="active", has_gateways=True, **ledger):
     return view_fleet(restore_world(World(), records))["eu"]
 
 
+def failing(**gateway_by_listener):
+    gateways = {f"failing_{listener}": (name,) for listener, name in gateway_by_listener.items()}
+    return replace(HEALTHY, served=Served(**gateways))
+
+
 def overrides(*names):
     return ActiveOverrides(**dict.fromkeys(names, OVERRIDE))
 
@@ -65,6 +70,10 @@ def overrides(*names):
         pytest.param(UNREACHABLE, report("eu", 0, 0), [], False, False, id="no endpoints"),
         pytest.param({}, replace(HEALTHY, served=Served()), [], False, False, id="routes not acknowledged"),
         pytest.param({}, report("eu", 4, 0), [], False, False, id="no healthy endpoint"),
+        pytest.param({}, failing(public="eu-gw-1"), [], True, False, id="public fails its agent's check"),
+        pytest.param({}, failing(ingress="eu-gw-1"), [], False, True, id="ingress fails its agent's check"),
+        pytest.param({}, failing(public="removed"), [], False, False, id="failing gateway was removed"),
+        pytest.param({}, failing(public="eu-gw-1"), ["force_down"], False, False, id="failing, forced down"),
     ],
 )
 def test_a_cluster_is_a_last_resort_only_if_probes_alone_keep_it_out(

@@ -11,6 +11,7 @@ from gtm.model._map import Map
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, Withdrawal
 from gtm.model.override import Action
+from gtm.model.report import Served
 from gtm.routing.compute import compute_plan
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import cluster_source, facts, override, plan, reasons, shares, world
@@ -40,6 +41,34 @@ def test_the_only_cluster_stays_in_use_when_its_checks_fail(ledger, all_down):
     assert shares(fleet, EU) == {"us": 100}
     assert reasons(fleet, EU)["us"] == "unreachable-last-resort"
     assert plan(fleet).clusters["us"].ingress_gateways
+
+
+def with_stalled_gateway(fleet):
+    """Of the two gateways in us, only the first has the routes, and it fails its agent's check."""
+    served = Served(failing_ingress=("us-gw-1",), failing_public=("us-gw-1",))
+    reports = fleet.services[WEB]
+    return fleet.evolve(services=Map({WEB: reports.set("us", replace(reports["us"], served=served))}))
+
+
+@pytest.mark.parametrize(
+    "fleet",
+    [
+        only_in_us(ClusterLedger()),
+        world(Routing(), healthy={"eu": 10, "us": 10}, overrides=override(Action.FORCE_DOWN, "eu")),
+    ],
+    ids=["only cluster", "after a takeover"],
+)
+def test_the_last_cluster_stays_in_use_when_its_agent_cannot_reach_its_gateway(fleet):
+    fleet = with_stalled_gateway(fleet)
+    assert shares(fleet) == shares(fleet, EU) == {"us": 100}
+    us = plan(fleet).clusters["us"]
+    assert us.public_gateways == us.ingress_gateways == ("us-gw-1",)
+    assert list(down_incidents(fleet, compute_plan(fleet)[0]))
+
+
+def test_a_cluster_with_a_stalled_gateway_gets_no_traffic_while_another_can_serve():
+    fleet = with_stalled_gateway(world(Routing(strategy="failover", order=("us", "eu", "ap"))))
+    assert shares(fleet) == shares(fleet, EU) == {"eu": 100}
 
 
 def test_a_drained_cluster_behind_a_failed_link_is_still_the_last_resort():
