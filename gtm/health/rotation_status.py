@@ -7,14 +7,15 @@ It reads only recorded facts, and ignores shares, ramps and other clusters.
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gtm.health.fleet import ClusterView, gateways_with_listener
+from gtm.health._failing_gateways import failing_gateways, has_failed_listener
+from gtm.health.fleet import ClusterView
 from gtm.health.overrides import ActiveOverrides
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
 from gtm.model.override import Override
 from gtm.model.plan import Liveness
 from gtm.model.reason import FAILED_INGRESS, Because, Reason
-from gtm.model.report import Served, ServiceReport
+from gtm.model.report import ServiceReport
 
 
 class AccessPath(StrEnum):
@@ -42,6 +43,7 @@ class InRotationStatus:
     `is_only_link_down` means that its agent is alive, and that only the calling cluster cannot reach it.
     `fails_ingress_check` means that only the default HTTP check of its ingress keeps it out, and
     `is_agent_silent` is set only for such a cluster.
+    `failing_since_s` is the Unix time at which its own agent removed its last gateway, if it did.
     """
 
     is_in_rotation: bool
@@ -52,6 +54,7 @@ class InRotationStatus:
     is_only_link_down: bool = False
     fails_ingress_check: bool = False
     is_agent_silent: bool = False
+    failing_since_s: float | None = None
 
 
 IN = InRotationStatus(is_in_rotation=True, is_usable_when_all_down=True)
@@ -106,6 +109,9 @@ def evaluate_rotation(
             is_dns_last_resort=is_last_resort and side is Side.PUBLIC,
             is_gateway_last_resort=is_last_resort and side is Side.INGRESS and liveness is not Liveness.LOST,
             is_only_link_down=is_link_down and liveness is Liveness.FRESH,
+            failing_since_s=(report.served.failing_since_s or None)
+            if report and side and has_failed_listener(report, side)
+            else None,
         )
     if overrides.force_up is not None:
         return InRotationStatus(
@@ -189,16 +195,8 @@ def _is_only_unreachable(
 ) -> bool:
     has_addresses = _unaddressable_reason(cluster_view, report, None) is None and cluster_view.offers(side)
     is_voted_out = _vote_withdrawal_reason(cluster_view, side, source_cluster) is not None
-    fails_checks = is_voted_out or bool(_failing_gateways(cluster_view, report, side))
+    fails_checks = is_voted_out or bool(failing_gateways(cluster_view, report, side))
     return has_addresses and overrides.down(side) is None and fails_checks
-
-
-def _failing_gateways(cluster_view: ClusterView, report: ServiceReport | None, side: Side) -> tuple[str, ...]:
-    """Return the gateways that have this service's routes, but fail their own agent's check."""
-    served = report.served if report else Served()
-    failing = (served.failing_ingress if side is Side.INGRESS else served.failing_public) or ()
-    listening = gateways_with_listener(cluster_view.verdict.gateways, side) if failing else ()
-    return tuple(name for name in listening if name in failing)
 
 
 def usable_gateways(cluster_view: ClusterView, report: ServiceReport, side: Side) -> tuple[str, ...]:

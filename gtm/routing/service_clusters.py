@@ -7,8 +7,9 @@ from functools import lru_cache
 import msgspec
 from msgspec.structs import replace
 
+from gtm.health._failing_gateways import failing_gateways
 from gtm.health.fleet import gateways_with_listener
-from gtm.health.rotation_status import _failing_gateways, usable_gateways
+from gtm.health.rotation_status import usable_gateways
 from gtm.health.target_quorum import ClusterDestinations
 from gtm.model.ids import Side
 from gtm.model.plan import HostResolutionState, Route, ServiceCluster, SourceKind
@@ -83,9 +84,10 @@ def unreachable_last_resorts(
 
 
 def _last_resort_gateways(service: ServiceInputs, cluster_name: str, side: Side) -> tuple[str, ...]:
-    """Prefer the gateways that are known to have the service's routes."""
+    """Prefer the gateways that are known to have the service's routes, unless a quorum has removed them."""
     view, report = service.cluster_views[cluster_name], service.report_by_cluster.get(cluster_name)
-    return _failing_gateways(view, report, side) or gateways_with_listener(view.verdict.gateways, side)
+    preferred = tuple(name for name in failing_gateways(view, report, side) if name in view.gateways(side))
+    return preferred or gateways_with_listener(view.verdict.gateways, side)
 
 
 def _health_counts(targets: ClusterDestinations) -> EndpointCounts:

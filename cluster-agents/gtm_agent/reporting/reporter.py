@@ -5,6 +5,7 @@ gtm_agent.reporting.etcd_writer decides when they are written.
 """
 
 import math
+import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -214,6 +215,7 @@ class ClusterReporter:
                 self._routes_by_host = {entry.name: entry.routes_by_host is True for entry in report.gateways}
             if isinstance(report, ServiceReport):
                 served[ServiceKey.parse(etcd_key.removeprefix(prefix))] = report.served
+        self._served = {key: served[key] for key in served if served[key].failing_since_s}
         self._balancers.restore({key: served[key].public for key in served}, self._previous_gateways)
         for name, replicas in self._replicas.items():
             self._failing_at_start[Side.INGRESS][name] = frozenset(
@@ -239,7 +241,9 @@ class ClusterReporter:
         # An Ingress without an address does not displace the local gateways.
         if service.load_balancers is not None and (self._balancers.names(key) or service.has_only_hosts):
             served = replace(served, public=self._balancers.names(key), failing_public=UNSET)
-        return replace(served, ingress=(), failing_ingress=UNSET) if service.has_only_hosts else served
+        if service.has_only_hosts:
+            served = replace(served, ingress=(), failing_ingress=UNSET)
+        return _with_failure_time(served, self._served.get(key))
 
     def _gateway_health(self) -> _GatewayHealth:
         # External gateways report nothing. By contract they serve every exported service.
@@ -260,6 +264,14 @@ class ClusterReporter:
             }
             health.healthy[listener], health.failing[listener] = healthy, failing
         return health
+
+
+def _with_failure_time(served: Served, previous: Served | None) -> Served:
+    if not (served.failing_ingress or served.failing_public):
+        return served
+    if previous and replace(previous, failing_since_s=UNSET) == served:
+        return previous
+    return replace(served, failing_since_s=round(time.time(), 3))
 
 
 def _serving(services_by_gateway: _ServicesByGateway, key: ServiceKey) -> tuple[str, ...]:

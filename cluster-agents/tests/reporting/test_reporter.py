@@ -4,10 +4,13 @@
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from gtm.model.ids import ServiceKey
 from gtm.model.report import GatewayStatus, HeadlessEndpointShard, Served, ServicePort
 from gtm.model.single_active import GateReport
-from gtm.store.codec import decode
+from gtm.store.codec import decode, encode
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.gateways.session import ServicesByListener
 from gtm_agent.health.observer import ObservedService
@@ -131,12 +134,15 @@ def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_resta
         return decode(key, wanted.values[key]).served
 
     healthy = Served(ingress=("gw",), public=("gw",))
-    failing = Served(failing_ingress=("gw",), failing_public=("gw",))
     reporter = start_agent()
     assert served_after() == healthy
     assert b"failing_public" not in wanted.values[key]
-    assert served_after(is_up=False) == failing
+    failing = served_after(is_up=False)
+    assert replace(failing, failing_since_s=UNSET) == Served(failing_ingress=("gw",), failing_public=("gw",))
+    assert failing.failing_since_s > 0
 
+    failing = replace(failing, failing_since_s=1000.0)
+    wanted.values[key] = encode(replace(decode(key, wanted.values[key]), served=failing))
     reporter = start_agent()
     reporter.restore()
     assert served_after(is_up=True, is_synced=False) == failing  # The new agent has no result yet.

@@ -6,8 +6,9 @@ from math import ceil
 
 from msgspec.structs import replace
 
+from gtm.health._failing_gateways import has_failed_listener
 from gtm.health.overrides import is_unexpired
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, Side
 from gtm.model.override import Action, Override
 from gtm.model.plan import Route, SourceKind
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep, move_override_id
@@ -109,9 +110,13 @@ def unavailable(evidence: Evidence, run: RecoveryRun, service: str) -> str:
     cluster = plan.clusters.get(run.target) if plan else None
     if cluster is None or not (cluster.healthy or cluster.degraded):
         return f"{run.target} has no healthy endpoint for {service}"
+    reports = evidence.world.services.get(ServiceKey.parse(service))
+    report = reports.get(run.target) if reports else None
     for route in _routes(evidence, run, service):
         usable = {*route.weights, *(fallback.cluster for fallback in route.fallbacks)}
-        if usable == {run.source}:
+        side = Side.PUBLIC if route.source.kind is SourceKind.CLIENTS else Side.INGRESS
+        is_last_resort = route.outcome and run.target in route.weights and has_failed_listener(report, side)
+        if usable == {run.source} or is_last_resort:
             return f"{route.source} cannot use {run.target} for {service}; see `gtm explain {service}`"
     return ""
 

@@ -5,6 +5,9 @@ from collections.abc import Sequence
 
 from gtm.routing.eligibility import RoutingCandidate
 
+_SIMULTANEOUS_S = 3.0
+"""Agents' checks and clocks differ, so gateways that fail within this time have failed together."""
+
 
 def _best_failing_ingresses(candidates: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
     """Return the clusters that only the default HTTP check keeps out, preferring undrained and live ones.
@@ -23,4 +26,16 @@ def _dns_last_resort(candidates: Sequence[RoutingCandidate]) -> list[RoutingCand
         for candidate in candidates
         if candidate.rotation_status.is_dns_last_resort and candidate.undrained_percent > 0
     ]
-    return [candidate for candidate in unreachable if candidate.was_last_in_rotation] or unreachable
+    recent = _without_earlier_failures(unreachable)
+    return [candidate for candidate in recent if candidate.was_last_in_rotation] or recent
+
+
+def _without_earlier_failures(candidates: Sequence[RoutingCandidate]) -> list[RoutingCandidate]:
+    """Drop the clusters whose gateways failed before another's. The ledger does not record such failures."""
+    times = [candidate.rotation_status.failing_since_s for candidate in candidates]
+    earliest_s = max(filter(None, times), default=0.0) - _SIMULTANEOUS_S
+    return [
+        candidate
+        for candidate, since_s in zip(candidates, times, strict=True)
+        if since_s is None or since_s >= earliest_s
+    ]

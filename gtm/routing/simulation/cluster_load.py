@@ -10,10 +10,12 @@ from typing import NamedTuple
 import msgspec
 
 from gtm.health.fleet import view_fleet
+from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import RequestsPerSecond, ServiceName
-from gtm.model.plan import RoutingPlan
+from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.world import World
+from gtm.routing.eligibility import rotation_status
 from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
@@ -134,7 +136,10 @@ def _sum_service_loads(
             unrouted += rate
             continue
         for target in route.targets:
-            loads[target.cluster] += rate * target.weight / 100
+            if _is_unreachable_for_clients(service, route, target.cluster):
+                unrouted += rate * target.weight / 100
+            else:
+                loads[target.cluster] += rate * target.weight / 100
     rates_per_endpoint = endpoint_rates(service, service.spec.capacity)
     clusters = tuple(
         _cluster_load(service, name, load, rates_per_endpoint.get(name, 0.0))
@@ -148,6 +153,12 @@ def _sum_service_loads(
         ),
         clusters=clusters,
     )
+
+
+def _is_unreachable_for_clients(service: ServiceInputs, route: Route, cluster: str) -> bool:
+    if route.outcome is None or route.source.kind is not SourceKind.CLIENTS:
+        return False
+    return rotation_status(service, cluster, AccessPath.PUBLIC, None).is_dns_last_resort
 
 
 def _cluster_load(

@@ -220,7 +220,7 @@ def _has_dns_answer(service: ServiceInputs, cluster: str) -> bool:
     report = service.report_by_cluster.get(cluster)
     if report is None or service.targets_of(cluster) is not None:
         return status.is_usable_when_all_down
-    is_public = bool(service.spec.hosts or report.served.public)
+    is_public = bool(service.spec.hosts or report.served.public or report.served.failing_public)
     return is_public and service.cluster_views[cluster].offers(Side.PUBLIC)
 
 

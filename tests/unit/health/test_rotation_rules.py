@@ -115,6 +115,23 @@ def test_a_cluster_in_rotation_is_also_usable_when_all_are_down(cluster, service
     assert (status.is_in_rotation, status.is_usable_when_all_down) == (True, True)
 
 
+@pytest.mark.parametrize(
+    ("lists", "expected"),
+    [
+        ({"failing_public": ("eu-gw-1",)}, [None, None, 7.0]),
+        ({"failing_ingress": ("eu-gw-1",)}, [None, 7.0, None]),
+        ({"failing_public": ("eu-gw-1",), "public": ("eu-gw-2",)}, [None, None, None]),
+        ({"failing_ingress": ("eu-gw-1",), "ingress": ("eu-gw-2",)}, [None, None, None]),
+    ],
+)
+def test_the_failure_time_applies_only_to_a_listener_without_a_healthy_gateway(lists, expected):
+    service_report = replace(HEALTHY, served=Served(failing_since_s=7.0, **lists))
+    statuses = [
+        evaluate_rotation(view(), service_report, access, overrides("force_down")) for access in AccessPath
+    ]
+    assert [status.failing_since_s for status in statuses] == expected
+
+
 def test_a_gateway_is_usable_only_after_it_has_acknowledged_the_routes():
     partly_served = replace(HEALTHY, served=Served(public=("eu-gw-2", "removed")))
     assert usable_gateways(view(), partly_served, Side.PUBLIC) == ("eu-gw-2",)

@@ -10,6 +10,7 @@ from gtm.model.document import Routing
 from gtm.model.errors import GuardRefused
 from gtm.model.hook import HookInventory, HookResult, HookState
 from gtm.model.ids import ServiceKey
+from gtm.model.report import Served
 from gtm.model.rollout import RolloutRecord, RolloutStep, RolloutWave
 from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
 from gtm.policy.translate.document_set import build_document_set
@@ -103,6 +104,20 @@ def test_a_move_waits_for_a_standby_that_was_scaled_to_zero(sim, failback):
         scale_web(sim, target, 2)
         assert (sim.submit("resume").state, sim.web_clusters) == ("succeeded", {target})
     assert len(sim.started) == 2 * len(HOOKS)
+
+
+def test_a_recovery_waits_while_the_standbys_gateways_are_only_a_last_resort(sim):
+    web = [ServiceKey("shop", "web")]
+    healthy = report("us").served
+    failing = Served(failing_ingress=healthy.ingress, failing_public=healthy.public)
+    scale_web(sim, "ap", 0)
+    scale_web(sim, "eu", 0)
+    sim.lose("eu")
+    sim.world = with_reports(sim.world, "us", web, served=failing)
+    sim.submit(to="us", fenced=("eu",))
+    assert "cannot use us for shop/web" in sim.settle(200).message
+    sim.world = with_reports(sim.world, "us", web, served=healthy)
+    assert sim.submit("resume").state == "succeeded"
 
 
 def test_the_source_reopens_if_it_never_confirms_its_closing(sim):

@@ -8,12 +8,13 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.services import down_incidents
 from gtm.model._map import Map
-from gtm.model.document import Routing
+from gtm.model.document import CapacityPart, Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, Withdrawal
 from gtm.model.override import Action
-from gtm.model.report import Served
+from gtm.model.report import LoadReport, Served, ServiceLoad
 from gtm.routing.compute import compute_plan
-from tests.support.fleet_records import WEB
+from gtm.routing.simulation.cluster_load import plan_loads
+from tests.support.fleet_records import CLIENTS, WEB
 from tests.unit.routing.worlds import cluster_source, facts, override, plan, reasons, shares, world
 
 FAILED = Withdrawal(at=1.0)
@@ -43,11 +44,12 @@ def test_the_only_cluster_stays_in_use_when_its_checks_fail(ledger, all_down):
     assert plan(fleet).clusters["us"].ingress_gateways
 
 
-def with_stalled_gateway(fleet):
-    """Of the two gateways in us, only the first has the routes, and it fails its agent's check."""
-    served = Served(failing_ingress=("us-gw-1",), failing_public=("us-gw-1",))
+def with_stalled_gateway(fleet, cluster="us", since_s=5000.0):
+    """Of a cluster's two gateways, only the first has the routes, and it fails its agent's check."""
+    failing = (f"{cluster}-gw-1",)
+    served = Served(failing_ingress=failing, failing_public=failing, failing_since_s=since_s)
     reports = fleet.services[WEB]
-    return fleet.evolve(services=Map({WEB: reports.set("us", replace(reports["us"], served=served))}))
+    return fleet.evolve(services=Map({WEB: reports.set(cluster, replace(reports[cluster], served=served))}))
 
 
 @pytest.mark.parametrize(
@@ -69,6 +71,40 @@ def test_the_last_cluster_stays_in_use_when_its_agent_cannot_reach_its_gateway(f
 def test_a_cluster_with_a_stalled_gateway_gets_no_traffic_while_another_can_serve():
     fleet = with_stalled_gateway(world(Routing(strategy="failover", order=("us", "eu", "ap"))))
     assert shares(fleet) == shares(fleet, EU) == {"eu": 100}
+
+
+@pytest.mark.parametrize("routing", [Routing(), Routing(strategy="failover", order=("eu", "us"))])
+def test_the_last_resort_is_the_cluster_whose_gateway_failed_last(routing):
+    fleet = world(routing)
+    fleet = fleet.evolve(services=Map({WEB: fleet.services[WEB].delete("ap")}))
+    fleet = with_stalled_gateway(with_stalled_gateway(fleet, "eu", since_s=1400.0), "us", since_s=5000.0)
+    assert shares(fleet) == shares(fleet, cluster_source("ap")) == {"us": 100}
+
+
+def test_clusters_whose_gateways_fail_together_share_the_clients():
+    fleet = world(Routing(), healthy={"eu": 10, "us": 10})
+    fleet = with_stalled_gateway(with_stalled_gateway(fleet, "eu", since_s=4999.0), "us", since_s=5000.0)
+    assert shares(fleet) == {"eu": 50, "us": 50}
+
+
+def test_the_last_resort_includes_a_gateway_that_dns_has_addresses_for():
+    fleet = with_stalled_gateway(only_in_us(ClusterLedger(gateways={"us-gw-1/public": FAILED})))
+    assert compute_plan(fleet)[0].clusters["us"].public_gateways == ("us-gw-2",)
+    assert "us-gw-2" in plan(fleet).clusters["us"].public_gateways
+
+
+def test_a_forecast_counts_the_clients_of_a_stalled_gateway_as_unserved():
+    fleet = only_in_us(ClusterLedger())
+    service = fleet.global_services()[WEB]
+    capacity = CapacityPart(requests_per_second_per_endpoint=100)
+    service = service.model_copy(update={"spec": service.spec.model_copy(update={"capacity": capacity})})
+    load = ServiceLoad(service=str(WEB), source=str(CLIENTS), requests_per_second=500)
+    fleet = fleet.evolve(
+        documents=fleet.documents.set(service.key, service),
+        loads=Map({"us": Map({"0": LoadReport(loads=(load,))})}),
+    )
+    loads = [plan_loads(each, compute_plan(each)[0]) for each in (fleet, with_stalled_gateway(fleet))]
+    assert [each[str(WEB)].unserved for each in loads] == [0, 500]
 
 
 def test_a_drained_cluster_behind_a_failed_link_is_still_the_last_resort():

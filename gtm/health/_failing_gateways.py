@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads from a report which gateways have a service's routes, but fail their own agent's check."""
+
+from gtm.health.fleet import ClusterView, gateways_with_listener
+from gtm.model.ids import Side
+from gtm.model.report import Served, ServiceReport
+
+
+def failing_gateways(cluster_view: ClusterView, report: ServiceReport | None, side: Side) -> tuple[str, ...]:
+    """Return those gateways, if the cluster's profile still lists them."""
+    served = report.served if report else Served()
+    failing = (served.failing_ingress if side is Side.INGRESS else served.failing_public) or ()
+    listening = gateways_with_listener(cluster_view.verdict.gateways, side) if failing else ()
+    return tuple(name for name in listening if name in failing)
+
+
+def has_failed_listener(report: ServiceReport | None, side: Side) -> bool:
+    """Return whether the agent's check leaves no gateway for the service on this listener."""
+    served = report.served if report else Served()
+    if side is Side.INGRESS:
+        return bool(served.failing_ingress and not served.ingress)
+    return bool(served.failing_public and not served.public)
