@@ -104,6 +104,7 @@ class Leader:
             self._publisher,
             lambda: local_cluster.gates.reports,
             monotonic_s=time.monotonic,
+            unix_time_s=time.time,
         )
         self._drill_orders = self._open_drill_orders(registry) if settings.drills.allow else None
         self._hooks = HookExecutor(

@@ -5,7 +5,6 @@ gtm_agent.reporting.etcd_writer decides when they are written.
 """
 
 import math
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -60,8 +59,10 @@ class ClusterReporter:
         publisher: ReportPublisher,
         gate_reports: Callable[[], Mapping[ServiceKey, GateReport]] = dict,
         monotonic_s: Callable[[], float] = lambda: math.inf,
+        unix_time_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._monotonic_s = monotonic_s
+        self._unix_time_s = unix_time_s
         self._gate_reports = gate_reports
         self._cluster = cluster
         self._services_prefix = keys.service_report(cluster, ServiceKey("", "")).rstrip("/") + "/"
@@ -243,7 +244,7 @@ class ClusterReporter:
             served = replace(served, public=self._balancers.names(key), failing_public=UNSET)
         if service.has_only_hosts:
             served = replace(served, ingress=(), failing_ingress=UNSET)
-        return _with_failure_time(served, self._served.get(key))
+        return _with_failure_time(served, self._served.get(key), self._unix_time_s())
 
     def _gateway_health(self) -> _GatewayHealth:
         # External gateways report nothing. By contract they serve every exported service.
@@ -266,12 +267,12 @@ class ClusterReporter:
         return health
 
 
-def _with_failure_time(served: Served, previous: Served | None) -> Served:
+def _with_failure_time(served: Served, previous: Served | None, now_s: float) -> Served:
     if not (served.failing_ingress or served.failing_public):
         return served
     if previous and replace(previous, failing_since_s=UNSET) == served:
         return previous
-    return replace(served, failing_since_s=round(time.time(), 3))
+    return replace(served, failing_since_s=round(now_s, 3))
 
 
 def _serving(services_by_gateway: _ServicesByGateway, key: ServiceKey) -> tuple[str, ...]:

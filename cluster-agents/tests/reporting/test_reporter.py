@@ -4,13 +4,10 @@
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
-from msgspec import UNSET
-from msgspec.structs import replace
-
 from gtm.model.ids import ServiceKey
 from gtm.model.report import GatewayStatus, HeadlessEndpointShard, Served, ServicePort
 from gtm.model.single_active import GateReport
-from gtm.store.codec import decode, encode
+from gtm.store.codec import decode
 from gtm_agent.addresses.load_balancers import ExternalLoadBalancerTracker
 from gtm_agent.gateways.session import ServicesByListener
 from gtm_agent.health.observer import ObservedService
@@ -121,11 +118,18 @@ def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_resta
     gateway = SimpleNamespace(serving=web, is_synced=True, is_up=True, status=GatewayStatus(connected=True))
     gateway.restore_serving = lambda services: setattr(gateway, "serving", services)
 
-    def start_agent():
+    def start_agent(now_s):
         balancers = ExternalLoadBalancerTracker(lambda: None)
         services = {WEB: judgement(1)}
         return ClusterReporter(
-            "eu", lambda _: (), {"gw": gateway}, lambda *_: gateway.is_up, lambda: services, balancers, wanted
+            "eu",
+            lambda _: (),
+            {"gw": gateway},
+            lambda *_: gateway.is_up,
+            lambda: services,
+            balancers,
+            wanted,
+            unix_time_s=lambda: now_s,
         )
 
     def served_after(**changes):
@@ -134,16 +138,13 @@ def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_resta
         return decode(key, wanted.values[key]).served
 
     healthy = Served(ingress=("gw",), public=("gw",))
-    reporter = start_agent()
+    failing = Served(failing_ingress=("gw",), failing_public=("gw",), failing_since_s=1000.0)
+    reporter = start_agent(now_s=1000.0)
     assert served_after() == healthy
     assert b"failing_public" not in wanted.values[key]
-    failing = served_after(is_up=False)
-    assert replace(failing, failing_since_s=UNSET) == Served(failing_ingress=("gw",), failing_public=("gw",))
-    assert failing.failing_since_s > 0
+    assert served_after(is_up=False) == failing
 
-    failing = replace(failing, failing_since_s=1000.0)
-    wanted.values[key] = encode(replace(decode(key, wanted.values[key]), served=failing))
-    reporter = start_agent()
+    reporter = start_agent(now_s=2000.0)
     reporter.restore()
     assert served_after(is_up=True, is_synced=False) == failing  # The new agent has no result yet.
     assert served_after(is_up=False) == failing

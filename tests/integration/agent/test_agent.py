@@ -226,11 +226,13 @@ async def test_a_frozen_gateway_of_the_only_cluster_stays_in_the_dns_answers(eu:
     async with eu.manager() as manager, eu.agent(), eu.envoy() as envoy:
         await eu.until(lambda: is_served(manager.report(), 2), "served and healthy")
         assert answered_gateways() == [GATEWAY]
+        frozen_at_s = time.time()
         envoy.stop()
         await eu.until(lambda: manager.report().served.public == (), "the agent's check fails")
-        while_frozen = answered_gateways()
+        while_frozen, failing_since_s = answered_gateways(), manager.report().served.failing_since_s
         envoy.cont()
         assert while_frozen == [GATEWAY]
+        assert frozen_at_s < failing_since_s <= time.time()
 
 
 async def test_envoys_come_and_go_behind_one_address(eu: Stage) -> None:
