@@ -7,15 +7,15 @@ import socket
 import aiohttp
 import pytest
 import yaml
-from msgspec.structs import astuple
 from prometheus_client import CollectorRegistry
 
 from gtm.federation.ca.authority import Authority
+from gtm.model.report import Served
 from gtm.settings.load import load_settings
 from gtm.waiting import cancel_and_wait
 from gtm_agent.agent import Agent
 from gtm_agent.settings import AgentSettings
-from tests.integration.agent.stage import stage
+from tests.integration.agent.stage import GATEWAY, stage
 from tests.support.failing_tasks import FailingTasks
 from tests.support.ports import free_port
 
@@ -43,11 +43,12 @@ async def status_of(address, path):
 async def test_an_agent_survives_the_failure_of_each_task(eu):
     agent = Agent(load_settings(AgentSettings, eu.config, {}), CollectorRegistry())
     tasks = FailingTasks(agent.supervisor)
+    both_listeners = Served(ingress=(GATEWAY,), public=(GATEWAY,))
     async with eu.manager() as manager, eu.envoy():
         running = asyncio.create_task(agent.run())
         try:
             await eu.answered_by("b0", "b1")
-            await eu.until(lambda: all(astuple(manager.report().served)), "both listeners are reported")
+            await eu.until(lambda: manager.report().served == both_listeners, "both listeners are reported")
             report, instance = manager.report(), manager.world.heartbeats["eu"].instance
             names = sorted(tasks.running)
             assert {"health checks", "reports", "witness", "sidecars", "drill orders"} <= set(names)
