@@ -46,9 +46,20 @@ async def wait_until_admitted(cluster, *names):
     await eventually(matches, f"the sidecar admits {names}")
 
 
+async def active_listeners(cluster):
+    return await cluster.sidecars["web"].get("/config_dump?resource=dynamic_listeners&mask=active_state")
+
+
 async def allow_only(cluster, name):
+    """Wait for the rule itself, because one failed connection does not show that it is in effect."""
     pod = cluster.pods[name]
-    await cluster.configure("---\n" + policy({"ipBlocks": [pod.ipv4 if name == "orders" else pod.ipv6]}))
+    address = pod.ipv4 if name == "orders" else pod.ipv6
+
+    async def has_rule():
+        return f'"{address}"' in await active_listeners(cluster)
+
+    await cluster.configure("---\n" + policy({"ipBlocks": [address]}))
+    await eventually(has_rule, f"the sidecar has the rule for {address}")
     await wait_until_admitted(cluster, name)
 
 
@@ -63,10 +74,7 @@ async def withdraw_export(cluster, *, from_kubernetes, from_assignment):
     """Wait until the server's sidecar no longer intercepts calls to the Service, which shows the update."""
 
     async def has_update():
-        listeners = await cluster.sidecars["web"].get(
-            "/config_dump?resource=dynamic_listeners&mask=active_state"
-        )
-        return CLUSTER_IPV4 not in listeners
+        return CLUSTER_IPV4 not in await active_listeners(cluster)
 
     if from_kubernetes:
         cluster.services = []
