@@ -58,6 +58,16 @@ def test_the_previous_shares_return_at_once_and_stay(action, share, planner_seco
         fleet.run(1)
 
 
+def test_the_ramp_starts_at_a_tenth_of_the_share_until_the_ledger_is_written():
+    fleet = new_fleet()
+    start_drill(fleet)
+    fleet.override(f"{DRILL}-1", None)
+    fleet.run(1)
+    assert fleet.shares()["eu"] == 3
+    fleet.run(5)
+    assert fleet.shares()["eu"] == 7
+
+
 def test_the_drained_cluster_takes_its_part_of_a_survivor_that_fails_its_health_checks():
     fleet = new_fleet()
     fault = start_drill(fleet)

@@ -87,8 +87,12 @@ async def answers_with_eu(shell):
 
 
 async def assert_returns_without_a_ramp(shell):
-    """The first step of the ramp, 5 %, may apply until the manager has written the ledger."""
-    assert await until_share(shell, lambda share: share > 30) <= {0, 5, 9, 33, 34, 50}
+    """The ramp's first step may apply until the manager has written the ledger.
+
+    That step is a tenth of eu's share: 3 % beside two sites and 5 % beside one. The second is 7 % or 10 %.
+    """
+    shares = await until_share(shell, lambda share: share > 30)
+    assert {share for share in shares if share > 5} <= {33, 34, 50}
 
     async def is_answered():
         return min(await answers_with_eu(shell)) > 25
