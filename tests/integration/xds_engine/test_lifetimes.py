@@ -23,7 +23,7 @@ FEATURES = (TTL_FEATURE, "xds.config.supports-resource-in-sotw")
 BEATS = "gtm_xds_server_heartbeats_total"
 
 
-async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp_path: Path) -> None:
+async def test_point_36_envoy_keeps_a_resource_with_a_ttl_until_the_server_stops(tmp_path: Path) -> None:
     async with (
         running() as harness,
         backend("one") as one,
@@ -50,7 +50,7 @@ async def test_point_36_delta_a_lifetime_is_renewed_and_ends_with_the_server(tmp
         await eventually(dropped, "the cluster is dropped once nobody renews it")
 
 
-async def test_point_36_renewal_begins_with_a_lifetime() -> None:
+async def test_point_36_a_resource_with_a_ttl_starts_heartbeats_on_an_idle_stream() -> None:
     # Nothing else wakes the stream: an answer is waited for as good as for ever.
     async with (
         running(patience_s=3600.0) as harness,

@@ -54,7 +54,7 @@ async def test_point_02_a_request_without_a_type_is_an_invalid_argument(delta: b
         assert await stream.end() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-async def test_a_position_that_is_none_is_an_invalid_argument() -> None:
+async def test_a_malformed_position_is_an_invalid_argument() -> None:
     async with (
         running() as harness,
         open_stream(harness.target, delta=True, metadata={"gtm.position": "soon"}) as stream,
@@ -120,7 +120,7 @@ async def test_a_client_that_is_ahead_waits_until_the_server_has_caught_up() -> 
 
 
 @both
-async def test_point_10_a_refusal_is_not_answered_by_the_same(delta: bool) -> None:
+async def test_point_10_a_nacked_version_is_not_resent(delta: bool) -> None:
     async with running() as harness, open_stream(harness.target, delta=delta) as stream:
         harness.board.publish(VIEW, secrets(1, a="1"))
         await stream.send(SECRET, ["a"])
@@ -140,7 +140,7 @@ async def test_point_10_a_refusal_is_not_answered_by_the_same(delta: bool) -> No
         assert await harness.responses_sent("Secret", at_least=2) == 2
 
 
-async def test_point_38_a_refusal_that_quotes_a_key_is_shown_without_it() -> None:
+async def test_point_38_a_private_key_in_a_nack_message_is_redacted() -> None:
     async with running() as harness, open_stream(harness.target, delta=True) as stream:
         harness.board.publish(VIEW, secrets(1, a="1"))
         await stream.send(SECRET, ["a"])
@@ -154,7 +154,7 @@ async def test_point_38_a_refusal_that_quotes_a_key_is_shown_without_it() -> Non
 
 
 @both
-async def test_point_30_a_whole_push_goes_in_order(delta: bool) -> None:
+async def test_point_30_resource_types_are_pushed_in_dependency_order(delta: bool) -> None:
     async with running() as harness, open_stream(harness.target, delta=delta) as stream:
         harness.board.publish(VIEW, secrets(1))
         for type_url in (ROUTE, LISTENER, ENDPOINT, CLUSTER, SECRET):
@@ -202,7 +202,7 @@ async def test_point_07_two_hundred_reconnects_leave_nothing_behind() -> None:
         assert harness.statuses.latest["test"].connected is False
 
 
-async def test_the_newest_stream_speaks_for_its_client() -> None:
+async def test_closing_an_older_stream_keeps_the_client_connected() -> None:
     async with running() as harness:
         harness.board.publish(VIEW, secrets(1, a="1"))
         async with open_stream(harness.target, delta=True) as old:
@@ -218,7 +218,7 @@ async def test_the_newest_stream_speaks_for_its_client() -> None:
         await harness.statuses.until("test", lambda status: not status.connected)
 
 
-async def test_a_client_is_there_as_long_as_any_of_its_streams() -> None:
+async def test_a_client_stays_connected_until_its_last_stream_ends() -> None:
     """An Envoy that is restarted hot and whose successor fails; gRPC for Go, which has a stream for each
     target."""
     async with running() as harness:
@@ -297,7 +297,7 @@ async def test_point_43_a_client_that_never_acks_still_gets_the_latest_state(del
 
 
 @both
-async def test_point_43_changes_and_questions_hardly_wait_for_an_answer_that_never_comes(delta: bool) -> None:
+async def test_point_43_updates_and_subscriptions_do_not_wait_for_the_ack_timeout(delta: bool) -> None:
     async with running() as harness, open_stream(harness.target, delta=delta) as stream:
         harness.board.publish(VIEW, secrets(1, a="1", b="1"))
         async with asyncio.timeout(ACK_TIMEOUT_S / 2):
@@ -335,7 +335,7 @@ async def test_an_address_in_use_is_an_os_error() -> None:
             await server.start(f"127.0.0.1:{taken.getsockname()[1]}", None)
 
 
-async def test_a_unix_socket_will_do(tmp_path: Path) -> None:
+async def test_the_server_listens_on_a_unix_socket(tmp_path: Path) -> None:
     harness = Harness()
     harness.board.publish(VIEW, secrets(1, a="1"))
     path = f"unix:{tmp_path}/x.sock"
@@ -348,7 +348,7 @@ async def test_a_unix_socket_will_do(tmp_path: Path) -> None:
         await harness.server.stop()
 
 
-async def test_a_hostile_number_of_names_is_refused() -> None:
+async def test_a_request_with_too_many_names_is_rejected() -> None:
     async with running() as harness, grpc.aio.insecure_channel(harness.target) as channel:
         harness.board.publish(VIEW, secrets(1, a="1"))
         call = ads_pb2_grpc.AggregatedDiscoveryServiceStub(channel).StreamAggregatedResources()

@@ -57,7 +57,7 @@ def open_single(channel: grpc.aio.Channel, type_url: str, *, delta: bool) -> Raw
 
 @both
 @pytest.mark.parametrize("type_url", TYPES, ids=lambda url: url.rpartition(".")[2])
-async def test_point_02_each_type_has_a_service_where_it_goes_without_saying(
+async def test_point_02_a_per_type_service_accepts_a_request_without_a_type_url(
     type_url: str, delta: bool
 ) -> None:
     async with running() as harness, grpc.aio.insecure_channel(harness.target) as channel:
@@ -101,7 +101,7 @@ async def test_a_clients_streams_add_up_to_one_status(delta: bool) -> None:
 
 
 @both
-async def test_an_envoy_takes_all_types_over_streams_of_their_own(tmp_path: Path, delta: bool) -> None:
+async def test_envoy_is_configured_over_one_stream_per_type(tmp_path: Path, delta: bool) -> None:
     async with (
         running() as harness,
         backend("one") as one,

@@ -40,7 +40,7 @@ async def _accept(stream: RawStream) -> str:
     return str(response.resources[0].version)
 
 
-async def test_point_41_five_hundred_streams_at_once_are_taken_on_in_turn_and_all_served() -> None:
+async def test_point_41_five_hundred_simultaneous_streams_are_all_admitted_and_served() -> None:
     rate = AdmissionRate(streams_per_s=500, burst=50, max_wait_s=30)
     async with running(rate) as harness, AsyncExitStack() as stack:
         harness.board.publish(VIEW, secrets(1, a="1"))
@@ -127,7 +127,7 @@ async def test_point_07_a_thousand_reconnects_leave_neither_tasks_nor_memory() -
         assert grown < GROWTH_BYTES
 
 
-async def test_points_39_and_40_eighteen_of_twenty_go_on_beside_a_stopped_and_a_refusing_one() -> None:
+async def test_points_39_and_40_a_stalled_client_and_a_nacking_client_delay_no_others() -> None:
     """The eighteen have each change before the stopped one has read anything: nobody waits for it."""
     body = b"x" * 1_000_000
     async with running() as harness, AsyncExitStack() as stack:
@@ -159,7 +159,7 @@ async def test_points_39_and_40_eighteen_of_twenty_go_on_beside_a_stopped_and_a_
         assert {r.version for r in (await stopped.receive()).resources} == {"1"}
 
 
-async def test_a_storm_of_refusals_is_answered_only_by_changes() -> None:
+async def test_repeated_nacks_cause_no_extra_responses() -> None:
     async with running() as harness, AsyncExitStack() as stack:
         harness.board.publish(VIEW, secrets(1, a="1"))
         streams = [await _follow(stack, harness, f"n{number}") for number in range(50)]
@@ -181,7 +181,7 @@ async def test_a_storm_of_refusals_is_answered_only_by_changes() -> None:
         assert (nacks, responses) == (50 * rounds, 50 * (rounds + 1)), "no refusal was answered by itself"
 
 
-async def test_streams_move_to_another_server_that_is_newer() -> None:
+async def test_a_client_that_moves_to_a_newer_server_gets_only_the_differences() -> None:
     """What they hold counts there too: versions are hashes of content, so only differences are sent."""
     async with running() as old, running() as new:
         old.board.publish(VIEW, secrets(1, a="1", b="1", c="1"))

@@ -12,7 +12,7 @@ both = pytest.mark.parametrize("variant", list(Variant))
 
 
 @both
-def test_point_43_a_lost_answer_is_made_good_by_sending_the_same_once_more(variant: Variant) -> None:
+def test_point_43_an_unacked_response_is_resent_once_after_a_timeout(variant: Variant) -> None:
     client = Dialogue(variant, {ENDPOINT: {"a": "1", "b": "1"}})
     client.say(ENDPOINT, ("a", "b"))
     lost = client.heard()
@@ -112,7 +112,7 @@ def test_point_43_an_ack_of_the_latest_response_accepts_the_earlier_ones(variant
 
 
 @both
-def test_point_43_a_refusal_is_of_the_response_that_it_names(variant: Variant) -> None:
+def test_point_43_a_nack_applies_only_to_the_response_with_its_nonce(variant: Variant) -> None:
     client, sent, names = _three_under_way(variant)
     client.ack(sent[0], names)
     client.nack(sent[1], names)
@@ -124,9 +124,7 @@ def test_point_43_a_refusal_is_of_the_response_that_it_names(variant: Variant) -
 
 @both
 @pytest.mark.parametrize("type_url", [CLUSTER, ENDPOINT])
-def test_point_43_a_client_that_acks_many_responses_late_is_known_to_have_them_all(
-    variant: Variant, type_url: str
-) -> None:
+def test_point_43_late_acks_of_many_responses_are_all_recorded(variant: Variant, type_url: str) -> None:
     """As a gateway that was stopped for minutes, and then reads and answers all that was sent meanwhile."""
     client = Dialogue(variant, {type_url: {}})
     client.say(type_url, ("*",))

@@ -33,7 +33,7 @@ def test_secrets_are_redacted_from_a_nack_message(message: str) -> None:
     assert len(shown) <= MAX_MESSAGE_LENGTH
 
 
-def test_point_38_the_reason_itself_stays_readable() -> None:
+def test_point_38_a_nack_message_without_secrets_is_not_redacted() -> None:
     message = 'Error adding/updating cluster(s) shop/web|egress: invalid path "/a/b"'
     assert redact(message) == message
 
@@ -42,7 +42,7 @@ def test_point_38_long_messages_are_cut() -> None:
     assert len(redact("word " * 1000)) == MAX_MESSAGE_LENGTH
 
 
-def test_a_status_tells_what_is_held_wholly_refused_and_under_way() -> None:
+def test_client_status_separates_acked_nacked_and_pending_resources() -> None:
     client = Dialogue(Variant.DELTA, {CLUSTER: {"a": "1"}, ENDPOINT: {"a": "1"}})
     client.say(CLUSTER)
     client.say(ENDPOINT, ("a",))

@@ -12,7 +12,7 @@ def delta(content: Content) -> Dialogue:
     return Dialogue(Variant.DELTA, content)
 
 
-def test_point_10_a_refused_version_is_parked_until_its_content_changes() -> None:
+def test_point_10_a_nacked_version_is_not_resent_until_its_content_changes() -> None:
     client = delta({CLUSTER: {"a": "1", "b": "1"}})
     client.say(CLUSTER)
     client.nack(client.heard())
@@ -29,7 +29,7 @@ def test_point_16_nothing_is_sent_when_nothing_changed() -> None:
     assert client.silent()
 
 
-def test_points_17_to_19_the_four_steps_of_the_specification() -> None:
+def test_points_17_to_19_a_subscription_goes_from_wildcard_to_named_to_empty() -> None:
     client = delta({CLUSTER: {"A": "1", "B": "1"}})
     client.say(CLUSTER)
     first = client.heard()
@@ -78,7 +78,7 @@ def test_point_22_a_name_subscribed_again_is_sent_again() -> None:
     assert names_of(client.heard()) == {"a": "1"}
 
 
-def test_point_22_so_is_everything_if_the_wildcard_is() -> None:
+def test_point_22_every_resource_is_resent_when_the_wildcard_is_subscribed_again() -> None:
     client = delta({CLUSTER: {"a": "1", "b": "1"}})
     client.say(CLUSTER)
     client.ack(client.heard())
@@ -88,7 +88,7 @@ def test_point_22_so_is_everything_if_the_wildcard_is() -> None:
     assert (names_of(answer), answer.removed) == ({"a": "1", "c": "1"}, ("b",))
 
 
-def test_point_23_a_phantom_unsubscription_is_ignored() -> None:
+def test_point_23_unsubscribing_from_a_name_that_was_never_subscribed_is_ignored() -> None:
     client = delta({ENDPOINT: {"a": "1"}})
     client.say(ENDPOINT, ("a",))
     client.ack(client.heard(), unsubscribe=("never",))
@@ -139,7 +139,7 @@ def test_point_26_a_reconnecting_client_is_sent_only_differences() -> None:
     assert {name: r.version for name, r in accepted.items()} == {"same": "1", "changed": "2", "new": "1"}
 
 
-def test_point_26_a_wildcard_that_holds_everything_is_sent_nothing() -> None:
+def test_point_26_an_up_to_date_wildcard_client_gets_no_response() -> None:
     client = delta({CLUSTER: {"c": "1"}})
     client.say(CLUSTER, initial={"c": "1"})
     assert client.silent()
@@ -147,13 +147,13 @@ def test_point_26_a_wildcard_that_holds_everything_is_sent_nothing() -> None:
     assert names_of(client.heard()) == {"c": "2"}
 
 
-def test_point_26_names_it_never_asks_for_are_ignored() -> None:
+def test_point_26_initial_versions_of_unsubscribed_names_are_ignored() -> None:
     client = delta({ENDPOINT: {"a": "1"}})
     client.say(ENDPOINT, ("a",), initial={"a": "1", "foreign": "1"})
     assert client.silent()
 
 
-def test_point_27_a_refused_response_makes_nothing_held() -> None:
+def test_point_27_a_nacked_response_does_not_change_the_acked_resources() -> None:
     client = delta({CLUSTER: {"a": "1"}})
     client.say(CLUSTER)
     client.ack(client.heard())
@@ -187,7 +187,7 @@ def test_point_29_the_system_version_is_the_position() -> None:
     assert client.heard().version == "1.1"
 
 
-def test_an_empty_world_is_answered_so_that_the_client_can_start() -> None:
+def test_an_empty_snapshot_gets_a_response_so_that_the_client_can_start() -> None:
     client = delta({})
     client.say(CLUSTER)
     answer = client.heard()
@@ -239,7 +239,7 @@ def test_point_30_a_replacement_is_sent_before_the_removal() -> None:
     ]
 
 
-def test_point_30_nothing_is_taken_while_a_route_is_refused() -> None:
+def test_point_30_no_cluster_is_removed_while_a_route_is_nacked() -> None:
     client = _synced({CLUSTER: {"old": "1"}, ROUTE: {"r": "old"}})
     client.publish({CLUSTER: {"new": "1"}, ROUTE: {"r": "new"}})
     client.ack(client.heard())
@@ -260,7 +260,7 @@ def test_point_30_routes_wait_for_clusters_that_could_not_be_sent_yet() -> None:
     assert [client.heard().type_url, client.heard().type_url] == [CLUSTER, ROUTE]
 
 
-def test_point_30_a_removal_goes_although_only_unwanted_routes_changed() -> None:
+def test_point_30_a_change_to_an_unsubscribed_route_does_not_delay_a_removal() -> None:
     client = delta({CLUSTER: {"a": "1", "b": "1"}, ROUTE: {"r": "1", "other": "1"}})
     client.say(CLUSTER)
     client.say(ROUTE, ("r",))
@@ -270,7 +270,7 @@ def test_point_30_a_removal_goes_although_only_unwanted_routes_changed() -> None
     assert client.heard().removed == ("b",)
 
 
-def test_the_marker_comes_after_everything_it_covers_removals_included() -> None:
+def test_the_assignment_is_sent_after_all_updates_and_removals() -> None:
     client = _synced({CLUSTER: {"old": "1"}, ROUTE: {"r": "old"}, ASSIGNMENT: {"assignment": "1"}})
     client.publish({CLUSTER: {"new": "1"}, ROUTE: {"r": "new"}, ASSIGNMENT: {"assignment": "2"}})
     pushed = []
@@ -280,7 +280,7 @@ def test_the_marker_comes_after_everything_it_covers_removals_included() -> None
     assert pushed == [(CLUSTER, ()), (ROUTE, ()), (CLUSTER, ("old",)), (ASSIGNMENT, ())]
 
 
-def test_the_marker_waits_while_a_newer_part_can_not_be_sent() -> None:
+def test_the_assignment_waits_until_the_clusters_that_it_covers_are_sent() -> None:
     client = _synced({CLUSTER: {"a": "1"}, ASSIGNMENT: {"assignment": "1"}})
     client.publish({CLUSTER: {"a": "2"}, ASSIGNMENT: {"assignment": "2"}})
     first = client.heard()
@@ -306,7 +306,7 @@ def test_point_31_unchanged_endpoints_follow_their_changed_cluster() -> None:
 
 
 @pytest.mark.parametrize("clusters_first", [True, False])
-def test_point_31_holds_for_a_client_that_reconnects_with_its_endpoints(clusters_first: bool) -> None:
+def test_point_31_a_reconnecting_client_gets_the_endpoints_of_a_changed_cluster(clusters_first: bool) -> None:
     client = delta({CLUSTER: {"a": "2", "b": "1"}, ENDPOINT: {"a": "1", "b": "1"}})
     if clusters_first:
         client.say(CLUSTER, initial={"a": "1", "b": "1"})
@@ -404,14 +404,14 @@ def test_point_39_removals_in_a_nacked_response_are_resent(words: str) -> None:
     assert client.silent(), "who refuses even that isn't told for ever"
 
 
-def test_point_39_a_refusal_that_names_nothing_parks_all_of_it() -> None:
+def test_point_39_a_nack_that_names_no_resource_quarantines_the_whole_response() -> None:
     client = Dialogue(Variant.DELTA, {CLUSTER: {"good": "1", "bad": "1"}})
     client.say(CLUSTER, ("*",))
     client.nack(client.heard())
     assert client.silent()
 
 
-def test_point_39_routes_are_refused_without_a_name_so_the_faulty_ones_are_looked_for() -> None:
+def test_point_39_invalid_routes_are_isolated_when_the_nack_names_none() -> None:
     client = Dialogue(Variant.DELTA, {ROUTE: dict.fromkeys("abcde", "1")})
     client.say(ROUTE, tuple("abcde"))
     sent, response = 0, client.heard()
@@ -428,7 +428,7 @@ def test_point_39_routes_are_refused_without_a_name_so_the_faulty_ones_are_looke
     assert names_of(client.heard()) == {"b": "2"}
 
 
-def test_point_39_a_parked_resource_that_goes_away_is_no_fault_any_more() -> None:
+def test_point_39_removing_a_quarantined_resource_resolves_its_nack() -> None:
     client = Dialogue(Variant.DELTA, {CLUSTER: {"good": "1", "bad": "1"}})
     client.say(CLUSTER, ("*",))
     client.refuse(client.heard(), "cluster bad")

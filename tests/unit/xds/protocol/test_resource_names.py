@@ -35,14 +35,16 @@ both = pytest.mark.parametrize("variant", list(Variant))
         ("", ClientImplementation.OTHER),
     ],
 )
-def test_point_20_clients_say_what_kind_they_are(user_agent: str, dialect: ClientImplementation) -> None:
+def test_point_20_the_user_agent_identifies_the_client_implementation(
+    user_agent: str, dialect: ClientImplementation
+) -> None:
     assert NodeInfo(id="n", user_agent=user_agent).client_kind is dialect
 
 
 @both
 @pytest.mark.parametrize("type_url", [CLUSTER, LISTENER, ROUTE, ENDPOINT, SECRET])
 @pytest.mark.parametrize("dialect", list(ClientImplementation))
-def test_points_17_and_20_who_names_nothing_gets_what_its_kind_means_by_it(
+def test_points_17_and_20_an_empty_name_list_is_a_wildcard_depending_on_client_and_type(
     variant: Variant, type_url: str, dialect: ClientImplementation
 ) -> None:
     client = Dialogue(variant, {type_url: {"a": "1"}}, dialect)
@@ -68,7 +70,7 @@ def test_points_17_and_20_who_names_nothing_gets_what_its_kind_means_by_it(
         (ClientImplementation.GRPC, "", False),
     ],
 )
-def test_point_14_only_who_would_wait_is_told_that_a_clusters_endpoints_are_gone(
+def test_point_14_only_clients_that_would_wait_get_a_response_for_a_removed_cluster(
     dialect: ClientImplementation, version: str, answered: bool
 ) -> None:
     client = Dialogue(Variant.SOTW, {CLUSTER: {}}, dialect)
@@ -98,7 +100,7 @@ def states(client: Dialogue) -> dict[str, str]:
 
 
 @both
-def test_rows_follow_a_resource_from_asked_to_held_to_gone(variant: Variant) -> None:
+def test_status_rows_follow_a_resource_from_request_to_ack_to_nack(variant: Variant) -> None:
     client = Dialogue(variant, {ROUTE: {"a": "1"}})
     client.say(ROUTE, ("a", "b"))
     assert states(client) == {"a": NOT_SENT, "b": ABSENT}
@@ -118,7 +120,7 @@ def test_rows_follow_a_resource_from_asked_to_held_to_gone(variant: Variant) -> 
     )
 
 
-def test_rows_never_hold_a_secret() -> None:
+def test_status_rows_omit_the_body_of_a_secret() -> None:
     client = Dialogue(Variant.DELTA, {SECRET: {"key": "1"}, ROUTE: {"r": "1"}})
     for kind, name in ((SECRET, "key"), (ROUTE, "r")):
         client.say(kind, (name,))
@@ -154,7 +156,7 @@ def row(
         ),
     ],
 )
-def test_differences_are_told_in_words(
+def test_a_difference_from_the_config_dump_is_described(
     sent: XdsResourceSyncStatus, held: DumpedResource | None, words: str
 ) -> None:
     assert describe_difference(sent, held) == words

@@ -10,7 +10,7 @@ def sotw(content: Content) -> Dialogue:
     return Dialogue(Variant.SOTW, content)
 
 
-def test_point_03_nonces_are_those_given_and_only_the_one_in_flight_counts() -> None:
+def test_point_03_a_nack_with_an_unknown_nonce_is_ignored() -> None:
     client = sotw({CLUSTER: {"a": "1"}})
     client.say(CLUSTER)
     first = client.heard()
@@ -57,14 +57,14 @@ def test_point_08_endpoints_are_sent_in_part_and_omission_keeps() -> None:
     assert set(client.subscription(ENDPOINT).acked_resources) == {"a", "b"}
 
 
-def test_point_08_an_empty_world_is_answered_so_that_the_client_can_start() -> None:
+def test_point_08_an_empty_snapshot_gets_a_response_so_that_the_client_can_start() -> None:
     client = sotw({})
     client.say(CLUSTER)
     assert client.heard().resources == ()
     assert client.silent()
 
 
-def test_point_09_the_version_says_nothing_about_acceptance() -> None:
+def test_point_09_a_matching_nonce_is_an_ack_whatever_the_version() -> None:
     client = sotw({CLUSTER: {"a": "1"}})
     client.say(CLUSTER)
     first = client.heard()
@@ -72,7 +72,7 @@ def test_point_09_the_version_says_nothing_about_acceptance() -> None:
     assert client.last_verdict is AckResult.ACK
 
 
-def test_point_10_a_refused_version_is_parked_until_its_content_changes() -> None:
+def test_point_10_a_nacked_version_is_not_resent_until_its_content_changes() -> None:
     client = sotw({CLUSTER: {"a": "1"}})
     client.say(CLUSTER)
     client.nack(client.heard())
@@ -133,7 +133,7 @@ def test_point_13_unsubscribed_and_subscribed_again_is_sent_again() -> None:
     assert names_of(client.heard()) == {"a": "1"}
 
 
-def test_point_14_an_absent_name_is_met_with_silence_and_remembered() -> None:
+def test_point_14_an_absent_resource_gets_no_response_until_it_exists() -> None:
     client = sotw({ROUTE: {}})
     client.say(ROUTE, ("later",))
     assert client.silent()
@@ -204,7 +204,7 @@ def test_point_16_nothing_is_sent_when_nothing_the_client_wants_changed() -> Non
     assert client.silent()
 
 
-def test_points_17_to_19_the_four_steps_of_the_specification() -> None:
+def test_points_17_to_19_a_subscription_goes_from_wildcard_to_named_to_empty() -> None:
     client = sotw({CLUSTER: {"A": "1", "B": "1"}})
     client.say(CLUSTER)
     first = client.heard()
@@ -308,7 +308,7 @@ def test_point_33_endpoints_that_a_known_cluster_lacks_are_awaited() -> None:
     assert client.silent()
 
 
-def test_point_33_nothing_is_emptied_while_routes_may_still_lead_there() -> None:
+def test_point_33_endpoints_are_not_emptied_until_the_new_routes_are_acked() -> None:
     client = sotw({CLUSTER: {"new": "1"}, ROUTE: {"r": "new"}})
     client.say(ROUTE, ("r",), version="old")
     client.say(ENDPOINT, ("gone",), version="old")
@@ -361,7 +361,7 @@ def test_point_39_only_resources_named_in_a_nack_keep_their_old_version() -> Non
     assert client.silent()
 
 
-def test_point_39_a_fault_that_was_never_accepted_and_goes_away_is_none() -> None:
+def test_point_39_removing_a_resource_that_was_never_acked_resolves_its_nack() -> None:
     client = Dialogue(Variant.SOTW, {CLUSTER: {"good": "1"}})
     client.say(CLUSTER)
     client.ack(client.heard())

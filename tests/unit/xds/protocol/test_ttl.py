@@ -68,7 +68,7 @@ def test_point_36_a_heartbeat_names_the_accepted_resources_and_changes_nothing(v
 
 
 @both
-def test_point_36_another_lifetime_or_none_is_another_version(variant: Variant) -> None:
+def test_point_36_a_resource_is_resent_when_its_ttl_changes_or_is_removed(variant: Variant) -> None:
     state, view = holding(variant, MORTAL)
     for other in (Resource(RUNTIME, "mortal", "1", b"m"), Resource(RUNTIME, "mortal", "1", b"m").with_ttl(9)):
         _, response = next_response(state, view_of(other, after=view), "n2")
@@ -86,7 +86,7 @@ def test_point_36_removed_or_nacked_resources_are_not_renewed() -> None:
     assert heartbeat(state, RUNTIME, "n3")[1] is None
 
 
-def test_point_36_lifetimes_on_the_wire() -> None:
+def test_point_36_ttls_are_serialized_and_heartbeats_omit_the_body() -> None:
     for beats in (False, True):
         response = XdsResponse(
             type_url=RUNTIME, nonce="n7", version="v1", resources=(MORTAL, PLAIN), heartbeat=beats
