@@ -20,3 +20,11 @@ def has_failed_listener(report: ServiceReport | None, side: Side) -> bool:
     if side is Side.INGRESS:
         return bool(served.failing_ingress and not served.ingress)
     return bool(served.failing_public and not served.public)
+
+
+def listener_failed_at_s(report: ServiceReport | None, side: Side) -> float | None:
+    """Return the Unix time at which the agent's check removed the service's last gateway, if it has."""
+    if report is None or not has_failed_listener(report, side):
+        return None
+    served = report.served
+    return (served.ingress_failed_at_s if side is Side.INGRESS else served.public_failed_at_s) or None

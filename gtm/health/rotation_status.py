@@ -7,7 +7,7 @@ It reads only recorded facts, and ignores shares, ramps and other clusters.
 from dataclasses import dataclass
 from enum import StrEnum
 
-from gtm.health._failing_gateways import failing_gateways, has_failed_listener
+from gtm.health._failing_gateways import failing_gateways, listener_failed_at_s
 from gtm.health.fleet import ClusterView
 from gtm.health.overrides import ActiveOverrides
 from gtm.health.target_quorum import ClusterDestinations
@@ -109,9 +109,7 @@ def evaluate_rotation(
             is_dns_last_resort=is_last_resort and side is Side.PUBLIC,
             is_gateway_last_resort=is_last_resort and side is Side.INGRESS and liveness is not Liveness.LOST,
             is_only_link_down=is_link_down and liveness is Liveness.FRESH,
-            failing_since_s=(report.served.failing_since_s or None)
-            if report and side and has_failed_listener(report, side)
-            else None,
+            failing_since_s=listener_failed_at_s(report, side) if side else None,
         )
     if overrides.force_up is not None:
         return InRotationStatus(

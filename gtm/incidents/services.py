@@ -3,8 +3,9 @@
 
 from collections.abc import Iterator, Sequence
 
+from gtm.health._failing_gateways import has_failed_listener
 from gtm.incidents.wording import abbreviate_names
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, Side
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
 from gtm.model.reason import Reason
@@ -58,6 +59,20 @@ def _failed_clusters_in_panic(service: ServicePlan) -> list[str]:
 
 def all_down_answer(service: ServicePlan) -> str:
     """Return what DNS answers for a service with targets that is down and does not fail open, or ''."""
+    answer = _fixed_answer(service)
+    return answer if answer and any(counts.has_targets for counts in service.clusters.values()) else ""
+
+
+def _answer_for_failed_gateways(world: World, name: str, service: ServicePlan) -> str:
+    """Return the same for a service whose gateways fail their agent's check, which the ledger omits."""
+    answer = _fixed_answer(service) if service.hosts else ""
+    reports = world.services.get(ServiceKey.parse(name)) if answer else None
+    return (
+        answer if reports and any(has_failed_listener(each, Side.PUBLIC) for each in reports.values()) else ""
+    )
+
+
+def _fixed_answer(service: ServicePlan) -> str:
     answer = ""
     for route in service.client_routes():
         answer = (
@@ -67,7 +82,7 @@ def all_down_answer(service: ServicePlan) -> str:
         )
         if not answer:
             break
-    return answer if answer and any(counts.has_targets for counts in service.clusters.values()) else ""
+    return answer
 
 
 def _serves_any_source(plan: RoutingPlan, service: ServicePlan) -> bool:
@@ -114,7 +129,7 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
                     f"Requests probably fail there, unless gateways retry in {healthy}.",
                 )
                 next_step += " Otherwise drain those clusters, if the rest can carry the traffic."
-        elif answer := all_down_answer(service):
+        elif answer := all_down_answer(service) or _answer_for_failed_gateways(world, name, service):
             summary = f"{name} is down: no cluster is in rotation, so DNS answers with {answer}"
         elif failures and service.clusters and not _serves_any_source(plan, service):
             summary = f"{name} is down: no cluster is in rotation"

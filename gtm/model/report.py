@@ -123,8 +123,10 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
     """Gateways that `ingress` omits only because they fail their agent's check. They are a last resort."""
     failing_public: tuple[GatewayName, ...] | msgspec.UnsetType = msgspec.UNSET
     """The same for `public`."""
-    failing_since_s: float | msgspec.UnsetType = msgspec.UNSET
-    """While a gateway fails, the Unix time at which these lists last changed."""
+    ingress_failed_at_s: float | msgspec.UnsetType = msgspec.UNSET
+    """While all gateways with the routes are in `failing_ingress`, the Unix time at which the last failed."""
+    public_failed_at_s: float | msgspec.UnsetType = msgspec.UNSET
+    """The same for `failing_public`."""
 
 
 class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -28,7 +28,7 @@ from gtm.model.reason import Because, Reason
 from gtm.model.syntax.quantity import render_duration
 from gtm.routing.envoy_lb import availability
 from gtm.routing.inputs.service import DEFAULT_FACTOR, EndpointCounts, ServiceInputs
-from gtm.routing.shared_outage import is_in_shared_outage
+from gtm.routing.shared_outage import AGENT_WINDOW_S, is_in_shared_outage
 from gtm.routing.timing.flap_damping import reuse_at
 from gtm.routing.timing.ramp import StepRamp
 
@@ -200,7 +200,8 @@ def build_candidate(
         cluster_access=cluster_access,
         overprovisioning_percent=counts.overprovisioning_percent,
         was_last_in_rotation=phase is not ClusterRotationPhase.IN
-        and _was_last_in_rotation(service, cluster_access, overrides),
+        and _was_last_in_rotation(service, cluster_access, overrides)
+        and not _failed_before_shared_outage(service, access, status),
         undrained_percent=drain_percent(overrides, service.now),
     )
 
@@ -211,6 +212,23 @@ def _was_last_in_rotation(
     absence = service.ledger.out.get(cluster_access_key)
     is_recent = absence is None or is_in_shared_outage(absence, service.spec, service.now)
     return is_recent and drain_percent(overrides, service.now) > 0
+
+
+def _failed_before_shared_outage(
+    service: ServiceInputs, access: AccessPath, status: InRotationStatus
+) -> bool:
+    """Return whether the last clusters served on after this cluster's agent had removed its gateways.
+
+    The ledger does not record such a removal, so the time comes from the agent's report.
+    """
+    if status.failing_since_s is None:
+        return False
+    return any(
+        path.endswith(f"/{access}")
+        and is_in_shared_outage(absence, service.spec, service.now)
+        and service.calendar.unix_time(absence.at) - status.failing_since_s > AGENT_WINDOW_S
+        for path, absence in service.ledger.out.items()
+    )
 
 
 def _apply_gray_failure_shift(

@@ -216,7 +216,9 @@ class ClusterReporter:
                 self._routes_by_host = {entry.name: entry.routes_by_host is True for entry in report.gateways}
             if isinstance(report, ServiceReport):
                 served[ServiceKey.parse(etcd_key.removeprefix(prefix))] = report.served
-        self._served = {key: served[key] for key in served if served[key].failing_since_s}
+        self._served = {
+            key: each for key, each in served.items() if each.ingress_failed_at_s or each.public_failed_at_s
+        }
         self._balancers.restore({key: served[key].public for key in served}, self._previous_gateways)
         for name, replicas in self._replicas.items():
             self._failing_at_start[Side.INGRESS][name] = frozenset(
@@ -244,7 +246,7 @@ class ClusterReporter:
             served = replace(served, public=self._balancers.names(key), failing_public=UNSET)
         if service.has_only_hosts:
             served = replace(served, ingress=(), failing_ingress=UNSET)
-        return _with_failure_time(served, self._served.get(key), self._unix_time_s())
+        return _with_failure_times(served, self._served.get(key, served), self._unix_time_s())
 
     def _gateway_health(self) -> _GatewayHealth:
         # External gateways report nothing. By contract they serve every exported service.
@@ -258,21 +260,22 @@ class ClusterReporter:
             healthy = {name: serving[name] for name in serving if self._is_listener_up(name, listener)}
             failing = {name: serving[name] for name in serving if name not in healthy}
             # A gateway that has stalled since before this agent started cannot confirm its services.
-            failing |= {
+            self._failing_at_start[listener] = {
                 name: services
                 for name, services in self._failing_at_start[listener].items()
                 if not serving[name] and not self._replicas[name].is_synced
             }
-            health.healthy[listener], health.failing[listener] = healthy, failing
+            health.healthy[listener] = healthy
+            health.failing[listener] = failing | self._failing_at_start[listener]
         return health
 
 
-def _with_failure_time(served: Served, previous: Served | None, now_s: float) -> Served:
-    if not (served.failing_ingress or served.failing_public):
-        return served
-    if previous and replace(previous, failing_since_s=UNSET) == served:
-        return previous
-    return replace(served, failing_since_s=round(now_s, 3))
+def _with_failure_times(served: Served, previous: Served, now_s: float) -> Served:
+    if served.failing_ingress and not served.ingress:
+        served = replace(served, ingress_failed_at_s=previous.ingress_failed_at_s or round(now_s, 3))
+    if served.failing_public and not served.public:
+        served = replace(served, public_failed_at_s=previous.public_failed_at_s or round(now_s, 3))
+    return served
 
 
 def _serving(services_by_gateway: _ServicesByGateway, key: ServiceKey) -> tuple[str, ...]:

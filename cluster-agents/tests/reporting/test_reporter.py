@@ -4,7 +4,7 @@
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, HeadlessEndpointShard, Served, ServicePort
 from gtm.model.single_active import GateReport
 from gtm.store.codec import decode
@@ -138,7 +138,9 @@ def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_resta
         return decode(key, wanted.values[key]).served
 
     healthy = Served(ingress=("gw",), public=("gw",))
-    failing = Served(failing_ingress=("gw",), failing_public=("gw",), failing_since_s=1000.0)
+    failing = Served(
+        failing_ingress=("gw",), failing_public=("gw",), ingress_failed_at_s=1000.0, public_failed_at_s=1000.0
+    )
     reporter = start_agent(now_s=1000.0)
     assert served_after() == healthy
     assert b"failing_public" not in wanted.values[key]
@@ -150,3 +152,33 @@ def test_a_failing_gateway_is_reported_until_it_recovers_even_if_the_agent_resta
     assert served_after(is_up=False) == failing
     assert served_after(is_up=True, serving=web) == healthy
     assert served_after(is_synced=True, serving=ServicesByListener()) == Served()
+    assert served_after(is_synced=False) == Served()  # A later push does not bring the failure back.
+
+
+def test_each_listener_keeps_its_own_failure_time() -> None:
+    wanted, key = Wanted(), "clusters/eu/services/shop/web"
+    web = ServicesByListener(ingress=frozenset([WEB]), public=frozenset([WEB]))
+    gateway = SimpleNamespace(serving=web, is_synced=True, status=GatewayStatus(connected=True))
+    state = SimpleNamespace(now_s=0.0, failing=())
+    reporter = ClusterReporter(
+        "eu",
+        lambda _: (),
+        {"gw": gateway},
+        lambda _, listener: listener not in state.failing,
+        lambda: {WEB: judgement(1)},
+        ExternalLoadBalancerTracker(lambda: None),
+        wanted,
+        unix_time_s=lambda: state.now_s,
+    )
+
+    def failure_times(now_s, *failing):
+        state.now_s, state.failing = now_s, failing
+        reporter.publish_gateways()
+        served = decode(key, wanted.values[key]).served
+        return served.ingress_failed_at_s or None, served.public_failed_at_s or None
+
+    assert failure_times(10.0, Side.PUBLIC) == (None, 10.0)
+    assert failure_times(20.0, Side.PUBLIC, Side.INGRESS) == (20.0, 10.0)
+    assert failure_times(30.0, Side.PUBLIC) == (None, 10.0)
+    assert failure_times(40.0) == (None, None)
+    assert failure_times(50.0, Side.PUBLIC) == (None, 50.0)

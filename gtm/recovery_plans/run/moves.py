@@ -115,8 +115,9 @@ def unavailable(evidence: Evidence, run: RecoveryRun, service: str) -> str:
     for route in _routes(evidence, run, service):
         usable = {*route.weights, *(fallback.cluster for fallback in route.fallbacks)}
         side = Side.PUBLIC if route.source.kind is SourceKind.CLIENTS else Side.INGRESS
-        is_last_resort = route.outcome and run.target in route.weights and has_failed_listener(report, side)
-        if usable == {run.source} or is_last_resort:
+        is_local = side is Side.INGRESS and route.source.name == run.target
+        is_cut_off = route.outcome and not is_local and has_failed_listener(report, side)
+        if usable == {run.source} or is_cut_off:
             return f"{route.source} cannot use {run.target} for {service}; see `gtm explain {service}`"
     return ""
 

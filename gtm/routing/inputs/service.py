@@ -23,6 +23,7 @@ from gtm.health.overrides import (
 from gtm.health.rotation_status import AccessPath, usable_gateways
 from gtm.health.target_quorum import ClusterDestinations, FleetTargetVoters, ServiceVotes, target_voters
 from gtm.model._map import Map
+from gtm.model.calendar import Calendar
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ClusterName, EndpointCount, PlanTime, ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
@@ -82,6 +83,8 @@ class ServiceInputs:
     """False if the record is from before a takeover or restore."""
     bound_to: ClusterName = ""
     """The cluster of `spec.boundTo`, or '' if the declaration is missing or untrue."""
+    calendar: Calendar = field(default_factory=Calendar)
+    """Relates the ledger's plan times to the Unix times in agents' reports."""
 
     def targets_of(
         self, cluster_name: str, access: AccessPath = AccessPath.PUBLIC
@@ -196,6 +199,7 @@ def service_inputs_of(
         key=key,
         spec=resource.spec,
         now=world.clock,
+        calendar=world.calendar,
         ledger=ledger,
         cluster_views=cluster_views,
         cluster_names=cluster_names,

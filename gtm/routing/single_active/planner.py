@@ -17,6 +17,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from gtm.health._failing_gateways import has_failed_listener
 from gtm.health.rotation_status import AccessPath, usable_gateways
 from gtm.model.ids import Side
 from gtm.model.plan import Exclusion, Liveness, Route, ServicePlan, Source, SourceKind, Target
@@ -173,7 +174,8 @@ def _passive_answer(service: ServiceInputs, active: str) -> str:
         return (
             verdict.liveness is Liveness.LOST
             or not verdict.public_gateways
-            or Side.PUBLIC in verdict.sides_out,
+            or Side.PUBLIC in verdict.sides_out
+            or has_failed_listener(service.report_by_cluster.get(name), Side.PUBLIC),
             verdict.liveness is not Liveness.FRESH,
             bool(service.active_overrides[name].drains),
         )

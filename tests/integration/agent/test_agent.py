@@ -229,7 +229,7 @@ async def test_a_frozen_gateway_of_the_only_cluster_stays_in_the_dns_answers(eu:
         frozen_at_s = time.time()
         envoy.stop()
         await eu.until(lambda: manager.report().served.public == (), "the agent's check fails")
-        while_frozen, failing_since_s = answered_gateways(), manager.report().served.failing_since_s
+        while_frozen, failing_since_s = answered_gateways(), manager.report().served.public_failed_at_s
         envoy.cont()
         assert while_frozen == [GATEWAY]
         assert frozen_at_s < failing_since_s <= time.time()

@@ -118,14 +118,14 @@ def test_a_cluster_in_rotation_is_also_usable_when_all_are_down(cluster, service
 @pytest.mark.parametrize(
     ("lists", "expected"),
     [
-        ({"failing_public": ("eu-gw-1",)}, [None, None, 7.0]),
+        ({"failing_public": ("eu-gw-1",)}, [None, None, 9.0]),
         ({"failing_ingress": ("eu-gw-1",)}, [None, 7.0, None]),
         ({"failing_public": ("eu-gw-1",), "public": ("eu-gw-2",)}, [None, None, None]),
         ({"failing_ingress": ("eu-gw-1",), "ingress": ("eu-gw-2",)}, [None, None, None]),
     ],
 )
 def test_the_failure_time_applies_only_to_a_listener_without_a_healthy_gateway(lists, expected):
-    service_report = replace(HEALTHY, served=Served(failing_since_s=7.0, **lists))
+    service_report = replace(HEALTHY, served=Served(ingress_failed_at_s=7.0, public_failed_at_s=9.0, **lists))
     statuses = [
         evaluate_rotation(view(), service_report, access, overrides("force_down")) for access in AccessPath
     ]

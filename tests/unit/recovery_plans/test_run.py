@@ -106,10 +106,15 @@ def test_a_move_waits_for_a_standby_that_was_scaled_to_zero(sim, failback):
     assert len(sim.started) == 2 * len(HOOKS)
 
 
-def test_a_recovery_waits_while_the_standbys_gateways_are_only_a_last_resort(sim):
+@pytest.mark.parametrize("all_down", ["failOpen", "noData"])
+@pytest.mark.parametrize("ingress_fails", [True, False])
+def test_a_recovery_waits_while_the_standbys_gateways_fail_their_agents_check(sim, all_down, ingress_fails):
     web = [ServiceKey("shop", "web")]
+    resource = service(Routing(strategy="failover", order=("eu", "us"), all_down=all_down))
+    sim.world = sim.world.evolve(documents=sim.world.documents.set(resource.key, resource))
     healthy = report("us").served
-    failing = Served(failing_ingress=healthy.ingress, failing_public=healthy.public)
+    ingress = {"failing_ingress" if ingress_fails else "ingress": healthy.ingress}
+    failing = Served(failing_public=healthy.public, **ingress)
     scale_web(sim, "ap", 0)
     scale_web(sim, "eu", 0)
     sim.lose("eu")

@@ -281,6 +281,11 @@ def test_dns_avoids_a_passive_cluster_whose_public_listener_is_voted_out(manual)
     assert weights(world) == {"ap": 100}
 
 
+def test_dns_avoids_a_passive_cluster_that_reports_its_public_gateways_as_failing(manual):
+    world = with_reports(forced_down(manual, "eu"), "us", [DB], served=Served(failing_public=("us-gw-1",)))
+    assert weights(world) == {"ap": 100}
+
+
 def test_dns_avoids_a_passive_cluster_whose_gateways_fail_their_own_agents_probe(manual):
     probes = {
         gateway.name: GatewayReachability(ingress=True, public=False) for gateway in profile("us").gateways

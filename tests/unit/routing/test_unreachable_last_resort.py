@@ -8,12 +8,14 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.services import down_incidents
 from gtm.model._map import Map
+from gtm.model.calendar import Calendar
 from gtm.model.document import CapacityPart, Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, Withdrawal
 from gtm.model.override import Action
 from gtm.model.report import LoadReport, Served, ServiceLoad
 from gtm.routing.compute import compute_plan
 from gtm.routing.simulation.cluster_load import plan_loads
+from gtm.routing.simulation.scenarios import settle_ledgers
 from tests.support.fleet_records import CLIENTS, WEB
 from tests.unit.routing.worlds import cluster_source, facts, override, plan, reasons, shares, world
 
@@ -47,7 +49,12 @@ def test_the_only_cluster_stays_in_use_when_its_checks_fail(ledger, all_down):
 def with_stalled_gateway(fleet, cluster="us", since_s=5000.0):
     """Of a cluster's two gateways, only the first has the routes, and it fails its agent's check."""
     failing = (f"{cluster}-gw-1",)
-    served = Served(failing_ingress=failing, failing_public=failing, failing_since_s=since_s)
+    served = Served(
+        failing_ingress=failing,
+        failing_public=failing,
+        ingress_failed_at_s=since_s,
+        public_failed_at_s=since_s,
+    )
     reports = fleet.services[WEB]
     return fleet.evolve(services=Map({WEB: reports.set(cluster, replace(reports[cluster], served=served))}))
 
@@ -79,6 +86,39 @@ def test_the_last_resort_is_the_cluster_whose_gateway_failed_last(routing):
     fleet = fleet.evolve(services=Map({WEB: fleet.services[WEB].delete("ap")}))
     fleet = with_stalled_gateway(with_stalled_gateway(fleet, "eu", since_s=1400.0), "us", since_s=5000.0)
     assert shares(fleet) == shares(fleet, cluster_source("ap")) == {"us": 100}
+
+
+@pytest.mark.parametrize("routing", [Routing(), Routing(strategy="failover", order=("eu", "us"))])
+@pytest.mark.parametrize("missed_s", [0.0, 86400.0], ids=["no outage", "plan time is a day behind"])
+@pytest.mark.parametrize(("eu_failed_ago_s", "uses_eu"), [(3600, False), (16, False), (14, True), (-5, True)])
+def test_a_long_dead_gateway_takes_no_clients_from_a_cluster_that_was_just_voted_out(
+    routing, missed_s, eu_failed_ago_s, uses_eu
+):
+    fleet = world(routing, healthy={"eu": 10, "us": 10})
+    fleet = fleet.evolve(
+        clock=10_000.0,
+        calendar=Calendar(((0.0, missed_s),)),
+        cluster_ledgers=Map({"us": ClusterLedger(sides={"public": FAILED})}),
+    )
+    fleet = settle_ledgers(with_stalled_gateway(fleet, "eu", 10_000 + missed_s - eu_failed_ago_s))
+    assert ("eu" in shares(fleet)) is uses_eu
+
+
+def test_an_incident_opens_when_a_stalled_gateway_leaves_dns_without_addresses():
+    fleet = with_stalled_gateway(only_in_us(ClusterLedger(), Routing(all_down="noData")))
+    assert shares(fleet) == {}
+    assert [incident.summary for incident in down_incidents(fleet, compute_plan(fleet)[0])] == [
+        "shop/web is down: no cluster is in rotation, so DNS answers with no addresses"
+    ]
+
+
+def test_a_service_whose_routes_are_not_acknowledged_yet_is_not_down():
+    fleet = only_in_us(ClusterLedger(), Routing(all_down="noData"))
+    fleet = fleet.evolve(
+        services=Map({WEB: Map({"us": replace(fleet.services[WEB]["us"], served=Served())})})
+    )
+    assert shares(fleet) == {}
+    assert not list(down_incidents(fleet, compute_plan(fleet)[0]))
 
 
 def test_clusters_whose_gateways_fail_together_share_the_clients():
