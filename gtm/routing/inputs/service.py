@@ -222,8 +222,13 @@ def service_inputs_of(
             for override_id, override in overrides.get(name, ())
             if override.service in ("", service_name)
         },
-        has_recorded_disruption=bool(ledger.out or ledger.returned or ledger.held or ledger.drains)
-        or any(impairment.percent < 100 for impairment in (ledger.impaired or {}).values()),
+        has_recorded_disruption=_records_disruption(ledger),
+    )
+
+
+def _records_disruption(ledger: ServiceLedger) -> bool:
+    return bool(ledger.out or ledger.returned or ledger.held or ledger.drains) or any(
+        impairment.percent < 100 for impairment in (ledger.impaired or {}).values()
     )
 
 
