@@ -119,6 +119,8 @@ class InterruptedMove:
             return step.action == action and (self.has_logged("start", action) if step.hook else step.message)
 
         step = (await self.application.wait_for_run(has_arrived)).current_step
+        if step.hook:  # An order that no agent has claimed expires when its manager is killed too.
+            await wait_for_key(self.lab, hook_keys.result(step.cluster, step.order_id))
         if "command" in self.victims:
             assert self.command.returncode is None, await finish(self.command)
             await self.kill_command()
@@ -151,7 +153,9 @@ class InterruptedMove:
             await self.command.communicate()
 
     def has_logged(self, kind, action):
-        return any(name == HOOKS[action] for name, _, _ in self.application.hook_events(kind))
+        """Readiness checks run the same hook as a run's checks, and also in the source."""
+        expected = HOOKS[action], self.source if action == "demote" else self.target
+        return any((name, site) == expected for name, site, _ in self.application.hook_events(kind))
 
     async def finish_hook(self, action):
         self.application.hold_file(HOOKS[action]).unlink()
