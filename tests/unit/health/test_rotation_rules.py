@@ -4,6 +4,7 @@
 import pytest
 from msgspec.structs import replace
 
+from gtm.health._failing_gateways import has_failed_listener
 from gtm.health.fleet import view_fleet
 from gtm.health.overrides import ActiveOverrides
 from gtm.health.rotation_status import (
@@ -130,6 +131,11 @@ def test_the_failure_time_applies_only_to_a_listener_without_a_healthy_gateway(l
         evaluate_rotation(view(), service_report, access, overrides("force_down")) for access in AccessPath
     ]
     assert [status.failing_since_s for status in statuses] == expected
+
+
+@pytest.mark.parametrize("side", list(Side))
+def test_a_cluster_without_a_report_has_no_failed_listener(side):
+    assert not has_failed_listener(None, side)
 
 
 def test_a_gateway_is_usable_only_after_it_has_acknowledged_the_routes():

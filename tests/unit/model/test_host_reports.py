@@ -4,6 +4,7 @@
 import pytest
 from msgspec.structs import replace
 
+from gtm.model._map import Map
 from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import ServiceKey
 from gtm.model.multicluster_service import Export
@@ -93,6 +94,25 @@ def test_removing_an_ingress_leaves_no_parts_and_reuses_the_zones():
     after = group_by_host(world.evolve(services=world.services.delete(ServiceKey("shop", "a"))), before)
     assert (len(after.reports), len(after.parts), len(after.targets)) == (0, 0, 0)
     assert after.zones is before.zones
+
+
+def test_removing_one_of_a_hosts_two_ingresses_keeps_the_other():
+    world = state(a=ingress(1), b=ingress(2))
+    without_a = world.evolve(services=world.services.delete(ServiceKey("shop", "a")))
+    regrouped = group_by_host(without_a, group_by_host(world, HostServices()))
+    assert regrouped.reports[OF_HOST]["eu"].healthy == 2
+
+
+def test_a_change_of_the_zone_alone_regroups_the_hosts():
+    world = state(a=ingress())
+    excluded = world.evolve(documents=state(namespaces=["other"]).documents)
+    assert OF_HOST not in group_by_host(excluded, group_by_host(world, HostServices())).reports
+
+
+def test_a_service_whose_last_report_is_gone_is_dropped():
+    world, empty = state(a=ingress()), ServiceKey("shop", "empty")
+    with_empty = world.evolve(services=world.services.set(empty, Map()))
+    assert empty not in group_by_host(with_empty, group_by_host(world, HostServices())).reports
 
 
 def test_a_zone_gives_no_service_to_a_host_of_a_namespace_that_it_excludes():

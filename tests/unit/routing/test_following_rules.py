@@ -162,6 +162,13 @@ def test_an_unreadable_report_blocks_the_move_until_its_cluster_is_lost_or_force
     assert moves(restore_world(silent(world, "eu"), {keys.cluster_ledger("eu"): lost})) == EU_TO_US
 
 
+@pytest.mark.parametrize(("unreadable", "other"), [(DB, QUEUE), (QUEUE, DB)])
+def test_an_unreadable_report_does_not_stop_other_services_from_following(unreadable, other):
+    world = failing(fleet(mode="healthCheck", group=None), "eu", "ap")
+    world = world.evolve(rejected=world.rejected.set(keys.service_report("eu", unreadable), "invalid"))
+    assert [change.services for change in leader_changes(fleet_inputs_of(world))] == [(other,)]
+
+
 def test_the_record_never_moves_to_a_cluster_whose_report_is_unreadable():
     assert moves(with_unreadable_report(only_us_passes(), "us", has_last_good_copy=True)) == []
 
