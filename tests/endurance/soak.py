@@ -28,7 +28,6 @@ from gtm.control.writes import audit_store
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import Position
 from gtm.retry import Backoff
-from gtm.store import keys
 from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.error_codes import Compacted
 from tests.endurance import soak_fleet as fleet
@@ -179,9 +178,9 @@ class Soak:
         return sample
 
     async def bytes_read(self, operation):
-        """The least of five runs, because etcd's counter includes the manager's periodic checks."""
+        """The least of 20 runs, because etcd's counter includes a periodic check in about half of them."""
         counts = []
-        for _ in range(5):
+        for _ in range(20):
             before = await bytes_sent(self.stage.etcd)
             await operation()
             counts.append(await bytes_sent(self.stage.etcd) - before)
@@ -192,12 +191,15 @@ class Soak:
             pass
 
     async def settled_change(self):
-        """A change, and its delivery to the manager. `Stage.settled` would add a listing of all keys."""
+        """A change and the write with which the manager follows it, both delivered to the manager.
+
+        That write adds a quarter to the bytes. `Stage.settled` would add a listing of all keys.
+        """
         await self.change()
-        revision = (await self.stage.store.list(keys.EPOCH)).revision
+        revision = (await audit_store.read_head(self.stage.store)).mod_revision
 
         async def delivered():
-            return Position.parse((await self.client.get("status"))["position"]).revision >= revision
+            return Position.parse((await self.client.get("status"))["position"]).revision > revision
 
         await until_answered(delivered)
 
