@@ -3,7 +3,6 @@
 
 import asyncio
 from collections import Counter, defaultdict
-from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -26,6 +25,7 @@ from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.writer import SignalWriter
 from tests.support.envoy import eventually
 from tests.support.skips import not_applicable
+from tests.support.stream_server import StreamServer
 
 
 class SignalFeed:
@@ -133,14 +133,12 @@ async def stall_http(backend, stack):
     """Replace a backend by a server that sends its response headers and no body."""
 
     async def serve(reader, writer):
-        with suppress(asyncio.IncompleteReadError, ConnectionError):
-            await reader.readuntil(b"\r\n\r\n")
-            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n")
-            await reader.read()
-        writer.close()
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n")
+        await reader.read()
 
     await backend.close()
-    stack.callback((await asyncio.start_server(serve, backend.address, backend.port)).close)
+    await stack.enter_async_context(StreamServer(serve, backend.address, backend.port))
 
 
 async def stall_grpc(backend, stack, *, stalls):

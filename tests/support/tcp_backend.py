@@ -38,13 +38,12 @@ class TcpBackend:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
         self._open.add(writer)
-        with contextlib.suppress(ConnectionError):
+        with contextlib.suppress(ConnectionError), contextlib.closing(writer):
             writer.write(f"{self.name}\n".encode())
             while line := await reader.read(65536):
                 writer.write(line)
                 await writer.drain()
         self._open.discard(writer)
-        writer.close()
 
 
 class Line:

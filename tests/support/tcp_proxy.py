@@ -5,6 +5,8 @@ import asyncio
 import itertools
 from typing import Self
 
+from tests.support.stream_server import StreamServer
+
 
 class TcpProxy:
     """Forwards 127.0.0.1:`port` to the targets in turn. An async context manager."""
@@ -14,7 +16,7 @@ class TcpProxy:
             (host, int(port)) for host, _, port in (target.rpartition(":") for target in targets)
         )
         self._writers: set[asyncio.StreamWriter] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._server = StreamServer(self._forward)
         self._forwarding = asyncio.Event()
         self._forwarding.set()
         self._forwarding_responses = asyncio.Event()
@@ -31,21 +33,14 @@ class TcpProxy:
     @property
     def endpoint(self) -> str:
         """host:port to connect to."""
-        host, port = self._server.sockets[0].getsockname()
-        return f"{host}:{port}"
+        return f"{self._server.address}:{self._server.port}"
 
     async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        await self._server.__aenter__()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._server.close()
-        self.cut()
-        self.flow()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._server.wait_closed()
+        await self._server.close()
 
     def cut(self) -> None:
         """Reset all connections; new ones are accepted unless `refuse`."""
@@ -71,7 +66,7 @@ class TcpProxy:
         self._forwarding.set()
         self._forwarding_responses.set()
 
-    async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.refuse:
             writer.transport.abort()
             return
@@ -82,18 +77,23 @@ class TcpProxy:
             writer.transport.abort()
             return
         self._writers |= {writer, up_writer}
-        for task in (
-            asyncio.create_task(self._pump(reader, up_writer, None)),
-            asyncio.create_task(self._pump(up_reader, writer, self._cut_after_bytes)),
-        ):
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        try:
+            await asyncio.gather(
+                self._pump(reader, up_writer, None, is_response=False),
+                self._pump(up_reader, writer, self._cut_after_bytes, is_response=True),
+            )
+        finally:
+            up_writer.transport.abort()
+            self._writers -= {writer, up_writer}
 
     async def _pump(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, budget: int | None
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        budget: int | None,
+        is_response: bool,
     ) -> None:
         """Forward one direction. `budget` limits the response bytes, and is None for requests."""
-        is_response = reader is not None and writer.get_extra_info("sockname")[1] == self._server_port()
         try:
             while data := await reader.read(4096 if budget is not None else 65536):
                 await self._forwarding.wait()
@@ -118,7 +118,3 @@ class TcpProxy:
         except OSError:
             pass
         writer.transport.abort()
-
-    def _server_port(self) -> int:
-        port: int = self._server.sockets[0].getsockname()[1]
-        return port

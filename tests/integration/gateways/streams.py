@@ -17,6 +17,7 @@ from aiohttp import web
 
 from tests.support.envoy import Envoy
 from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer
 
 CHUNK = 1 << 16
 NAME = "x-served-by"
@@ -223,36 +224,27 @@ def _cluster(version: str, to: str, port: int, sni: str, anchors: str) -> dict[s
     }
 
 
-class LongWay:
-    """A port that leads to another one and lets everything take `delay_s`, each way."""
+class LongWay(StreamServer):
+    """A proxy that delays the data by `delay_s` in each direction."""
 
     def __init__(self, address: str, port: int, delay_s: float) -> None:
-        self._to, self._delay_s = (address, port), delay_s
-        self._ends: list[asyncio.StreamWriter] = []
+        super().__init__(self._forward, address)
+        self._target_port, self._delay_s = port, delay_s
 
-    async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._lead, self._to[0], 0)
-        self.port = self._server.sockets[0].getsockname()[1]
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self._server.close()
-        for end in self._ends:
-            end.transport.abort()
-            with contextlib.suppress(ConnectionError):
-                await end.wait_closed()
-
-    async def _lead(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        back, there = await asyncio.open_connection(*self._to)
-        self._ends += [writer, there]
-        await asyncio.gather(self._pass(reader, there), self._pass(back, writer))
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        target_reader, target_writer = await asyncio.open_connection(self.address, self._target_port)
+        try:
+            await asyncio.gather(self._pass(reader, target_writer), self._pass(target_reader, writer))
+        finally:
+            target_writer.transport.abort()
 
     async def _pass(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         loop = asyncio.get_running_loop()
         with contextlib.suppress(ConnectionError):
             while data := await reader.read(CHUNK):
                 loop.call_later(self._delay_s, writer.write, data)
-        loop.call_later(self._delay_s, writer.close)
+        await asyncio.sleep(self._delay_s)
+        writer.close()
 
 
 async def expect_continue(address: str, port: int, path: str, body: bytes) -> tuple[list[int], int]:

@@ -13,6 +13,7 @@ from tests.integration.gateways.mesh import ask, running_mesh
 from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.mmdb import write_mmdb
+from tests.support.stream_server import StreamServer
 from tests.unit.routing.worlds import world
 
 pytestmark = pytest.mark.integration
@@ -53,14 +54,13 @@ async def test_a_new_geoip_file_keeps_idle_connections_and_requests_in_flight(tm
             received.set()
             await release.wait()
             writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
-            writer.close()
 
         received = asyncio.Event()
-        async with await asyncio.start_server(respond_after_release, eu.address, 0) as server:
+        async with StreamServer(respond_after_release, eu.address) as server:
             for backend in eu.backends["shop/web"]:
                 await backend.close()
             eu.backends["shop/web"] = [backend]
-            backend.port = server.sockets[0].getsockname()[1]
+            backend.port = server.port
             mesh.publish(policies=(document,))  # The manager has not read the file yet.
             await mesh.settle()
             await eventually(lambda: _has_no_warming_listener(eu), "the public listener is active")

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Real gateways check each other without traffic. Each failure opens an incident until its repair."""
 
-import asyncio
 import time
 from dataclasses import replace
 
@@ -18,6 +17,7 @@ from tests.support.envoy import eventually
 from tests.support.gateway_world import gateway, route, service_document
 from tests.support.pki import cluster_trust_domain, make_pki
 from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer, stay_silent
 
 pytestmark = pytest.mark.integration
 
@@ -99,11 +99,7 @@ async def test_closed_and_silent_ports_open_incidents_until_one_gateway_responds
     links.gateways = (gateway("us-2", address, ingress=port),)
     await links.expect("eu cannot call us: the connection is refused")
 
-    async def stay_silent(reader, writer):
-        await reader.read()
-        writer.close()
-
-    async with await asyncio.start_server(stay_silent, address, port):
+    async with StreamServer(stay_silent, address, port):
         await links.expect("eu cannot call us: the check times out")
         links.gateways += (links.us.gateway,)
         await links.expect()

@@ -16,6 +16,7 @@ from tests.integration.gateways.mesh import apply, ask, running_mesh
 from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.skips import not_applicable
+from tests.support.stream_server import StreamServer
 
 pytestmark = pytest.mark.integration
 
@@ -99,13 +100,11 @@ async def closing_after(response, backend, stack):
     """Replace a backend by a server that closes each connection after these bytes."""
 
     async def serve(reader, writer):
-        with suppress(asyncio.IncompleteReadError):
-            await reader.readuntil(b"\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\n")
         writer.write(response)
-        writer.close()
 
     await backend.close()
-    await stack.enter_async_context(await asyncio.start_server(serve, backend.address, backend.port))
+    await stack.enter_async_context(StreamServer(serve, backend.address, backend.port))
 
 
 async def serve_grpc(methods, backend, stack):
@@ -240,14 +239,12 @@ async def open_stream_after(response, backend, stack):
     """Replace a backend by a server that sends these bytes and keeps the connection open."""
 
     async def serve(reader, writer):
-        with suppress(asyncio.IncompleteReadError, ConnectionError):
-            await reader.readuntil(b"\r\n\r\n")
-            writer.write(response)
-            await reader.read()
-        writer.close()
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(response)
+        await reader.read()
 
     await backend.close()
-    stack.callback((await asyncio.start_server(serve, backend.address, backend.port)).close)
+    await stack.enter_async_context(StreamServer(serve, backend.address, backend.port))
 
 
 async def grpc_stream(backend, stack):

@@ -9,13 +9,14 @@ endpoints that the API server has at that moment.
 import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
 from gtm.kubernetes.client import KubernetesApiError
 from tests.integration.kubernetes.world import Cluster
 from tests.support.kubernetes import tool
+from tests.support.stream_server import StreamServer
 
 PROGRAM = "mcs-node"
 """Of tests/kubernetes/node."""
@@ -34,10 +35,11 @@ class Node:
         self._net = f"10.{number}"
         self._cluster = cluster
         self._folder = folder
-        self._pods: dict[str, tuple[str, asyncio.Server]] = {}
+        self._pods: dict[str, StreamServer] = {}
         self._numbers = iter(range(1, 250))
-        self._listening: dict[Place, asyncio.Server] = {}
+        self._listening: dict[Place, StreamServer] = {}
         self._leads: dict[Place, list[Place]] = {}
+        self._servers = AsyncExitStack()
         self._ended = asyncio.Event()
 
     async def start(self, stack: AsyncExitStack) -> None:
@@ -58,15 +60,11 @@ class Node:
         kubelet = ("exec", f"{self._net}.0.2:10250", *pair, *inside)
         await stack.enter_async_context(_running(folder / "kubelet.log", *kubelet))
         await stack.enter_async_context(_running(folder / "dns.log", "-conf", str(zones)))
-        stack.callback(self._close)
+        await stack.enter_async_context(self._servers)
         for work in (self._keep_pods, self._lead_callers):
             task = asyncio.create_task(self._again(work))
             stack.push_async_callback(asyncio.gather, task, return_exceptions=True)
         stack.callback(self._ended.set)
-
-    def _close(self) -> None:
-        for server in (*self._listening.values(), *(server for _, server in self._pods.values())):
-            server.close()
 
     async def _again(self, work: Callable[[], Awaitable[None]]) -> None:
         while not self._ended.is_set():
@@ -85,9 +83,8 @@ class Node:
             meta = pod["metadata"]
             path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}"
             if "deletionTimestamp" in meta:
-                _, server = self._pods.pop(meta["uid"], ("", None))
-                if server:
-                    server.close()
+                if server := self._pods.pop(meta["uid"], None):
+                    await server.close()
                 await self._cluster.delete(f"{path}?gracePeriodSeconds=0")
             elif "nodeName" not in pod["spec"]:
                 target = {"apiVersion": "v1", "kind": "Node", "name": NAME}
@@ -106,10 +103,9 @@ class Node:
                 writer.write(f"pod ip {address}\n".encode())
                 writer.write_eof()
                 await reader.read()
-                writer.close()
 
-            self._pods[uid] = address, await asyncio.start_server(answer, address, POD_PORT)
-        return self._pods[uid][0]
+            self._pods[uid] = await self._servers.enter_async_context(StreamServer(answer, address, POD_PORT))
+        return self._pods[uid].address
 
     async def _lead_callers(self) -> None:
         slices = await self._list("/apis/discovery.k8s.io/v1/endpointslices")
@@ -134,21 +130,17 @@ class Node:
                     ]
         self._leads = leads
         for place in leads.keys() - self._listening.keys():
-            self._listening[place] = await asyncio.start_server(self._lead(place), *place)
+            server = StreamServer(self._lead(place), *place)
+            self._listening[place] = await self._servers.enter_async_context(server)
         for place in self._listening.keys() - leads.keys():
-            self._listening.pop(place).close()
+            await self._listening.pop(place).close()
 
     def _lead(self, place: Place) -> Any:
         async def lead(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            writers = [writer]
             with suppress(OSError, IndexError, KeyError):
                 there, back = await asyncio.open_connection(*random.choice(self._leads[place]))
-                writers.append(back)
-                await asyncio.gather(_copy(reader, back), _copy(there, writer))
-            for each in writers:
-                each.close()
-                with suppress(OSError):
-                    await each.wait_closed()
+                with closing(back):
+                    await asyncio.gather(_copy(reader, back), _copy(there, writer))
 
         return lead
 

@@ -11,7 +11,7 @@ import signal
 import sys
 import termios
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -45,6 +45,8 @@ from gtm.store.protocol import Delete, Put
 from gtm.xds.resources.names import CLUSTER_HEADER
 from tests.integration.manager.stage import Node, Stage, running
 from tests.support.command import Command, finish, interrupt
+from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer, stay_silent
 from tests.support.waiting import until, until_answered
 from tests.unit.lab.faults.test_injector import Sleepers, sleepers
 
@@ -365,12 +367,8 @@ async def test_who_is_asked_may_leave(drills: Drills) -> None:
 
 @pytest.mark.faults
 async def test_killed_in_any_phase_it_heals_and_lets_the_next_begin(drills: Drills) -> None:
-    async def hear(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.read()
-        writer.close()
-
-    deaf = await asyncio.start_server(hear, "127.0.0.1", 0)
-    url = f"http://127.0.0.1:{deaf.sockets[0].getsockname()[1]}/"
+    silent = StreamServer(stay_silent, port=free_port())
+    url = f"http://127.0.0.1:{silent.port}/"
     slow = f"provider: {{type: http, url: '{url}', timeout: 60s}}"
     never = f"steady-state-hypothesis: {{probes: [{{name: p, {slow.replace('60s', '1s')}}}]}}"
     identity = str(drills.stage.pki.operator().directory)
@@ -391,7 +389,7 @@ async def test_killed_in_any_phase_it_heals_and_lets_the_next_begin(drills: Dril
     async def is_free() -> bool:
         return not (await drills.client.get("drills"))["running"]
 
-    with closing(deaf):
+    async with silent:
         for phase, more in scenarios.items():
             path = drills.stage.root / "scenario.yaml"
             path.write_text(f"title: in {phase}\nmethod: [{DRAIN}]\n{more}\n")

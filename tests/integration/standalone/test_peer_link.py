@@ -4,7 +4,7 @@
 import asyncio
 import secrets
 import ssl
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 
 import aiohttp
 import pytest
@@ -16,6 +16,7 @@ from gtm.standalone.peers._listener import MAX_HANDSHAKES
 from gtm.standalone.peers._tls import read_secret, tls_contexts
 from gtm.standalone.peers.link import Empty, PeerLink
 from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer
 
 pytestmark = pytest.mark.integration
 SECRET = secrets.token_hex(32)
@@ -66,10 +67,11 @@ async def test_a_node_that_cannot_reach_its_own_listed_address_learns_it_from_a_
             sink.close()
 
         inner_reader, inner_writer = await asyncio.open_connection("127.0.0.1", a_port)
-        await asyncio.gather(copy(reader, inner_writer), copy(inner_reader, writer))
+        with closing(inner_writer):
+            await asyncio.gather(copy(reader, inner_writer), copy(inner_reader, writer))
 
     async with a.link.serving(), b.link.serving():
-        async with await asyncio.start_server(translate, *ListenAddress(public).pair):
+        async with StreamServer(translate, *ListenAddress(public).pair):
             await b.ask()
         assert [reply.value for reply in await a.ask()] == ["b"]
 
