@@ -58,14 +58,19 @@ async def test_json_and_yaml_output_have_the_same_top_level_type(calm: World, wo
 
 
 async def test_status_fits_80_columns(calm: World) -> None:
-    ran = await calm.gtm("status", environment={"COLUMNS": "80"})
-    assert ran.code == 0, ran.out + ran.err
+    async def settled_status():
+        """Even an idle manager is "settling" for the moment in which it plans a tick."""
+        ran = await calm.gtm("status", environment={"COLUMNS": "80"})
+        assert ran.code == 0, ran.out + ran.err
+        return None if "  settling  " in ran.out else ran
+
+    ran = await eventually(settled_status, "the manager is between two planning cycles")
     lines = ran.out.splitlines()
     assert "settled  etcd ok" in lines[0]
     assert max(map(len, lines)) <= 80
     for name in ("eu", "us", "ap"):
         assert any(line.startswith(name) and "FRESH" in line for line in lines)
-    assert ran.out.count("SYNCED") == 4
+    assert ran.out.count("SYNCED") == 4, ran.out
     assert "\x1b" not in ran.out
 
 
