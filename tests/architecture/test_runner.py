@@ -76,7 +76,10 @@ def test_a_test_that_would_pass_the_second_time_fails_the_run(tmp_path):
     flaky += "    open('ran/' + str(os.getpid()), 'w').close()\n    assert len(os.listdir('ran')) > 1"
     code, lines = run(tmp_path, {"test_flaky.py": flaky, "test_good.py": "def test_good(): pass"})
     assert code == 1
-    assert lines[-2:] == ["FAILED test_flaky.py::test_flaky", "1 passed, 1 failed, 0 skipped"]
+    assert lines[-2].startswith(
+        "FAILED test_flaky.py::test_flaky - test_flaky.py:5: AssertionError: assert 1 > 1"
+    )
+    assert lines[-1] == "1 passed, 1 failed, 0 skipped"
     assert len(list((tmp_path / "ran").iterdir())) == 1
 
 

@@ -97,11 +97,18 @@ class JobRun:
 
     def results(self) -> dict[str, str]:
         """The outcome of each test so far. A non-zero exit without a failed test counts as one failure."""
-        complete_lines = self._outcomes.read_text().split("\n")[:-1]
-        results = dict(json.loads(line) for line in complete_lines)
+        results = {test: outcome for test, outcome, _ in self._read_outcomes()}
         if self.exit_code and "failed" not in results.values():
             results[f"{self.job.name}: pytest exited with code {self.exit_code}"] = "failed"
         return results
+
+    def causes(self) -> dict[str, str]:
+        """The exception of each failed test, if pytest reported one."""
+        return {test: cause for test, _, cause in self._read_outcomes() if cause}
+
+    def _read_outcomes(self) -> list[list[str]]:
+        complete_lines = self._outcomes.read_text().split("\n")[:-1]
+        return [json.loads(line) for line in complete_lines]
 
     def file_times(self) -> list[FileTime]:
         """The time that each file took. A pytest process that was killed reports none."""
@@ -144,9 +151,10 @@ def run_suites(suites: Sequence[Suite]) -> int:
         for run in runs:
             if run.exit_code is None:
                 _say(f"NOT RUN {run.job.name}")
+            causes = run.causes()
             for test, outcome in run.results().items():
                 if outcome == "failed":
-                    _say(f"FAILED {test}")
+                    _say(f"FAILED {test} - {causes[test]}" if test in causes else f"FAILED {test}")
         _say(_summary(runs))
     return 0 if passed else 1
 
