@@ -74,7 +74,11 @@ _SLOW_JOBS = {
     "other": ["tests"],
     "e2e": ["tests/e2e"],
 }
-_ORDINARY = _split(_DEFAULT_JOBS | _CPU_BOUND_JOBS | _SLOW_JOBS, "not kubernetes and not faults")
+# Building SPIRE takes far longer than these tests, so only `.ci/run all` builds it.
+_SPIRE_JOBS = {"spire": _files("integration/identity", "spire spire_agent")}
+_ORDINARY = _split(
+    _DEFAULT_JOBS | _CPU_BOUND_JOBS | _SLOW_JOBS | _SPIRE_JOBS, "not kubernetes and not faults"
+)
 # The lab's 30 processes take a core on a slow machine, and would starve other tests of real processes.
 # The cut-off test sends a fixed rate of requests, which a starved machine cannot serve.
 _ORDINARY["e2e"] = replace(_ORDINARY["e2e"], alone=True)
@@ -162,6 +166,7 @@ SUITES = {
     "default": Suite([_ORDINARY[name] for name in _DEFAULT_JOBS], _PARALLEL),
     "simulation-and-properties": Suite([_ORDINARY[name] for name in _CPU_BOUND_JOBS], _PARALLEL),
     "slow": Suite([_ORDINARY[name] for name in _SLOW_JOBS], _PARALLEL),
+    "spire": Suite([_ORDINARY["spire"]]),
     "all": Suite(list(_ORDINARY.values()), _PARALLEL),
     "coverage": Suite([replace(job, coverage=True) for job in _ORDINARY.values()], parallel=2),
     "quick": Suite(list(_QUICK.values()), parallel=2),
