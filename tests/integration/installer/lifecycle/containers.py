@@ -88,10 +88,15 @@ class Sandbox:
         return self.process is not None and self.process.poll() is None
 
     def kill(self):
+        """End every process of the container. DNS workers have their own process groups."""
         if self.process:
             with suppress(ProcessLookupError):
                 os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
+            for process in Path("/proc").glob("[0-9]*"):
+                with suppress(OSError):
+                    if (process / "root").samefile(self.root):
+                        os.kill(int(process.name), signal.SIGKILL)
             self.process = None
 
 
