@@ -320,7 +320,7 @@ def _needs_waiting(plan: FleetMembershipPlan) -> bool:
 
 
 def _is_gitops_removal(fleet: FleetFile, options: FleetApplyOptions, state_by_cluster: FleetState) -> bool:
-    """The installer may upgrade a release that another tool wrote, unless it is told to stop before that."""
+    """The installer may upgrade a release that another tool wrote, unless `--stop-after` prevents that."""
     listed = {spec.name for spec in fleet.kubernetes_clusters}
     if not (options.forgotten_clusters or recorded_members(fleet, state_by_cluster).keys() - listed):
         return False
