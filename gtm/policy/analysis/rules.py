@@ -5,12 +5,14 @@ Each rule takes all resources and yields findings. Its name is the rule id, and 
 users.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import starmap
 
 from gtm.model.document import Document, GlobalService
+from gtm.model.document_base import LABEL
 from gtm.model.hosts.ownership import SUCCESSOR, is_synced
 from gtm.model.ids import DocumentKey
 from gtm.policy.analysis._tcp_identity import check_identity_routes, check_protected_ports
@@ -122,6 +124,16 @@ def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
 def _names_successor(service: GlobalService, other: GlobalService) -> bool:
     named = service.metadata.annotations.get(SUCCESSOR, "").strip()
     return named == other.service.namespace != service.service.namespace
+
+
+def invalid_successors(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports a successor annotation that is not the name of a namespace. It hands over no host."""
+    for service in resources.services:
+        named = service.metadata.annotations.get(SUCCESSOR, "").strip()
+        if named and not re.match(LABEL, named):
+            message = f"{SUCCESSOR}: {named[:70]!r} is not the name of a namespace, so no host moves"
+            hint = "name only the namespace of the next owner"
+            yield finding_on(Severity.WARNING, service, "metadata.annotations", message, hint)
 
 
 def gateway_ports_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
@@ -448,6 +460,7 @@ def client_localities(resources: DocumentSet) -> Iterator[Finding]:
 
 RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     hosts_claimed_twice,
+    invalid_successors,
     gateway_ports_claimed_twice,
     server_names_shared,
     hosts_without_zone,

@@ -11,7 +11,7 @@ from gtm.model.hosts.ownership import SUCCESSOR
 from gtm.model.ids import ServiceKey
 from gtm.model.report import HostSuccessor, LocalityHealth
 from gtm.model.sync_record import COPIES
-from gtm.policy.analysis.rules import hosts_claimed_twice
+from gtm.policy.analysis.rules import analyze, hosts_claimed_twice
 from gtm.policy.finding import Severity
 from gtm.policy.translate.document_set import build_document_set
 from gtm.store import keys
@@ -153,3 +153,13 @@ def test_an_ingress_cannot_give_away_a_host_that_an_administrator_lists():
     fleet.ingress("rival/web")
     fleet.ingress("shop/web", "rival")
     assert fleet.answers == ["shop"]
+
+
+@pytest.mark.parametrize(
+    ("successor", "is_valid"),
+    [("rival", True), (" rival\n", True), ("", True), ("rival/web", False), ("Rival", False), ("a,b", False)],
+)
+def test_a_successor_that_names_no_namespace_gets_a_warning(successor, is_valid):
+    service = annotated(listing("shop/web", HOST), **{SUCCESSOR: successor})
+    findings = [finding for finding in analyze([service]) if SUCCESSOR in finding.message]
+    assert [finding.severity for finding in findings] == ([] if is_valid else [Severity.WARNING])
