@@ -51,7 +51,7 @@ class Agent:
         )
 
     async def run(self) -> None:
-        """Run until cancelled. Raises TakenOver if a newer agent takes over, and OSError if an address cannot
+        """Run until cancelled. Raises TakenOver if a newer agent replaces it, and OSError if an address cannot
         be bound.
         """
         settings = self._settings
@@ -63,7 +63,7 @@ class Agent:
             await self._local.gateway_server.start()
             await self.supervisor.run(self._tasks(store))
         except TakenOver as error:
-            raise TakenOver(f"cluster {settings.cluster}: a newer agent has taken over") from error
+            raise TakenOver(f"cluster {settings.cluster}: a newer agent has replaced this one") from error
         finally:
             await self._local.gateway_server.stop()
             await admin.stop()

@@ -36,8 +36,9 @@ examples:
   gtm-agent --config agent.yaml --check             validate settings, services and identities
   GTM_LOG__LEVEL=debug gtm-agent --config agent.yaml
 
-exit codes: 0 stopped by a signal; 1 a newer agent took over, or a failure; 2 settings, services or identities
-are invalid. The agent can start without etcd or managers, and then serves its gateways from state_dir.
+exit codes: 0 stopped by a signal; 1 replaced by a newer agent, or a failure; 2 settings, services or
+identities are invalid. The agent can start without etcd or managers, and then serves its gateways from
+state_dir.
 """
 
 

@@ -255,7 +255,7 @@ class AgentSettings(SettingsPart):
     """Prometheus server for probes and signals that use queries."""
     lease: LeaseSettings | None = None
     """Leader election among several agents of one cluster. The Lease holder reports and votes, and every
-    agent serves gateways. If unset, the newest agent takes over and the previous agent exits.
+    agent serves gateways. If unset, the newest agent replaces the previous agent, which exits.
     """
     witness: WitnessSettings = WitnessSettings()
     """Timing of the agent's heartbeat and of its health checks of other clusters' gateways."""

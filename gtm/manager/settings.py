@@ -250,8 +250,8 @@ class XdsSettings(ListenSettings):
     seconds and are then rejected.
     """
     standby_assignments: int = Field(default=32, ge=0, le=100_000)
-    """Clusters of other managers whose assignments this manager keeps built, to take them over sooner. It
-    builds any other cluster's assignment when that agent connects.
+    """How many assignments of other managers' clusters this manager keeps built, so that it can serve their
+    agents sooner. It builds any other cluster's assignment when that cluster's agent connects.
     """
 
 

@@ -71,7 +71,7 @@ class Target(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 class Fallback(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A cluster that takes over, in order, if all targets fail before the next plan."""
+    """A cluster that gets the traffic, in order, if all targets fail before the next plan."""
 
     cluster: str
     """Name of the cluster."""

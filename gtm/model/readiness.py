@@ -145,7 +145,7 @@ class PlanReadiness(msgspec.Struct, frozen=True, kw_only=True):
     active: ClusterName
     """The cluster that serves the application; empty if there is no single one."""
     standby: ClusterName
-    """The cluster that would take over; empty if `active` is."""
+    """The cluster to which a run would move the application. It is empty if `active` is empty."""
     services: tuple[ServiceName, ...]
     """The services that a run moves."""
     state: Readiness

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plans one service as a DNS node sees it when no quorum can decide (`withoutQuorum: localChecks`).
+"""Plans a service by a DNS node's own checks when witnesses cannot vote (`withoutQuorum: localChecks`).
 
 The node drops the addresses that fail its own checks, and the service's strategy picks among the rest. A
 client's route changes only if the new route leads to a target that passes. A node that reaches nothing
@@ -49,7 +49,7 @@ class ServiceLocalCheckResults:
     """A node's own results for one service. `is_store_reachable` means that it reaches the store.
 
     `failed_gateways_by_cluster` and `passed_gateways_by_cluster` hold the names of agents' public gateways,
-    by cluster. The caller leaves out the failures on which a quorum can decide.
+    by cluster. The caller omits a failure if enough witnesses can vote on it.
     """
 
     target_check_results: TargetVotes = field(default_factory=TargetVotes)

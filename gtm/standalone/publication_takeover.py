@@ -46,7 +46,7 @@ class PublicationTakeover:
             return
         compares = [Compare(key, world.revisions.get(key, 0)) for key in records]
         puts = [Put(key, codec.encode(record)) for key, record in records.items()]
-        actor = Actor(name=manager.name, reason="this node takes over publishing from another node")
+        actor = Actor(name=manager.name, reason="this node replaces another node as the publisher")
         details = {"sites": {str(key): sorted(sites) for key, sites in published.items() if sites}}
         try:
             committed = await commit(manager.store, world, compares, puts, actor, "adopt-published", details)

@@ -12,4 +12,4 @@ spec:
   # The API token comes from CLOUDFLARE_API_TOKEN, and needs Zone Read and DNS Edit. To use a file, write
   # cloudflare: {tokenFile: /etc/gtm/cloudflare-token}
   cloudflare: {}
-  # adopt: true           # take over hosts that already have address records
+  # adopt: true           # replace the address records that a host already has

@@ -12,4 +12,4 @@ spec:
   # Credentials come from the AWS environment variables, ~/.aws or the machine's role. To use a file, write
   # route53: {credentialsFile: /etc/gtm/aws-credentials}
   route53: {}
-  # adopt: true           # take over hosts that already have address records
+  # adopt: true           # replace the address records that a host already has

@@ -155,7 +155,7 @@ class HeartbeatLease:
         async with self._lock:
             for _ in range(_MAX_ATTEMPTS):
                 if self._taken_over:
-                    raise TakenOver(f"{self._key}: another instance has taken this name over")
+                    raise TakenOver(f"{self._key}: another instance now uses this name")
                 try:
                     return await self._attempt(fenced_operations, with_heartbeat=with_heartbeat)
                 except StaleWrite:
@@ -251,7 +251,7 @@ class HeartbeatLease:
         if entry and heartbeat and self._last_own_revision and entry.mod_revision > self._last_own_revision:
             self._taken_over = True
             _log.error("name_taken_over", key=self._key, by=heartbeat.instance, was=self.instance)
-            raise TakenOver(f"{self._key}: instance {heartbeat.instance} has taken this name over")
+            raise TakenOver(f"{self._key}: instance {heartbeat.instance} now uses this name")
         if not self._last_own_revision:
             self.previous = heartbeat
         self.claim_count += 1

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A DNS node's own probes of the public gateways on which no quorum can decide, at its own site too."""
+"""A DNS node's own probes of the public gateways on which too few witnesses can vote, at any site."""
 
 from collections.abc import Collection, Mapping
 

@@ -174,7 +174,7 @@ class WitnessLoop:
             takeovers = errors.subgroup(TakenOver)
             if takeovers is None:
                 raise
-            raise TakenOver(f"witness {self._name}: another instance has taken this name over") from errors
+            raise TakenOver(f"witness {self._name}: another instance now uses this name") from errors
         finally:
             self._prober.close()
 

@@ -43,7 +43,7 @@ etcd:
 managers: []
 
 agent:
-  # -- Number of agents. One reports, and a standby takes over within seconds. The default is 2. It is 1 with `agent.services`
+  # -- Number of agents. One reports, and a standby replaces it within seconds. The default is 2. It is 1 with `agent.services`
   # or `rbac.create: false`, because the election needs Kubernetes discovery and a Role.
   replicas: null
   # -- Port of Service `<release>-agent` where local gRPC clients discover this cluster's gateways (`xds:///HOST`). 0 disables it.

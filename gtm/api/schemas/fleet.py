@@ -172,7 +172,7 @@ class ServiceRow(Struct):
     targets: dict[ClusterName, WholePercent]
     """The percentage of the source's traffic, by cluster."""
     fallbacks: list[ClusterName]
-    """Clusters that take over when all targets fail, in order."""
+    """Clusters that get the traffic when all targets fail, in order."""
     because: str
     """The reason for this split."""
     ttl_s: int

@@ -236,7 +236,7 @@ class _RecordPlanner:
         if previous and _may_serve(world, previous, record.cluster) > _may_serve(
             world, service, record.cluster
         ):
-            message = f"this change excludes the active cluster {record.cluster}, and no other takes over"
+            message = f"this change excludes the active cluster {record.cluster}, and no other replaces it"
             yield finding_on(Severity.ERROR, service, _PATH, message, f"first run {command}")
 
     def _shared_record(self, cluster: str, stored: Collection[ActiveRecord]) -> ActiveRecord | None:

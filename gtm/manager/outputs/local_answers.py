@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Narrows a DNS node's answers by its own health checks while no quorum can decide.
+"""Narrows a DNS node's answers by its own health checks while the witnesses cannot form a quorum.
 
 This module collects and saves the node's results, and its overlay while it has no etcd.
 `gtm.routing.local_plan` applies them to a service.
@@ -47,8 +47,8 @@ _POLL_S = 0.25
 class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
     """The results that may narrow a node's answers. It is empty without a failure or an overlay.
 
-    `votes` is keyed by `namespace/name`. `gateways` has only the clusters on which no quorum can decide, once
-    the node's probes have a result. The other clusters keep the plan's verdict.
+    `votes` is keyed by `namespace/name`. `gateways` has a cluster only if too few witnesses can vote on it,
+    and the node's probes have a result. The other clusters keep the plan's verdict.
     """
 
     votes: dict[ServiceName, TargetVotes] = {}

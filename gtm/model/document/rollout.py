@@ -32,7 +32,7 @@ class RolloutSubsetsPart(Part):
     old: Label = Field(alias="from", validation_alias="from")
     """The subset that serves the traffic before the rollout."""
     new: Label = Field(alias="to", validation_alias="to")
-    """The subset that takes over."""
+    """The subset to which the traffic moves."""
 
     @model_validator(mode="after")
     def _differ(self) -> Self:
@@ -48,7 +48,7 @@ class RolloutClustersPart(Part):
     )
     """The clusters that serve the traffic before the rollout."""
     new: tuple[Label, ...] = Field(alias="to", validation_alias="to", min_length=1, max_length=MAX_CLUSTERS)
-    """The clusters that take over."""
+    """The clusters to which the traffic moves."""
 
     @model_validator(mode="after")
     def _disjoint(self) -> Self:

@@ -153,7 +153,7 @@ def _check_last_cluster(
     summary = f"{service}: {override.action} of {override.cluster} removes the last {noun} in rotation"
     if after.services[service].active:
         command = f"`{move_command(world, ServiceKey.parse(service))}`"
-        return [f"{summary}, and no passive cluster takes over; first run {command}"]
+        return [f"{summary}, and no passive cluster replaces it; first run {command}"]
     return [f"{summary} for {sources}; forecast: {_describe_forecast(broken_routes[0])}"]
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real DNS nodes on a real etcd, when sites or etcd fail and no quorum can decide."""
+"""Real DNS nodes on a real etcd, when sites or etcd fail and the witnesses cannot form a quorum."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -87,7 +87,7 @@ async def use_targets(stage: Stage, port):
 
 
 async def use_agents(stage: Stage, port):
-    """Give both clusters a public gateway. The only DNS node is in eu, so no quorum can decide on eu."""
+    """Give both clusters a public gateway. The only DNS node is in eu, so too few witnesses can vote on eu."""
     ports = [{"name": "http", "port": 80, "protocol": "HTTP"}]
     changes = [witness("m1", "eu"), Delete(keys.document(DocumentKey("Witness", "", "m2")))]
     changes += [service("web", HOST, "localChecks", ports=ports), service("db", HELD, ports=ports)]

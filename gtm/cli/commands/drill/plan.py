@@ -154,7 +154,7 @@ async def plan(
         bool, typer.Option("--print-scenario", help="Only print the scenario that --without builds, as YAML.")
     ] = False,
     probe: Annotated[
-        bool, typer.Option("--probe", help="Also send each http probe to the sites that would take over.")
+        bool, typer.Option("--probe", help="Also send each http probe to the surviving sites.")
     ] = False,
 ) -> None:
     """Forecast a drill's effect and run its safety checks. Changes nothing.

@@ -185,7 +185,7 @@ class DnsPublicationSpec(Part):
     static_records: bool = False
     """Also publish the static records of the `DnsZone` with this origin."""
     adopt: bool = False
-    """Take over names that already have records but no owner."""
+    """Adopt names that already have records but no owner."""
     registry_label: str = Field(default="_gtm", pattern=r"^_?[a-z0-9][a-z0-9-]{0,61}$")
     """Label that is prepended to a name to form the name of its owner record."""
     recheck: Duration = Field(default=300.0, ge=1, le=86400)
