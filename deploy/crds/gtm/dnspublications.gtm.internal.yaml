@@ -505,7 +505,7 @@ spec:
                 description: 'Also publish the static records of the `DnsZone` with this origin. Default: false.'
                 type: boolean
               adopt:
-                description: 'Take over names that already have records but no owner. Default: false.'
+                description: 'Adopt names that already have records but no owner. Default: false.'
                 type: boolean
               registryLabel:
                 description: 'Label that is prepended to a name to form the name of its owner record. Default: _gtm.'

@@ -94,7 +94,7 @@ spec:
                     type: string
                     pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                   to:
-                    description: The subset that takes over.
+                    description: The subset to which the traffic moves.
                     type: string
                     pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
               clusters:
@@ -113,7 +113,7 @@ spec:
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                   to:
-                    description: The clusters that take over.
+                    description: The clusters to which the traffic moves.
                     type: array
                     maxItems: 1000
                     minItems: 1
