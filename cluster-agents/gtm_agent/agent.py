@@ -51,8 +51,8 @@ class Agent:
         )
 
     async def run(self) -> None:
-        """Run until cancelled. Raises TakenOver if a newer agent replaces it, and OSError if an address cannot
-        be bound.
+        """Run until cancelled. Raises TakenOver if a newer agent replaces it, and OSError if an address
+        cannot be bound.
         """
         settings = self._settings
         register_process_metrics(self._registry, "agent", settings.cluster)

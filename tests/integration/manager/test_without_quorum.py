@@ -87,7 +87,7 @@ async def use_targets(stage: Stage, port):
 
 
 async def use_agents(stage: Stage, port):
-    """Give both clusters a public gateway. The only DNS node is in eu, so too few witnesses can vote on eu."""
+    """Give both clusters a public gateway. The only DNS node is in eu, so too few witnesses vote on eu."""
     ports = [{"name": "http", "port": 80, "protocol": "HTTP"}]
     changes = [witness("m1", "eu"), Delete(keys.document(DocumentKey("Witness", "", "m2")))]
     changes += [service("web", HOST, "localChecks", ports=ports), service("db", HELD, ports=ports)]
