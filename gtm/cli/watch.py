@@ -217,13 +217,18 @@ def describe_out_of_rotation(cluster: Row) -> list[str]:
     """Name the listeners, sources and services for which a cluster is out of rotation."""
     if cluster["liveness"] == "LOST":
         return ["all services"]
+    return [
+        *cluster["sides_out"],
+        *(f"from {link}" for link in cluster["links_down"]),
+        *_services_out(cluster),
+    ]
+
+
+def _services_out(cluster: Row) -> list[str]:
     services = cluster.get("services_out", [])
-    service_notes = []
-    if len(services) == 1:
-        service_notes.append(f"for {services[0]}")
-    elif services:
-        service_notes.append(f"for {len(services)} services")
-    return [*cluster["sides_out"], *(f"from {link}" for link in cluster["links_down"]), *service_notes]
+    if not services or cluster["liveness"] == "LOST":
+        return []
+    return [f"for {services[0]}" if len(services) == 1 else f"for {len(services)} services"]
 
 
 def cluster_lines(rows: list[Row]) -> dict[str, str]:
@@ -236,11 +241,7 @@ def cluster_lines(rows: list[Row]) -> dict[str, str]:
                 f"gateways {describe_gateways(row)}",
                 f"endpoints {describe_endpoints(row, with_age=False)}",
                 *(f"{listener} out of rotation" for listener in row["sides_out"]),
-                *(
-                    f"out of rotation {absence}"
-                    for absence in describe_out_of_rotation(row)
-                    if absence.startswith("for ")
-                ),
+                *(f"out of rotation {services}" for services in _services_out(row)),
                 *(f"unreachable from {link}" for link in row["links_down"]),
             ]
         )

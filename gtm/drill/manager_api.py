@@ -15,7 +15,7 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, ProcessFault, SwitchoverFault
 from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import Digest, Sentence
-from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.incident import Incident, IncidentSeverity, is_about
 from gtm.model.override import Action
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
 from gtm.model.route_key import RouteKey
@@ -275,17 +275,20 @@ def unexplained_alerts(
     has_backend_fault = any(isinstance(fault, BackendFault) for fault in faults)
     unexplained = []
     for alert, incident in status.blocking_alerts(preexisting_incidents):
-        words = set(alert.replace(":", " ").replace(",", " ").split())
         kind, subjects = (
-            (incident.kind, _alert_clusters(incident, words))
+            (
+                incident.kind,
+                incident.clusters
+                or [name for name in affected_clusters if name and is_about(incident, name)],
+            )
             if incident
-            else (_guess_alert_kind(words), words)
+            else _parse_old_alert(alert)
         )
         is_silence_expected = may_disrupt_managers(spec, is_lab=is_lab) or (
             _stops_dns(spec) and kind == "process-down"
         )
         is_explained = (
-            bool(subjects & affected_clusters)
+            not affected_clusters.isdisjoint(subjects)
             or (kind in _PROCESS_KINDS and is_silence_expected)
             or (may_hit_any_cluster and not kind.startswith("etcd-"))
             or (kind == "clock-skew" and has_clock_fault)
@@ -297,15 +300,11 @@ def unexplained_alerts(
     return unexplained
 
 
-def _alert_clusters(incident: Incident, alert_text_words: set[str]) -> set[str]:
-    """Return an incident's clusters. Its text also names the clusters that took over, so it comes last."""
-    return set(incident.clusters) or alert_text_words
-
-
-def _guess_alert_kind(alert_text_words: set[str]) -> str:
-    """Guess the kind of an alert from a manager that sends no incidents."""
+def _parse_old_alert(alert: str) -> tuple[str, Sequence[str]]:
+    """Guess the kind and the possible subjects of an alert from a manager that sends no incidents."""
+    words = alert.replace(":", " ").replace(",", " ").split()
     kinds = {"etcd": "etcd-unreachable", "clock": "clock-skew", "impaired": "impaired"}
-    return next((kind for word, kind in kinds.items() if word in alert_text_words), "")
+    return next((kind for word, kind in kinds.items() if word in words), ""), words
 
 
 def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:

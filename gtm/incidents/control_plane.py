@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from gtm.incidents.closed_without_etcd import closed_without_etcd_incidents
 from gtm.incidents.dns import name_server_incident
@@ -12,16 +13,11 @@ from gtm.incidents.etcd_auth import AUTH_DISABLED
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.quorum import member_incidents, orphaned_member_incidents, outage_incident
 from gtm.incidents.takeover import clusters_forced_down
-from gtm.incidents.wording import (
-    FILE_REJECTED,
-    NAME_SERVERS_DIFFER,
-    RUNBOOK,
-    as_sentence,
-    message_fingerprint,
-)
+from gtm.incidents.wording import RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
+from gtm.model.process_alert import AlertKind, ProcessAlert, as_alert, stored_alert
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 
@@ -32,8 +28,6 @@ LONGEST_LEASE_S = 300.0
 """The maximum age of a live heartbeat. An older timestamp means that the sender's clock is behind."""
 RETIRED_AFTER_S = 24 * 3600.0
 """A manager or DNS node that has been silent for this long counts as retired."""
-_BAD_GEOIP_FILE = "ClientMap: maxmind: "
-"""Starts an alert about the file itself, as opposed to its reader."""
 
 
 def etcd_incidents(
@@ -99,25 +93,26 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
                 clusters=clusters,
                 effect=problem.effect,
                 next_step=problem.next_step,
+                subject=problem.subject if problem.kind == "process-fault" else UNSET,
             )
-    for error in process_facts.errors:
-        path, is_file, _ = error.partition(FILE_REJECTED)
-        if not is_file and NAME_SERVERS_DIFFER in error:
+    for error in map(as_alert, process_facts.errors):
+        if error.kind is AlertKind.NAME_SERVERS_DIFFER:
             yield name_server_incident(error, world, has_peers=len(process_facts.nodes) > 1)
             continue
         fix = (
-            f"Correct {path}. gtm loads it when you save it."
-            if is_file
+            f"Correct {error.subject}. gtm loads it when you save it."
+            if error.kind is AlertKind.FILE_REJECTED
             else _geoip_fix(error, process_facts.process_name)
             or f"See the log of {process_facts.process_name}."
         )
-        yield incident_from_text("process-fault", process_facts.process_name, error, fix)
+        incident = incident_from_text("process-fault", process_facts.process_name, error, fix)
+        yield replace(incident, subject=error.subject if error.kind is AlertKind.SECONDARY else "")
     for alert in process_facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
 
 
-def _geoip_fix(alert: str, process_name: str) -> str:
-    if not alert.startswith(_BAD_GEOIP_FILE):
+def _geoip_fix(alert: ProcessAlert, process_name: str) -> str:
+    if alert.kind is not AlertKind.GEOIP_FILE:
         return ""
     return (
         f"Put a city or country file in MMDB format at that path on {process_name}, or correct "
@@ -158,6 +153,7 @@ def dead_process_incidents(
                 reaction="The other processes continue, and agents use the remaining managers.",
                 next_step=f"Start {name}. If it is retired, run `gtm delete Witness {name}`.",
                 may_be_intended=True,
+                subject=site,
             )
 
 
@@ -183,6 +179,7 @@ class _HeartbeatProblem(NamedTuple):
     summary: str
     effect: str
     next_step: str
+    subject: str = ""
 
 
 def _heartbeat_problems(
@@ -232,16 +229,18 @@ def _heartbeat_problems(
         )
     if process_name == process_facts.process_name:
         return  # This process reports the remaining problems as its own errors.
-    for alert in (heartbeat.secondary_alerts or {}).values():
-        subject = f"{process_name}/{message_fingerprint(alert)}"
+    for server, alert in (heartbeat.secondary_alerts or {}).items():
         yield _HeartbeatProblem(
             "process-fault",
-            subject,
+            f"{process_name}/{message_fingerprint(alert)}",
             f"DNS node {process_name}: {alert}",
             "",
             f"See the log of {process_name}.",
+            server,
         )
-    for alert in heartbeat.task_alerts or ():
+    kinds = iter(heartbeat.task_alert_kinds or ())
+    for text in heartbeat.task_alerts or ():
+        alert = stored_alert(text, next(kinds, ""))
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
         yield _HeartbeatProblem(
             "process-fault",

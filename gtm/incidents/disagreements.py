@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, failback_command
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import Disagreement
+from gtm.model.process_alert import AlertKind, ProcessAlert
 
 
 def disagreement_incidents(disagreements: Sequence[Disagreement]) -> Iterator[Incident]:
@@ -41,6 +42,12 @@ def describe_disagreement(group: Sequence[Disagreement]) -> str:
         return f"{services}: {first.server} keeps answering with {addresses}, which this node sees as failed"
     theirs, own = (", ".join(sites) or "no site" for sites in (first.theirs, first.own))
     return f"{services}{NAME_SERVERS_DIFFER}{first.server} answers {theirs}, and this node answers {own}"
+
+
+def disagreement_alert(disagreement: Disagreement) -> ProcessAlert:
+    """Describe one disagreement as an error of this node."""
+    kind = AlertKind.OTHER if disagreement.cause == "failed-address" else AlertKind.NAME_SERVERS_DIFFER
+    return ProcessAlert(describe_disagreement([disagreement]), kind, disagreement.service)
 
 
 def _advice(incident_id: str, first: Disagreement, services: Sequence[str]) -> str:

@@ -10,12 +10,13 @@ from gtm.incidents._recent_changes import recorded_removals
 from gtm.incidents.disagreements import disagreement_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.peer_nodes import peer_incidents
-from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, message_fingerprint
+from gtm.incidents.wording import abbreviate_names, message_fingerprint
 from gtm.model.ids import DnsName, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.override import is_address_or_host_name
 from gtm.model.plan import RoutingPlan
+from gtm.model.process_alert import as_alert
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 
@@ -87,7 +88,7 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
 
 def name_server_incident(alert: str, world: World | None = None, *, has_peers: bool = False) -> Incident:
     """Describe two `gtm up` nodes that answer with different sites."""
-    service = alert.partition(NAME_SERVERS_DIFFER)[0]
+    service = as_alert(alert).subject or alert.partition(":")[0]  # Callers of 0.7 pass plain text.
     resources = world.global_services() if world else {}
     if any(str(key) == service and not each.spec.routing.single_active for key, each in resources.items()):
         effect = "A client's site depends on the name server that it asks."
@@ -103,7 +104,7 @@ def name_server_incident(alert: str, world: World | None = None, *, has_peers: b
         id=f"name-servers-differ/{service}/{message_fingerprint(alert)}",
         kind="name-servers-differ",
         severity=IncidentSeverity.CRITICAL,
-        summary=alert,
+        summary=str(alert),
         services=(service,),
         effect=effect,
         reaction="The nodes share no state, so each keeps its answer.",

@@ -38,6 +38,7 @@ def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
                 effect="Drains and overrides do not reach it, and drills are rejected.",
                 reaction="This node keeps serving by its own health checks.",
                 next_step=f"Check that gtm runs on that node, and the path to {node.address}.",
+                subject=node.name,
             )
         for kind, (effect, next_step) in _EFFECT_AND_NEXT_STEP.items():
             if texts := [difference.text for difference in node.differences if difference.kind == kind]:

@@ -12,6 +12,7 @@ from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.manager.outputs.dns import AnswerOutput
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.witness.loop import WitnessLoop
 from gtm.witness.settings import witness_timing
 
@@ -74,7 +75,8 @@ class DnsService:
             errors.append(
                 f"cannot save the DNS answers; a restart would load older ones: {self.pool.disk_error}"
             )
-        return [*errors, *self._secondaries.alerts.values()]
+        secondaries = self._secondaries.alerts.items()
+        return [*errors, *(ProcessAlert(text, AlertKind.SECONDARY, server) for server, text in secondaries)]
 
     def _report_secondaries(self, secondary_alerts: Mapping[str, str]) -> None:
         self._witness.heartbeat_lease.secondary_alerts = dict(secondary_alerts)

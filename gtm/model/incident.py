@@ -46,6 +46,17 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     """True if only hosts or addresses fail that have never responded to gtm's checks. It stops no upgrade."""
     failing_services: tuple[ServiceName, ...] | msgspec.UnsetType = msgspec.UNSET
     """For a critical incident of a link, the `services` whose calls fail on it."""
+    subject: str | msgspec.UnsetType = msgspec.UNSET
+    """The site of `process-down`, the node of `peer-silent`, or the secondary (if any) of `process-fault`."""
+
+
+def is_about(incident: Incident, name: str) -> bool:
+    """Return whether this site, process, etcd member or secondary DNS server is the incident's subject."""
+    if incident.subject is not msgspec.UNSET:
+        return incident.subject == name
+    if incident.kind in ("process-down", "peer-silent", "process-fault"):  # 0.7 names it only in words.
+        return name in (word.rstrip(":,") for word in incident.summary.split())
+    return incident.id == f"{incident.kind}/{name}"
 
 
 class Activity(msgspec.Struct, frozen=True, kw_only=True):

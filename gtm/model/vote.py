@@ -126,6 +126,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The first 50 to expire, of those that its health checks see or its gateways serve."""
     services_with_refused_ports: tuple[ServiceName, ...] | msgspec.UnsetType = msgspec.UNSET
     """The services whose TCP port an agent withholds from its gateways, because every endpoint refuses."""
+    task_alert_kinds: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The kind of each of the `task_alerts`, such as `geoip-file`. Older processes omit it."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

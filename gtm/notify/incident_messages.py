@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Puts incidents into messages: their own, or those of another type that report the same cause. Pure."""
 
-import re
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.incident import Incident, IncidentSeverity, is_about
 from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 
 MAX_NAMES = 10
@@ -135,5 +134,4 @@ def _describe(incidents: Sequence[Incident], message_summary: str) -> Iterator[s
 
 
 def _is_about_secondary(incident: Incident, secondary_address: str) -> bool:
-    names_server = re.search(rf"\bsecondary {re.escape(secondary_address)}(?!\d)", incident.summary)
-    return incident.kind == "process-fault" and names_server is not None
+    return incident.kind == "process-fault" and is_about(incident, secondary_address)

@@ -24,6 +24,7 @@ from gtm.incidents.wording import FILE_REJECTED
 from gtm.model.document import Document, Witness
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.load import LoadedManifest, ValidatedResources, load_manifest_text
@@ -241,7 +242,8 @@ class FileSync:
         shown = [error.removeprefix("error: ") for error in errors[:_SHOWN_ERRORS]]
         if len(errors) > len(shown):
             shown.append(f"and {len(errors) - len(shown)} more errors")
-        self.load_error = f"{self._path}{FILE_REJECTED}{'; '.join(shown)}"
+        text = f"{self._path}{FILE_REJECTED}{'; '.join(shown)}"
+        self.load_error = ProcessAlert(text, AlertKind.FILE_REJECTED, str(self._path))
         for error in errors:
             _log.error("file_rejected", file=str(self._path), error=error, kept="the last good version")
 

@@ -21,7 +21,7 @@ from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.supervisor.secondary_poll import read_records
 from gtm.dns.tools.client import QueryFailed
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
-from gtm.incidents.disagreements import describe_disagreement
+from gtm.incidents.disagreements import disagreement_alert
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey
 from gtm.model.name_servers import Disagreement
@@ -159,7 +159,7 @@ class PeerAnswers:
             for each in other.conflicts.lasting(own, is_peer=label in peers)
         ]
         single_active = {each.service for each in found if names.specs[each.service].routing.single_active}
-        self.alerts = sorted(describe_disagreement([each]) for each in found if each.service in single_active)
+        self.alerts = sorted(disagreement_alert(each) for each in found if each.service in single_active)
         self.disagreements = [each for each in found if each.service not in single_active]
 
     async def _refresh(self, world: World, plan: RoutingPlan) -> tuple[_Names, _Answers]:

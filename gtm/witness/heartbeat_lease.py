@@ -23,6 +23,7 @@ from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
 from gtm.model.geography import areas
 from gtm.model.hosts import ownership
+from gtm.model.process_alert import as_alert
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.store import keys
@@ -189,6 +190,7 @@ class HeartbeatLease:
         certificates = merge_by_certificate(
             certificate for source in self.server_certificate_sources for certificate in source()
         )
+        task_alerts = self.task_alerts()[:_MAX_LISTED]
         heartbeat = WitnessHeartbeat(
             instance=self.instance,
             sequence=self._sequence,
@@ -219,7 +221,8 @@ class HeartbeatLease:
             local_answer_count=len(self.local_answers) or UNSET,
             unreached_load_balancers=self.unreached_load_balancers or UNSET,
             secondary_alerts=self.secondary_alerts or UNSET,
-            task_alerts=tuple(self.task_alerts()[:_MAX_LISTED]) or UNSET,
+            task_alerts=tuple(map(str, task_alerts)) or UNSET,
+            task_alert_kinds=tuple(as_alert(alert).kind.value for alert in task_alerts) or UNSET,
             dns_listeners=self.dns_listeners or UNSET,
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,

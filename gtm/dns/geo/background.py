@@ -29,6 +29,7 @@ from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.geography.areas import AREAS
 from gtm.model.geography.countries import COUNTRIES_BY_AREA
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.retry import Backoff
 from gtm.waiting import cancel_and_wait, until_tick_s, wait_for_event
 
@@ -50,6 +51,7 @@ class BackgroundGeography(GeographyCache):
         self._spec: ClientMapSpec | None = None
         self._latest: tuple[ReadRequest, Geography] | None = None
         self._read_error = self._save_error = ""
+        self._read_error_kind = AlertKind.OTHER
         self._spec_changed = asyncio.Event()
         try:
             self._latest = _decode(self._saved_path.read_bytes())
@@ -89,7 +91,8 @@ class BackgroundGeography(GeographyCache):
             effect = f"Clients that match no prefix count as {self._spec.fallback_locality}"
         if self.is_provisional(self._spec):
             effect += ", with the short TTL"
-        alerts = [f"ClientMap: {self._read_error}. {effect}"] if self._read_error else []
+        alert = ProcessAlert(f"ClientMap: {self._read_error}. {effect}", self._read_error_kind)
+        alerts: list[str] = [alert] if self._read_error else []
         return [*alerts, self._save_error] if self._save_error else alerts
 
     def follow(self, spec: ClientMapSpec | None) -> None:
@@ -131,13 +134,14 @@ class BackgroundGeography(GeographyCache):
             elif isinstance(result, bytes):
                 break
             else:
-                self._fail(str(result), on_change)
+                self._fail(result, on_change)
                 if isinstance(result, ConfigError):
                     return
                 await backoff.wait()
         latest = await asyncio.to_thread(_decode, result)
         if self._latest and _is_useless(latest[1]) and not _is_useless(self._latest[1]):
-            self._fail(f"maxmind: {request.path} lacks the location fields that the map needs", on_change)
+            error = ConfigError([f"maxmind: {request.path} lacks the location fields that the map needs"])
+            self._fail(error, on_change)
             return
         # This fills the compiler's cache, so that no plan waits for the prefixes to be merged in.
         await asyncio.to_thread(compile_client_map, self._spec, latest[1])
@@ -146,9 +150,10 @@ class BackgroundGeography(GeographyCache):
         on_change()
         await self._save(result)
 
-    def _fail(self, error: str, on_change: Callable[[], None]) -> None:
-        self._read_error = error
-        _log.error("client_map_file_unreadable", reason=error)
+    def _fail(self, error: ConfigError | ChildProcessError, on_change: Callable[[], None]) -> None:
+        self._read_error = str(error)
+        self._read_error_kind = AlertKind.GEOIP_FILE if isinstance(error, ConfigError) else AlertKind.OTHER
+        _log.error("client_map_file_unreadable", reason=self._read_error)
         on_change()
 
     async def _save(self, data: bytes) -> None:

@@ -64,6 +64,7 @@ async def test_the_saved_table_outlasts_a_missing_file_and_edited_localities(tmp
         assert (geography.is_provisional(spec), geography.is_provisional(edited)) == (False, True)
         await until(lambda: bool(geography.alerts()))
         assert "No such file or directory" in geography.alerts()[0]
+        assert geography.alerts()[0].kind == "geoip-file"
         (tmp_path / "away.mmdb").rename(tmp_path / "city.mmdb")
         await until(lambda: locality(geography, edited) == "germany")
         assert not geography.alerts()
@@ -79,6 +80,7 @@ async def test_a_file_without_locations_keeps_the_last_table(tmp_path):
         write_mmdb(tmp_path / "city.mmdb", {"10.0.0.0/8": {"autonomous_system_number": 64500}})
         await until(lambda: bool(geography.alerts()))
         assert "lacks the location fields" in geography.alerts()[0]
+        assert geography.alerts()[0].kind == "geoip-file"
         assert locality(geography, spec) == "western-europe"
 
 

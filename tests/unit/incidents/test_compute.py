@@ -19,12 +19,13 @@ from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
-from gtm.incidents.wording import FILE_REJECTED, alert_text, describe_traffic_split
+from gtm.incidents.wording import FILE_REJECTED, NAME_SERVERS_DIFFER, alert_text, describe_traffic_split
 from gtm.model.document import HTTPRoute, Rollout, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.rollout import RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
@@ -294,6 +295,43 @@ def test_a_drill_is_aborted_by_another_clusters_failure_although_the_text_names_
     assert not aborts("recovering", "us")
 
 
+@pytest.mark.parametrize(
+    ("incident_id", "subject", "summary", "aborts"),
+    [
+        ("process-down/m1", "eu", "reworded", False),
+        ("process-down/eu", "us", "the manager eu at site us sends no heartbeat", True),
+        ("process-fault/m1/0", "", "assignment of eu is withheld", True),
+        ("etcd-member-down/eu", msgspec.UNSET, "reworded", False),
+        ("name-removed", msgspec.UNSET, "a change removed eu from DNS", True),
+        # From a 0.7 manager:
+        ("process-down/m1", msgspec.UNSET, "the manager m1 at site eu sends no heartbeat", False),
+        ("process-down/m1", msgspec.UNSET, "the manager m1 at site us sends no heartbeat", True),
+    ],
+)
+def test_a_drill_explains_an_incident_without_clusters_by_its_subject(incident_id, subject, summary, aborts):
+    kind = incident_id.partition("/")[0]
+    incident = Incident(
+        id=incident_id, kind=kind, severity=IncidentSeverity.WARNING, summary=summary, subject=subject
+    )
+    status = DrillFleetStatus(alarms=(alert_text(incident),), incidents=(incident,))
+    assert bool(unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True)) == aborts
+
+
+@pytest.mark.parametrize("text", [f"a{FILE_REJECTED}b", f"a{NAME_SERVERS_DIFFER}b", "ClientMap: maxmind: a"])
+def test_an_error_that_quotes_another_kind_of_error_keeps_its_own_kind(text):
+    (incident,) = of(scripted(), errors=[text])
+    assert (incident.kind, incident.subject) == ("process-fault", "")
+    assert incident.next_step.startswith("See the log")
+
+
+@pytest.mark.parametrize("kind", AlertKind)
+def test_the_incident_of_a_typed_error_can_be_encoded(kind):
+    (incident,) = of(scripted(), errors=[ProcessAlert("reworded", kind, "shop/web")])
+    assert msgspec.json.decode(msgspec.json.encode(incident), type=Incident) == incident
+    assert incident.services == (("shop/web",) if kind is AlertKind.NAME_SERVERS_DIFFER else ())
+    assert (incident.subject == "shop/web") == (kind is AlertKind.SECONDARY)
+
+
 def test_a_failure_before_a_new_stores_first_clock_does_not_start_in_1970():
     world = worlds.world(Routing())
     reports = world.services[WEB].set("eu", report("eu", 4, 0))
@@ -393,7 +431,7 @@ def test_a_policy_that_leaves_callers_no_cluster_is_one_incident(policy, expecte
 
 
 def test_a_rejected_file_says_to_correct_it_and_suggests_no_force():
-    (incident,) = of(scripted(), errors=[f"/etc/gtm.yaml{FILE_REJECTED}line 3: bad"])
+    (incident,) = of(scripted(), errors=[ProcessAlert("reworded", AlertKind.FILE_REJECTED, "/etc/gtm.yaml")])
     assert incident.next_step.startswith("Correct /etc/gtm.yaml.")
     refusal = "GlobalService/shop/web: comes from /etc/gtm.yaml; edit that file instead"
     assert describe_dry_run({"refused": [refusal]}, "written") == "would not be written"

@@ -5,6 +5,7 @@ import re
 
 import pytest
 import yaml
+from msgspec import UNSET
 
 from gtm.control.views.decision_log import decisions_between
 from gtm.control.views.fleet import service_views
@@ -13,6 +14,8 @@ from gtm.incidents.control_plane import LocalProcessHealth
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.document import Cluster, RegionTable
 from gtm.model.persistent_map import Map
+from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.explanation.distances import explained_plan
@@ -140,11 +143,30 @@ def test_a_region_or_a_round_trip_time_locates_a_site():
 
 
 def test_an_unreadable_geoip_file_names_its_fix():
-    alert = "ClientMap: maxmind: /city.mmdb can't be read: No such file or directory"
+    alert = ProcessAlert("reworded", AlertKind.GEOIP_FILE)
     world = fleet(regional_service(CLOUD_REGIONS), area_map())
     facts = LocalProcessHealth(process_name="local", errors=[alert])
     (incident,) = compute_incidents(world, compute_plan(world)[0], facts)
     assert incident.next_step.startswith("Put a city or country file in MMDB format at that path on local")
+
+
+@pytest.mark.parametrize(
+    ("alert", "kinds", "is_bad_file"),
+    [
+        ("reworded", ("geoip-file",), True),
+        ("ClientMap: maxmind: a", ("other",), False),
+        ("ClientMap: maxmind: a", ("of-a-later-release",), False),
+        ("ClientMap: maxmind: a", UNSET, True),
+        ("a task failed", UNSET, False),
+    ],
+)
+def test_the_kind_in_a_heartbeat_chooses_the_geoip_fix(alert, kinds, is_bad_file):
+    beat = WitnessHeartbeat(
+        instance="a", sequence=1, roles=("dns",), task_alerts=(alert,), task_alert_kinds=kinds
+    )
+    world = fleet(regional_service(CLOUD_REGIONS), area_map()).evolve(heartbeats=Map({"ns1": beat}))
+    (incident,) = incidents(world, "process-fault")
+    assert ("MMDB" in incident.next_step) == is_bad_file
 
 
 def test_an_agent_in_a_cluster_without_a_trust_domain_is_reported():

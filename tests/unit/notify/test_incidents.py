@@ -148,8 +148,9 @@ async def test_a_rollback_carries_its_incident(fleet):
     assert outline(messages) == [("rollout.ended", ["rollout-rolled-back/shop/web"], [])]
 
 
-async def test_a_failing_secondary_carries_its_incident(fleet):
-    alerts = {"192.0.2.7:53": "secondary 192.0.2.7:53 of shop.test does not respond"}
+@pytest.mark.parametrize("alert", ["secondary 192.0.2.7:53 of shop.test does not respond", "reworded"])
+async def test_a_failing_secondary_carries_its_incident(fleet, alert):
+    alerts = {"192.0.2.7:53": alert}
     beat = WitnessHeartbeat(instance="one", sequence=1, roles=("dns",), secondary_alerts=alerts)
     await fleet.run(80, HEALTHY.evolve(heartbeats=HEALTHY.heartbeats.set("w-c", beat)))
     ids = [fleet.listed[0].id]

@@ -3,6 +3,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store.codec import decode
 from gtm.store.memory import MemoryStore
@@ -108,4 +109,15 @@ async def test_a_heartbeat_raises_while_the_store_is_unreachable_and_succeeds_af
     found = await heartbeat(store)
     assert found is not None
     assert found.sequence == 2
+    await store.close()
+
+
+async def test_the_heartbeat_stores_the_kind_of_each_alert() -> None:
+    store = MemoryStore()
+    lease = tenure(store)
+    lease.task_alerts = lambda: ["plain", ProcessAlert("typed", AlertKind.GEOIP_FILE)]
+    await lease.beat()
+    stored = await heartbeat(store)
+    assert stored is not None
+    assert (stored.task_alerts, stored.task_alert_kinds) == (("plain", "typed"), ("other", "geoip-file"))
     await store.close()

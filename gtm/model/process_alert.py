@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The errors that a process reports about itself. Decisions read the kind and the subject, not the text."""
+
+from enum import StrEnum
+from typing import Self
+
+
+class AlertKind(StrEnum):
+    FILE_REJECTED = "file-rejected"
+    """The subject is the path of an invalid resource file."""
+    GEOIP_FILE = "geoip-file"
+    """The GeoIP file is unusable, as opposed to its reader."""
+    NAME_SERVERS_DIFFER = "name-servers-differ"
+    """The subject is the service."""
+    SECONDARY = "secondary"
+    """The subject is the address of a failing secondary DNS server."""
+    OTHER = "other"
+
+
+class ProcessAlert(str):
+    """A message with its kind and subject. Store `str(alert)`: msgspec encodes no subclass of str."""
+
+    kind: AlertKind
+    subject: str
+
+    def __new__(cls, text: str, kind: AlertKind = AlertKind.OTHER, subject: str = "") -> Self:
+        alert = super().__new__(cls, text)
+        alert.kind, alert.subject = kind, subject
+        return alert
+
+
+def as_alert(text: str) -> ProcessAlert:
+    """Return an error of this process. A plain string has no particular kind."""
+    return text if isinstance(text, ProcessAlert) else ProcessAlert(text)
+
+
+def stored_alert(text: str, kind: str) -> ProcessAlert:
+    """Return an alert in a heartbeat. Releases up to 0.7 store no kind, and newer ones may know more."""
+    if not kind and text.startswith("ClientMap: maxmind: "):
+        kind = AlertKind.GEOIP_FILE
+    return ProcessAlert(text, next((each for each in AlertKind if each == kind), AlertKind.OTHER))
