@@ -388,11 +388,12 @@ def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -
     if status < 400:
         return value
     messages: list[str] = value.get("error", {}).get("faults", [f"HTTP {status}"])
+    by_resource = value.get("error", {}).get("by_resource")
     match status:
         case status if status >= 500 and status != 503:
             raise GtmError("; ".join(messages))
         case 409:
-            raise GuardRefused("\n".join(messages))
+            raise GuardRefused("\n".join(messages)).about(by_resource)
         case 412:
             raise StaleWrite("; ".join(messages))
         case 503:
@@ -404,4 +405,4 @@ def _decode_or_raise(status: int, body: bytes, retry_after: str | None = None) -
         case 429:
             raise ApiThrottled("; ".join(messages), parse_retry_after(retry_after))
         case _:
-            raise ConfigError(messages)
+            raise ConfigError(messages).about(by_resource)

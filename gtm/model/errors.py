@@ -14,11 +14,19 @@ GtmError
 └── WireError          external input violates its protocol
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Self
 
 
 class GtmError(Exception):
     """Root of all errors that gtm raises on purpose."""
+
+    by_resource: Mapping[str, str] | None = None
+    """For a rejected deletion, why each resource blocks it. None if the error does not say."""
+
+    def about(self, by_resource: Mapping[str, str] | None) -> Self:
+        self.by_resource = by_resource
+        return self
 
 
 class ConfigError(GtmError):

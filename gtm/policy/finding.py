@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Defines findings: the errors, warnings and notes that gtm reports about resources."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING
@@ -52,6 +52,19 @@ def finding_on(
     """Return a finding about a resource, or about the fleet if `document` is None."""
     name = str(document.key) if document is not None else ""
     return Finding(severity=severity, document=name, path=field_path, message=message, hint=hint)
+
+
+def with_subjects(
+    findings: Iterable[str], subjects: Iterable[Mapping[str, str]]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the text, severity and resource of each finding in a response, from its `finding_subjects`."""
+    remaining = iter(subjects)
+    for text in findings:
+        if subject := next(remaining, None):
+            yield text, subject["severity"], subject["document"]
+        else:  # Managers up to 0.7 send only the text.
+            severity, _, rest = text.partition(": ")
+            yield text, severity, rest.partition(": ")[0]
 
 
 def sort_by_severity(findings: Iterable[Finding]) -> list[Finding]:

@@ -11,6 +11,7 @@ from typing import Literal
 
 from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus, GlobalServiceStatus
 from gtm.model.hosts.status import HostReason
+from gtm.policy.finding import with_subjects
 from gtm.sync.reconcile import JsonObject, ObjectSyncResult, validation_failure
 
 ACCEPTED = "Accepted"
@@ -163,13 +164,13 @@ def condition(
     )
 
 
-def findings_by_document(findings: Iterable[str]) -> dict[str, tuple[str, ...]]:
+def findings_by_document(
+    findings: Iterable[str], subjects: Iterable[Mapping[str, str]] = ()
+) -> dict[str, tuple[str, ...]]:
     """Group findings such as `warning: GlobalService/shop/web: spec.dns.ttl: …` by resource."""
     by_resource: dict[str, tuple[str, ...]] = {}
-    for sentence in findings:
-        severity, _, rest = sentence.partition(": ")
-        name, _, message = rest.partition(": ")
-        by_resource[name] = (*by_resource.get(name, ()), f"{severity}: {message}")[:_MAX_FINDINGS]
+    for text, _, name in with_subjects(findings, subjects):
+        by_resource[name] = (*by_resource.get(name, ()), text.replace(f"{name}: ", "", 1))[:_MAX_FINDINGS]
     return by_resource
 
 

@@ -48,8 +48,11 @@ def json_response(value: object, status: int = 200, headers: Mapping[str, str] |
     return web.Response(body=body, status=status, headers=headers, content_type="application/json")
 
 
-def error_response(status: int, error_code: str, messages: list[str]) -> web.Response:
-    return json_response({"error": {"code": error_code, "faults": messages}}, status)
+def error_response(
+    status: int, error_code: str, messages: list[str], by_resource: Mapping[str, str] | None = None
+) -> web.Response:
+    details = {} if by_resource is None else {"by_resource": by_resource}
+    return json_response({"error": {"code": error_code, "faults": messages, **details}}, status)
 
 
 _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
@@ -111,11 +114,11 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     except NotFound as error:
         return error_response(404, "not-found", list(error.faults))
     except ConfigError as error:
-        return error_response(400, "invalid", list(error.faults))
+        return error_response(400, "invalid", list(error.faults), error.by_resource)
     except (Unauthenticated, Forbidden, RateLimited) as error:
         return _access_error(error)
     except GuardRefused as error:
-        return error_response(409, "refused", str(error).splitlines())
+        return error_response(409, "refused", str(error).splitlines(), error.by_resource)
     except StaleWrite:
         return error_response(412, "stale", ["conflict with a concurrent change; check it and try again"])
     except RecordError as error:

@@ -147,6 +147,15 @@ class DrillForecast(Struct):
     """Whether a running process is too old to read the scenario. `refusals` then names it."""
 
 
+class FindingSubject(Struct):
+    """The severity and the resource of a finding."""
+
+    severity: Literal["error", "warning", "info"]
+    """How serious the finding is."""
+    document: DocumentName
+    """The resource. Empty for a finding about the fleet."""
+
+
 class Written(Struct):
     """The result of a resource change or of its dry run."""
 
@@ -179,6 +188,10 @@ class Written(Struct):
     """For a request with `undo_if_broken`, what the managers cannot watch."""
     undone: dict[DocumentName, FailedSafetyCheck] = {}
     """For the dry run of an apply, the synced resources whose version was rolled back, with the reason."""
+    changed: list[DocumentName] = []
+    """The resources that `changes` describes. Older managers omit it."""
+    finding_subjects: list[FindingSubject] = []
+    """The severity and resource of each of the `findings`, except `breaks`. Older managers omit it."""
 
 
 class Deleted(Struct):
@@ -298,6 +311,8 @@ class Fault(Struct):
     """The error code. docs/reference/api.md lists each code with its HTTP status."""
     faults: list[ErrorText]
     """All error messages, each with its fix."""
+    by_resource: dict[DocumentName, ErrorText] = {}
+    """For a rejected deletion, why each resource blocks it. Older managers omit it."""
 
 
 class Failure(Struct):

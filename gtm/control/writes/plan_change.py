@@ -33,10 +33,19 @@ class ResourceChangePreview:
     failed_checks: list[str]
     diff_lines: Sequence[str] = ()
     keys_to_delete: Collection[DocumentKey] = ()
+    changed_keys: Sequence[DocumentKey] = ()
 
     def to_response(self) -> dict[str, object]:
-        findings = [str(finding) for finding in self.findings]
-        return {"changes": self.change_descriptions, "findings": findings, "refused": self.failed_checks}
+        return {
+            "changes": self.change_descriptions,
+            "findings": [str(finding) for finding in self.findings],
+            "refused": self.failed_checks,
+            "changed": [str(key) for key in self.changed_keys],
+            "finding_subjects": [
+                {"severity": finding.severity.value, "document": finding.document}
+                for finding in self.findings
+            ],
+        }
 
     def diff_response(self, *, dry_run: bool) -> dict[str, object]:
         """Return the response field that only a dry run has."""
@@ -93,7 +102,8 @@ def prepare(
     unchanged = sorted(
         document.key for document in documents if current_documents.get(document.key) == document
     )
-    restored = [f"restored {key}" for key in unchanged if is_missing_from_store(world, key)]
+    missing = [key for key in unchanged if is_missing_from_store(world, key)]
+    restored = [f"restored {key}" for key in missing]
     changed_documents = [
         document for document in documents if current_documents.get(document.key) != document
     ]
@@ -119,6 +129,7 @@ def prepare(
     return ResourceChangePreview(
         documents=documents,
         keys_to_delete=keys_to_delete,
+        changed_keys=[*(change.document for change in changes), *missing],
         change_descriptions=[*map(str, changes), *restored],
         diff_lines=[*(line for change in changes for line in change.lines()), *restored],
         findings=[*load_findings, *new_findings, *_listener_drain_warnings(world, new_world)],

@@ -115,7 +115,8 @@ def validate_deletion_keys(world: World, keys_to_delete: Sequence[DocumentKey]) 
     written = {key for key in unique_keys if key in world.documents and not is_implied(world.documents[key])}
     missing = [key for key in unique_keys if key not in written and keys.document(key) not in world.rejected]
     if missing:
-        raise ConfigError([f"{key}: there is no such resource; see `gtm get`" for key in missing])
+        reasons = dict.fromkeys(map(str, missing), "there is no such resource; see `gtm get`")
+        raise ConfigError([f"{name}: {reason}" for name, reason in reasons.items()]).about(reasons)
     return unique_keys
 
 
@@ -164,7 +165,11 @@ def guard_documents(
     followers keep pending until it is confirmed.
     """
     failed_checks = check_not_emptying(world, documents_to_write, keys_to_delete, actor.confirmed_digest)
-    raise_unless_forced(failed_checks, actor)
+    try:
+        raise_unless_forced(failed_checks, actor)
+    except GuardRefused as error:
+        error.by_resource = _blocked_deletions(world, keys_to_delete, actor.confirmed_digest)
+        raise
     return is_mass_deletion(world, keys_to_delete)
 
 
@@ -204,13 +209,29 @@ def check_not_emptying(
     return failed_checks
 
 
-def _check_confirmation(world: World, keys_to_delete: Collection[DocumentKey], digest: str) -> Iterator[str]:
-    """Yield a failed safety check for whatever else the confirmation of a held deletion would delete."""
+def _blocked_deletions(world: World, keys_to_delete: Collection[DocumentKey], digest: str) -> dict[str, str]:
+    """Return the failed safety checks that concern a single resource, by resource."""
+    reasons = {
+        str(key): check.removeprefix(f"{key}: ")
+        for key in keys_to_delete
+        for check in check_single_active_deletions(world, [key])
+    }
+    return reasons | dict(_outside_held_deletion(world, keys_to_delete, digest) if digest else ())
+
+
+def _outside_held_deletion(
+    world: World, keys_to_delete: Collection[DocumentKey], digest: str
+) -> Iterator[tuple[str, str]]:
     for key in keys_to_delete:
         document = world.documents.get(key)
         copy = deleted_copy(document.metadata.annotations) if document else None
         if copy is None or copy.held != digest:
-            yield f"{key}: is not part of the held deletion {digest[:40]}"
+            yield str(key), f"is not part of the held deletion {digest[:40]}"
+
+
+def _check_confirmation(world: World, keys_to_delete: Collection[DocumentKey], digest: str) -> Iterator[str]:
+    """Yield a failed safety check for whatever else the confirmation of a held deletion would delete."""
+    yield from (f"{key}: {reason}" for key, reason in _outside_held_deletion(world, keys_to_delete, digest))
     if fleet_pending_deletions(world).count and is_mass_deletion(world, keys_to_delete):
         yield "this would also confirm the records that are missing from etcd: first see `gtm status`"
 

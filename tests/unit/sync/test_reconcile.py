@@ -157,3 +157,10 @@ def test_a_drift_of_demand_does_not_change_the_status() -> None:
     row = {"unweighted_share": 0.5, "healthy": 2, "total": 2, "reason": "nearest"}
     before, after = (service_state({"eu": row | {"share": share}}) for share in (0.0, 0.7))
     assert (before, before["shares"]) == (after, "eu=50%")
+
+
+def test_a_finding_belongs_to_its_subject_whatever_its_text():
+    subjects = [{"severity": "info", "document": name} for name in ("Cluster/eu", "")]
+    found = findings_by_document(["reworded", "info: Cluster/us: is quoted"], subjects)
+    assert found.keys() == {"Cluster/eu", ""}
+    assert found["Cluster/eu"] == ("reworded",)

@@ -46,7 +46,7 @@ from gtm.cli.output import (
 from gtm.cli.render.forecasts import show_failed_checks
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError, GtmError
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Severity, with_subjects
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
 
 APPLY_TIMEOUT_S = 900.0
@@ -231,7 +231,10 @@ def show_applied_changes(
     else:
         for change in response["changes"]:
             console.print(shorten_change(change))
-    show_related_findings(response["findings"], preexisting_findings, changed_resource_keys, console)
+    subjects = response.get("finding_subjects", ())
+    show_related_findings(
+        response["findings"], preexisting_findings, changed_resource_keys, console, subjects
+    )
     if dry_run:
         show_failed_checks(response["refused"], console)
         console.print(describe_dry_run(response, past_tense_verb))
@@ -311,6 +314,7 @@ def show_related_findings(
     preexisting_findings: Collection[str],
     changed_resource_keys: Collection[str],
     console: Console,
+    subjects: Sequence[Row] = (),
 ) -> None:
     """Print errors, new findings and findings about the resources in `changed_resource_keys`.
 
@@ -318,10 +322,10 @@ def show_related_findings(
     """
     shown = [
         finding
-        for finding in findings
+        for finding, severity, resource in with_subjects(findings, subjects)
         if finding not in preexisting_findings
-        or finding.startswith(Severity.ERROR)
-        or finding.split(": ")[1] in changed_resource_keys
+        or severity == Severity.ERROR
+        or resource in changed_resource_keys
     ]
     show_findings(shown, console)
     if hidden := len(findings) - len(shown):

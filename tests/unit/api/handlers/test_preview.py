@@ -2,6 +2,7 @@
 """Every change shows what it would break, and the preview never rejects, fails or delays it."""
 
 import asyncio
+import json
 import threading
 
 import pytest
@@ -119,3 +120,15 @@ async def test_a_write_that_changes_nothing_runs_no_preview(api, monkeypatch):
 async def test_a_fleet_has_no_file_to_compare(api):
     body = {"text": ROUTE % "web", "dry_run": True, "whole_file": True}
     assert "needs a dry run on `gtm up`" in await api.ask("POST", "documents", body, expect=None)
+
+
+async def test_a_change_names_its_resources_and_the_subject_of_each_finding(api):
+    spec = {"host": "nowhere", "trafficPolicy": {"tunnel": {"targetHost": "a", "targetPort": 1}}}
+    rule = {"apiVersion": "networking.istio.io/v1", "kind": "DestinationRule", "spec": spec}
+    text = json.dumps(rule | {"metadata": {"name": "new", "namespace": "shop"}})
+    response = await api.ask("POST", "documents", {"text": text, "dry_run": True}, by="root")
+    assert response["changed"] == ["DestinationRule/shop/new"]
+    subjects, findings = response["finding_subjects"], response["findings"]
+    assert len(subjects) == len(findings) - len(response.get("breaks", ())) > 0
+    for subject, finding in zip(subjects, findings, strict=False):
+        assert finding.startswith(f"{subject['severity']}: {subject['document']}")

@@ -7,9 +7,12 @@ import re
 from contextlib import chdir
 
 import pytest
+from rich.console import Console
 from typer.testing import CliRunner
 
 from gtm.cli.app import app
+from gtm.cli.commands.resources import audit
+from gtm.cli.commands.resources.documents import show_related_findings
 from gtm.federation.mtls.ssl_context import server_ssl_context
 from tests.support.pki import make_pki
 from tests.unit.cli.commands.resources.test_documents import SERVICE
@@ -85,3 +88,28 @@ async def test_diff_prints_every_field_that_an_older_manager_reports(run):
     result = await run(["diff", "-f", "web.yaml"], change)
     assert result.exit_code == 1
     assert change in " ".join(result.stdout.split())
+
+
+@pytest.mark.parametrize(
+    ("text", "subjects", "is_shown"),
+    [
+        ("reworded", [{"severity": "error", "document": ""}], True),
+        ("reworded", [{"severity": "info", "document": "Cluster/eu"}], True),
+        ("error: Cluster/eu: quoted", [{"severity": "info", "document": "Cluster/us"}], False),
+        # From a 0.7 manager:
+        ("error: Cluster/us: bad", [], True),
+        ("info: Cluster/eu: odd", [], True),
+        ("info: Cluster/us: odd", [], False),
+    ],
+)
+def test_an_existing_finding_is_shown_by_its_severity_and_resource(capsys, text, subjects, is_shown):
+    show_related_findings([text], {text}, {"Cluster/eu"}, Console(), subjects)
+    assert (text in capsys.readouterr().out) == is_shown
+
+
+def test_a_rollback_shows_no_finding_of_a_resource_that_a_value_only_mentions(capsys):
+    finding = "info: Cluster/us: odd"
+    response = {"changes": ["changed Cluster/eu: note: a -> Cluster/us"], "changed": ["Cluster/eu"]}
+    response |= {"findings": [finding], "written": []}
+    audit._print_restored_changes(response, {finding}, Console(), dry_run=False)
+    assert finding not in capsys.readouterr().out
