@@ -3,9 +3,11 @@
 
 import pytest
 
-from gtm.health.target_quorum import FleetTargetVoters, ServiceVotes
+from gtm.health.target_quorum import INGRESS_CHECKS_FEATURE, FleetTargetVoters, ServiceVotes, target_voters
 from gtm.model.document import GlobalServiceSpec
-from gtm.model.vote import AddressVote, TargetVotes
+from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
+from tests.support.tables import rows
+from tests.support.targets import fleet, silenced
 
 ADDRESS = "192.0.2.1"
 VOTES = {
@@ -14,11 +16,15 @@ VOTES = {
     "p": AddressVote(True, provisional=True),
     "f": AddressVote(False, provisional=True),
     "s": AddressVote(False),
+    "e": AddressVote(False, fails_only_min_validity=True),
 }
 
 
 def decide(sites, *, has_failed=False, **fields):
-    """Each word is a site, and each letter a witness: `p` and `f` are provisional, and `s` is silent."""
+    """Each word is a site, and each letter a witness.
+
+    `p` and `f` are provisional, `s` is silent, and `e` sees only a certificate that expires too soon.
+    """
     letters = {
         f"{site}/{index}": letter
         for site, word in enumerate(sites.split())
@@ -93,5 +99,45 @@ def test_provisional_votes_confirm_nothing(sites, has_failed, is_provisional, ha
     assert destination.has_passing_majority is has_passing_majority
 
 
+@pytest.mark.parametrize(
+    ("sites", "is_serving"),
+    [
+        pytest.param("e e", True, id="all sites see only the expiry"),
+        pytest.param("- -", False, id="no site sees only the expiry"),
+        pytest.param("e +", False, id="the address is still healthy"),
+        pytest.param("e -", True, id="the sites are tied"),
+        pytest.param("e - -", False, id="most sites see another failure"),
+        pytest.param("e - +", True, id="a pass counts for the address"),
+        pytest.param("e- -", True, id="the witnesses at one site are tied"),
+        pytest.param("e-- -", False, id="most witnesses at each site see another failure"),
+        pytest.param("eee - -", False, id="witnesses at one site count as one"),
+    ],
+)
+def test_an_address_with_an_expiring_certificate_serves_unless_most_sites_see_it_fail(sites, is_serving):
+    assert decide(sites).fails_only_min_validity is is_serving
+
+
 def test_votes_do_not_count_without_a_health_check():
     assert decide("- -", healthCheck=None).healthy
+
+
+@rows(
+    ("sites", "voting"),
+    {"the only witness still votes": ("a", {"w-a"}), "one of two loses its vote": ("ab", {"w-b"})},
+)
+def test_a_witness_without_a_heartbeat(sites, voting):
+    assert target_voters(silenced(fleet(sites=sites), "a")).voting_witnesses == voting
+
+
+@rows(
+    ("process", "counts"),
+    {
+        "a current manager": ({"roles": ("manager",), "features": (INGRESS_CHECKS_FEATURE,)}, True),
+        "an older manager": ({"roles": ("manager",)}, False),
+        "an older agent, which computes no plan": ({}, True),
+    },
+)
+def test_votes_on_ingresses_count_only_if_every_planner_knows_them(process, counts):
+    world = fleet()
+    heartbeats = world.heartbeats.set("other", WitnessHeartbeat(instance="one", sequence=1, **process))
+    assert target_voters(world.evolve(heartbeats=heartbeats)).counts_ingress_votes is counts
