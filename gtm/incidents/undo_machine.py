@@ -113,9 +113,7 @@ def _observe_change(
     world: World, plan: RoutingPlan, change: RecentChange, changes: Sequence[RecentChange]
 ) -> Observation:
     verdict = change_verdict(world, plan, change)
-    others = [
-        each for each in changes if each.record != change.record and each.services != AffectedServices()
-    ]
+    others = [each for each in changes if each.services != AffectedServices()]
     later = [each for each in others if each.record > change.record]
     repairs = {each.undone_by for each in others if each.broken_services}
     earlier = [

@@ -18,6 +18,7 @@ from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
+from tests.support.tables import rows
 from tests.unit.routing import worlds
 
 WEB = "shop/web"
@@ -75,6 +76,9 @@ def world_at(age_s, report):
         (UNDONE, 150.1, PASSED, {}, "recovery-unknown"),
         (replace(UNDONE, undo_state=UndoState.NOT_RECOVERED), 20, BROKEN, {}, None),
         (replace(WATCHED, undo_state=None), 20, BROKEN, {}, None),
+        pytest.param(
+            replace(UNDONE, undo_state=UndoState.NOT_RECOVERED), 20, PASSED, {}, None, id="a verdict is final"
+        ),
     ],
 )
 def test_transitions(change, age_s, verdict, other, expected):
@@ -98,6 +102,35 @@ def test_failures_after_two_changes_undo_neither_even_after_a_rollback_of_the_la
     undo = replace(later, record=7, undoes=6, undo_state=None, plan_time=WORLD.clock + 20)
     changes = [WATCHED, replace(later, undone_by=7), undo]
     assert advance(world_at(120, report), PLAN, WATCHED, changes).state is UndoState.UNKNOWN
+
+
+@rows(
+    ("undone_by", "expected"),
+    {
+        "the earlier change is still in effect": (0, None),
+        "the earlier change was rolled back before": (4, "undone"),
+        "the watched change is its rollback": (5, None),
+    },
+)
+def test_a_change_is_not_undone_while_an_earlier_one_may_be_the_cause(undone_by, expected):
+    earlier = RecentChange(record=3, services=AFFECTS_WEB, undone_by=undone_by)
+    step = advance(world_at(20, responses(3, 5, failing=True)), PLAN, WATCHED, [earlier, WATCHED])
+    assert (step and step.state) == expected
+
+
+@rows(
+    ("age_s", "report", "expected"),
+    {
+        "calls succeed after the undo": (110, responses(5, 6, failing=False), "recovered"),
+        "calls succeeded only before the undo": (110, responses(5, failing=False), None),
+        "calls still fail soon after the undo": (189, responses(5, failing=True), None),
+        "calls still fail 90 s after the undo": (190, responses(5, failing=True), "not-recovered"),
+    },
+)
+def test_recovery_is_measured_from_the_undo(age_s, report, expected):
+    undo = RecentChange(record=6, undoes=5, plan_time=WORLD.clock + 100)
+    step = advance(world_at(age_s, report), PLAN, UNDONE, [UNDONE, undo])
+    assert (step and step.state) == expected
 
 
 @pytest.mark.parametrize("is_deleted", [True, False])
