@@ -223,8 +223,8 @@ def _disturbance(world: World, plan: RoutingPlan, service: ServiceName) -> Unkno
 
 def _why_not_broken(record: int, responses: ServiceResponses) -> UnknownCause | None:
     failing = responses.failing.values()
-    if any(record not in sample.changes for sample in failing):
-        is_later = all(record < min(sample.changes, default=0) for sample in failing)
+    if unrelated := [sample for sample in failing if record not in sample.changes]:
+        is_later = all(record < min(sample.changes, default=0) for sample in unrelated)
         return UnknownCause.LATER_CHANGE if is_later else UnknownCause.EARLIER_OUTAGE
     if any(sample.is_intended for sample in failing):
         return UnknownCause.INTENDED

@@ -19,6 +19,7 @@ _TESTS_BY_PACKAGE = {
     ),
     "gtm.health.target_quorum.": (
         "health/test_target_quorum.py",
+        "health/test_target_destinations.py",
         "routing/test_targets.py",
         "routing/test_target_settings.py",
         "routing/test_shared_outage.py",
@@ -58,7 +59,7 @@ _TESTS_BY_PACKAGE = {
         "manager/test_host_services.py",
         "manager/test_host_owners.py",
     ),
-    "gtm.incidents.": ("incidents/test_change_verdict.py",),
+    "gtm.incidents.change_verdict.": ("incidents/test_change_verdict_rules.py",),
     "gtm.incidents.undo_machine.": ("incidents/test_undo_machine.py",),
     "gtm.xds.": ("xds/resources/test_tcp_admission.py",),
 }
