@@ -78,14 +78,8 @@ class ChangeVerdict:
 
     @property
     def reason(self) -> str:
-        """The evidence as a clause."""
-        if self.cause:
-            return _REASONS[self.cause]
-        return (
-            "failures have replaced the successful calls"
-            if self.verdict is Verdict.BROKEN
-            else "calls succeed"
-        )
+        """Why the verdict is unknown, as a clause."""
+        return _REASONS[self.cause] if self.cause else ""
 
 
 @dataclass(frozen=True, slots=True)

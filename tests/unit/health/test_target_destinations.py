@@ -68,6 +68,7 @@ def host_name_destinations(voting, silent=()):
             [],
             [(A, True), (B, True)],
         ),
+        "the last voter removes no address alone": ([{A: UP, B: DOWN}], [{}], [(A, True), (B, True)]),
         "witnesses with different addresses agree that all fail": (
             [{A: DOWN}, {B: DOWN}],
             [],
@@ -207,6 +208,15 @@ def destination(address, **fields):
 def test_dns_returns_the_best_addresses_of_a_cluster(first, second, answers):
     cluster = ClusterDestinations((destination(A, **first), destination(B, **second)))
     assert cluster.answers(want_cnames=False) == answers
+
+
+@rows(
+    ("other", "expected"),
+    {"the other address fails": ({"healthy": False}, True), "the other address is healthy": ({}, False)},
+)
+def test_a_cluster_shows_whether_its_answers_only_have_expiring_certificates(other, expected):
+    cluster = ClusterDestinations((destination(A, **EXPIRING), destination(B, **other)))
+    assert cluster.answers_fail_only_min_validity is expected
 
 
 @rows(

@@ -175,8 +175,17 @@ def test_a_change_is_not_blamed_for_a_later_loss_of_endpoints(samples, plan, exp
     assert decide(samples, plan) is expected
 
 
-def test_a_finished_switchover_does_not_prevent_a_verdict():
-    assert decide([failing()], active=Map({WEB_KEY: ActiveRecord(cluster="us", change_id="1")})) is BROKEN
+@rows(
+    ("switchover", "expected"),
+    {"it is in progress": (object(), UnknownCause.SWITCHOVER), "it has finished": (None, BROKEN)},
+)
+def test_a_change_is_not_blamed_for_a_switchover(switchover, expected):
+    record = ActiveRecord(cluster="us", change_id="1", switchover=switchover)
+    assert decide([failing()], active=Map({WEB_KEY: record})) is expected
+
+
+def test_an_unknown_verdict_gives_its_reason():
+    assert change_verdict(WORLD, PLAN, CHANGE).reason == "there is too little traffic"
 
 
 @rows(
