@@ -60,7 +60,8 @@ class Simulator:
         self.primaries = {f"shop/{step.service}": {"eu"} for step in self.plan.spec.switchovers}
         self.outcomes, self.results, self.started = {}, {}, []
         self.frozen_gates, self.silence_s, self.orders = set(), 0.0, []
-        self.heartbeat_age_s = 0.0
+        self.heartbeat_age_s, self.published_ttl_s = 0.0, 0.0
+        self.pending_gateways, self.stuck_gateways = (), ()
         self._ids = map(str, count())
 
     @property
@@ -86,7 +87,7 @@ class Simulator:
 
     def request(self, action="start", **fields):
         request = RecoveryRequest(request_id=next(self._ids), action=action, **fields)
-        preview, transition = decide(KEY, request, "kim", self._evidence(), self.inventories)
+        preview, transition = decide(KEY, request, "kim", self.evidence(), self.inventories)
         if preview.refused:
             raise GuardRefused("\n".join(preview.refused))
         for clusters in self.primaries.values():
@@ -107,12 +108,21 @@ class Simulator:
                 return self.run
         raise AssertionError("the run never settles")
 
+    def reach(self, action):
+        """Continue until a step with this action has started, but has done nothing yet."""
+        for _ in range(100):
+            if (self.run.current_step.action, self.run.current_step.state) == (action, "running"):
+                return self.run
+            self.report_gates()
+            self.step()
+        raise AssertionError(f"the run never reaches {action}")
+
     def step(self):
         """Do what a manager does once, and return whether anything changed."""
         run = self.run
         if run is None or run.state != "running":
             return False
-        transition, step = machine.advance(run, self._evidence()), run.current_step
+        transition, step = machine.advance(run, self.evidence()), run.current_step
         if transition.run != run or transition.has_effects:
             self._write(transition)
             return True
@@ -161,7 +171,7 @@ class Simulator:
     def take_over(self):
         self.world = self.world.evolve(lineage=Lineage(id=next(self._ids)))
 
-    def _evidence(self):
+    def evidence(self):
         step = self.run.current_step if self.run and not self.run.is_finished else None
         return Evidence(
             world=self.world,
@@ -171,6 +181,9 @@ class Simulator:
             hook=self.results.get(step.order_id) if step and step.state != "pending" else None,
             silence_s=self.silence_s,
             heartbeat_age_s=self.heartbeat_age_s,
+            published_ttl_s=self.published_ttl_s,
+            pending_gateways=self.pending_gateways,
+            stuck_gateways=self.stuck_gateways,
         )
 
     def _write(self, transition):

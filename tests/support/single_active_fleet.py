@@ -51,6 +51,21 @@ def with_reports(world, cluster, services=(DB, QUEUE), **fields):
     return restore_world(world, {keys.service_report(cluster, key): new for key, new in reports.items()})
 
 
+def with_resource(world, resource):
+    return restore_world(world, {keys.document(resource.key): resource})
+
+
+def with_spec(world, key, routing=(), **spec):
+    fields = world.global_services()[key].model_dump(mode="json", by_alias=True, exclude_unset=True)
+    fields["spec"] |= spec | {"routing": fields["spec"]["routing"] | dict(routing)}
+    return with_resource(world, GlobalService.model_validate(fields))
+
+
+def without_reports(world, cluster, services=(DB, QUEUE)):
+    remaining = {key: world.services[key].delete(cluster) for key in services}
+    return world.evolve(services=world.services.update(remaining))
+
+
 def failing(world, *clusters, reason="HTTP 503"):
     for name in clusters:
         endpoint = FailingEndpoint(address="127.0.0.1", port=5432, reason=reason)

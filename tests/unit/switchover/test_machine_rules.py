@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each condition of the switchover's state machine, in tables. The switchover goes from eu to us."""
 
+import dataclasses
+
 import pytest
 from msgspec import UNSET
 
 from gtm.model.calendar import Calendar
+from gtm.model.errors import GuardRefused
 from gtm.model.single_active import ActiveRecord, GateReport, Reopening, Switchover, SwitchoverStage
 from gtm.switchover import machine
 from gtm.switchover.messages import SwitchoverRequest, SwitchoverStep
 from gtm.switchover.observation import ClusterState, Group
+from tests.support.tables import rows
 
 CLOSING, CLOSED, STARTED, FAILED, AWAITING = SwitchoverStage
 SHUT, OPEN, LATE = GateReport(change_id="run.1"), GateReport(is_open=True), GateReport(change_id="old")
@@ -99,7 +103,11 @@ def test_the_client_waits_until_the_cluster_has_opened(active, event, next_actio
 
 @pytest.mark.parametrize(
     ("gate", "detail"),
-    [(GateReport(reason="no quorum"), "(no quorum)"), (GateReport(unconfirmed=("gw",)), "(gateways: gw)")],
+    [
+        (GateReport(reason="no quorum"), "(no quorum)"),
+        (GateReport(unconfirmed=("gw",)), "(gateways: gw)"),
+        pytest.param(LATE, "eu has not confirmed that it is closed", id="no known obstacle"),
+    ],
 )
 def test_the_progress_names_the_obstacle(gate, detail):
     assert advance(group(moving(), eu={"gates": (gate,)}))[1].message.endswith(detail)
@@ -148,6 +156,7 @@ def test_each_reopening_is_a_new_change():
         (moving(updated_at=40), {"now": 101, "is_current": False}, []),
         (moving(updated_at=40), {"offsets": ((45, 3600),)}, ["ap", "us"]),
         (moving(updated_at=40), {"offsets": ((35, 3600),)}, []),
+        pytest.param(moving(reopening=LEASE), {"now": 100}, [], id="the client has renewed its lease"),
     ],
 )
 def test_a_silent_site_may_have_taken_over_after_the_lease(switchover, fields, suspects):
@@ -182,3 +191,34 @@ def test_the_active_cluster_closes_only_for_a_command():
     record = begin(group(), to="eu")
     assert (record.switchover, record.lineage_id) == (None, "")
     assert begin(group(), to="eu", has_command=True).switchover.stage is CLOSING
+
+
+@pytest.mark.parametrize(("is_http_only", "grace_s"), [(True, 5), (False, 0)])
+def test_only_http_requests_get_a_grace_period_by_default(is_http_only, grace_s):
+    state = dataclasses.replace(group(), is_http_only=is_http_only)
+    assert begin(state, to="us").switchover.grace_s == grace_s
+
+
+@rows(
+    ("is_current", "fenced", "change_id"),
+    {
+        "a resume keeps both": (True, ("ap", "eu"), "run.1"),
+        "a takeover discards both": (False, ("ap",), "next.2"),
+    },
+)
+def test_earlier_fencing_and_confirmations(is_current, fenced, change_id):
+    record = begin(group(moving(fenced=("eu",)), is_current=is_current), action="resume", fenced=("ap",))
+    assert (record.switchover.fenced, record.change_id) == (fenced, change_id)
+
+
+@rows(
+    ("record", "is_current", "error"),
+    {
+        "gtm has reopened the source": (machine.reopen(group(moving()), "2"), True, "gtm cancelled"),
+        "another operator has resumed": (begin(group(moving()), action="resume"), True, "another change"),
+        "a site has taken over": (group(moving()).record, False, "a takeover or restore"),
+    },
+)
+def test_a_client_that_has_lost_its_switchover_learns_why(record, is_current, error):
+    with pytest.raises(GuardRefused, match=f"^shop/db: {error}"):
+        advance(dataclasses.replace(group(is_current=is_current), record=record))
