@@ -109,6 +109,9 @@ async def test_an_override_is_listed_and_ends_when_it_expires_or_is_cleared(lab:
     if "weight" in listed.out:  # two seconds of plan time may be over on a slow machine
         assert "test [/bold] :eyes:" in listed.out
     await eventually(lambda: no_effect(lab), "the override ended by itself")
+    # An expired override stays listed, and other tests share this lab.
+    assert (await lab.gtm("override", "clear", "us", "weight", "--service", "shop/checkout")).code == 0
+    assert (await lab.gtm("override", "list", "-o", "json")).json() == []
     down = await lab.gtm("override", "set", "ap", "force-down", "--reason", "test", "-o", "json")
     assert down.json()["id"].startswith("force-down-ap-")
     try:
