@@ -55,6 +55,7 @@ _CPU_BOUND_JOBS = {
 }
 _SLOW_JOBS = {
     "integration": ["tests/integration"],
+    "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
     "agent": ["tests/integration/agent"],
     "manager": ["tests/integration/manager"],
     "gateways": ["tests/integration/gateways"],
@@ -62,7 +63,6 @@ _SLOW_JOBS = {
         "integration/gateways", "signals balancers tcp protocols peer_pools connections_of_rules"
     ),
     "store": ["tests/integration/store"],
-    "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
     "gateway-routing": _files("integration/gateways", "traffic hosts rules changes failover_order ports")
     + _files("integration/gateways", "link_loss")
     + _files("integration/xds_engine", "server client envoy"),
@@ -76,6 +76,7 @@ _SLOW_JOBS = {
 _SPIRE_JOBS = {"spire": _files("integration/identity", "spire spire_agent")}
 # These are among the slowest files, and none of them decides a failover or guards against two writers.
 _EXTENDED_JOBS = {
+    "extended-drills": _files("integration/drills", "peer_disagreement"),
     "extended-manager": _files("integration/manager", "soak drills drill_real_traffic bulk past plan_time")
     + _files("integration/manager", "task_failures notifications"),
     "extended-gateways": _files("integration/gateways", "interception public_sds mutants stream_windows")
@@ -91,7 +92,6 @@ _EXTENDED_JOBS = {
         *_files("integration/standalone", "check_agreement slow_peer load_on_sites drill_name_servers"),
         *_files("integration/dns", "encrypted_abuse"),
         *_files("integration/dns_guides", "delegation lets_encrypt ping"),
-        *_files("integration/drills", "peer_disagreement"),
     ],
     "extended-e2e": _files("e2e", "intent drills ports log_levels"),
 }
