@@ -46,8 +46,10 @@ async def test_a_policy_that_denies_every_call_is_named_and_undone(lab):
         audit = (await lab.gtm("audit", "-o", "json")).json()
         record = next(row["record"] for row in audit if row["why"] == "allow Prometheus")
         remedy = f"gtm rollback {record}"
-        await eventually(is_named, "an incident names the change")
-        await gtm("status")
+        try:
+            await eventually(is_named, "an incident names the change")
+        finally:
+            await gtm("status")
         assert (await gtm("rollback", str(record), "--reason", "web returns 403")).code == 0
         await eventually(has_usual_traffic, "calls succeed again")
 
@@ -62,3 +64,4 @@ async def test_a_policy_that_denies_every_call_is_named_and_undone(lab):
         assert "rolled back" in (await gtm("events")).out
     finally:
         await cancel_and_wait(calls)
+        await lab.gtm("delete", "-f", "-", stdin=POLICY)  # After a failure, it would break the next tests.
