@@ -64,4 +64,5 @@ async def test_a_policy_that_denies_every_call_is_named_and_undone(lab):
         assert "rolled back" in (await gtm("events")).out
     finally:
         await cancel_and_wait(calls)
-        await lab.gtm("delete", "-f", "-", stdin=POLICY)  # After a failure, it would break the next tests.
+        # If this test fails, the policy must not break the next ones.
+        await lab.gtm("delete", "AuthorizationPolicy", "shop/web-metrics")
