@@ -37,6 +37,7 @@ from gtm.drill.report.measurements import GatewayCounts
 from gtm.drill.report.real_traffic import RealTrafficSampler
 from gtm.drill.report.result import Outcome, Report, Times
 from gtm.drill.restoration import unrestored_routes
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.drill.switchover import SwitchoverInjector
 from gtm.drill.traffic import DrillTraffic
 from gtm.drill.undo import needs_immediate_return, remove_overrides
@@ -90,6 +91,10 @@ class DrillEnded(Exception):
     def __init__(self, outcome: Outcome, reason: str) -> None:
         super().__init__(reason)
         self.outcome = outcome
+
+
+class _ManagersSilent(DrillEnded):
+    """Ends the faults, but not the wait for the restore."""
 
 
 class Runner:
@@ -180,15 +185,21 @@ class Runner:
             outcome = Outcome.ROLLBACK_FAILED
             reason = "; ".join(message for message in (reason, undo_error) if message)
         elif outcome is Outcome.PASSED:
-            if not was_cancelled:
-                restored_s, was_cancelled = await run_until_cancelled(
-                    self._wait_until_restored(drill, shares_before)
-                )
+            try:
+                if not was_cancelled:
+                    restored_s, was_cancelled = await run_until_cancelled(
+                        self._wait_until_restored(drill, shares_before)
+                    )
+            except DrillEnded as ended:
+                outcome, reason = ended.outcome, f"ended before the restore was confirmed: {ended}"
+                self._record_event(f"{outcome}: {reason}")
             if was_cancelled:
                 outcome, reason = Outcome.INTERRUPTED, "interrupted before the restore was confirmed"
         if outcome is Outcome.PASSED:
             await run_until_cancelled(self._traffic.stop())
-        await run_until_cancelled(call_rollback_urls(drill.session, drill.spec, self._record_event))
+        calls = call_rollback_urls(drill.session, drill.spec, self._record_event)
+        # After a failed rollback, a heartbeat would renew the overrides that are left.
+        await run_until_cancelled(calls if undo_error else self._with_heartbeats(drill, calls))
         report = self._report(drill, outcome, reason, shares_before, restored_s)
         await run_uncancellable(self._store_report(drill, report))
         return report
@@ -356,7 +367,7 @@ class Runner:
             if silent_s > MAX_SILENCE_S and not may_disrupt_managers(
                 drill.spec, is_lab=self._fault_injector.lab
             ):
-                raise DrillEnded(
+                raise _ManagersSilent(
                     Outcome.ABORTED, f"no manager has responded for {silent_s:.0f} s: {error}"
                 ) from error
             return
@@ -436,14 +447,14 @@ class Runner:
     async def _wait_until_restored(self, drill: _DrillContext, shares_before: SharesBySource) -> float | None:
         """Return the seconds until the original state is back and stable, or None on timeout.
 
-        A drill that ends early skips this wait.
+        A drill that ends early skips this wait. Raises DrillEnded if the drill is aborted meanwhile.
         """
         undone_s = time.monotonic() - self._fault_ended_at
         limit_s = max(undone_s + RESTORED_WITHIN_S, drill.spec.expect.restored or 0.0)
         stable_since_s = None
         shares_before = shares_in_scope(shares_before, drill.state.scope)
         while (elapsed_s := time.monotonic() - self._fault_ended_at) < limit_s + STABLE_FOR_S:
-            with suppress(GtmError, DrillEnded):
+            with suppress(GtmError):
                 reasons = await self._steady_state_violations(drill)
                 reasons += await unrestored_routes(self._control, drill.spec, shares_before)
                 if reasons:
@@ -454,6 +465,7 @@ class Runner:
                 elif elapsed_s - stable_since_s >= STABLE_FOR_S:
                     self._record_event(f"fully restored after {stable_since_s:.1f} s")
                     return round(stable_since_s, 3)
+            with suppress(_ManagersSilent):
                 await self._send_heartbeat(drill)
             await asyncio.sleep(TICK_S / 2)
         self._record_event(f"after {limit_s:.0f} s {self._restore_error}")
@@ -519,6 +531,7 @@ class Runner:
         occurred_at_monotonic_s: float | None = None,
     ) -> None:
         at_s = round((occurred_at_monotonic_s or time.monotonic()) - self._started_at, 3)
+        description = redact_urls(description)
         self._events.append(Event(at_s, description, kind))
         with suppress(OSError):  # a closed terminal must not prevent the rollback
             self._on_event(description)

@@ -4,6 +4,7 @@
 import msgspec
 
 from gtm.drill.records import LOCK, DrillLock, State, report_key, state_key
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.notify.message import NotificationMessage, distinct_lines, one_line
 from gtm.notify.records import NotificationCheckpoint, decode
 from gtm.store import keys
@@ -80,9 +81,13 @@ class DrillResults:
 def _message(state: State, drill_outcome: str, reason: str) -> NotificationMessage:
     return NotificationMessage(
         type="drill.ended",
-        summary=one_line(f"Drill {drill_outcome}: {state.title}"),
+        summary=one_line(f"Drill {drill_outcome}: {redact_urls(state.title)}"),
         details=distinct_lines(
-            [reason, f"Started by {state.owner}: {state.reason}", f"See `gtm drill report {state.id}`"]
+            [
+                redact_urls(reason),
+                f"Started by {state.owner}: {redact_urls(state.reason)}",
+                f"See `gtm drill report {state.id}`",
+            ]
         ),
         name=one_line(state.id),
         outcome=one_line(drill_outcome),

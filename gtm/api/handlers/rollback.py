@@ -15,6 +15,7 @@ from gtm.api.roles import role_for_documents
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import audit_log, audit_store
 from gtm.control.writes.rollback import AuditRecord, commit_rollback, decode_audit_record, prepare_rollback
+from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.model.ids import AuditSequenceNumber
 from gtm.store.bulk import staging
 from gtm.store.protocol import Entry
@@ -62,7 +63,7 @@ class AuditLog:
 
 def _audit_row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, object]:
     record = decode_audit_record(entry)
-    return {
+    row: dict[str, object] = {
         "record": record.sequence,
         "at": record.wall_time_s,
         "who": record.who,
@@ -74,6 +75,8 @@ def _audit_row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, ob
         "details": _details(entry),
         "undoable": bool(record.before) or record.bulk in undoable_bulk_ids,
     }
+    # Earlier releases stored the URLs in a drill's title and reasons with their secrets.
+    return with_redacted_scenario(row) if "drill" in record.action else row
 
 
 class Rollbacks:

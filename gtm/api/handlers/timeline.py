@@ -5,13 +5,15 @@ import re
 import time
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
-from gtm.control.timeline.events import MAX_AGE_S, Timeline, newest_first
+from gtm.control.timeline.events import MAX_AGE_S, EventKind, Timeline, TimelineEvent, newest_first
 from gtm.control.timeline.storage import TimelineReader
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.model.errors import ConfigError
 
 
@@ -36,4 +38,12 @@ class TimelineReads:
         oldest_s = max(float(since), time.time() - MAX_AGE_S)
         events = [event for event in events if event.updated_s >= oldest_s]
         rows, status, headers = paginate(request, events, lambda event: event.id)
-        return json_response(Timeline(events=list(rows)), status, headers)
+        return json_response(Timeline(events=[_redacted(event) for event in rows]), status, headers)
+
+
+def _redacted(event: TimelineEvent) -> TimelineEvent:
+    """Earlier releases stored the URLs in a drill's title and reasons with their secrets."""
+    if event.kind is not EventKind.DRILL:
+        return event
+    steps = tuple(replace(step, text=redact_urls(step.text)) for step in event.steps)
+    return replace(event, summary=redact_urls(event.summary), steps=steps)

@@ -23,6 +23,7 @@ from gtm.drill.records import (
 )
 from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.report.result import Times
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values
@@ -151,4 +152,6 @@ def _summarize_state_or_report(entry: Entry) -> DrillStateOrReportSummary:
     state = decode_entry(entry, State)
     names = ("id", "title", "owner", "reason", "wall_time_s", "plan", "clusters", "phase", "outcome")
     columns = {name: getattr(state, name) for name in names} if state else {}
+    if state:
+        columns |= {"title": redact_urls(state.title), "reason": redact_urls(state.reason)}
     return DrillStateOrReportSummary(entry.mod_revision, len(entry.value), columns, None)

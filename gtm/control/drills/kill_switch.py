@@ -6,6 +6,7 @@ from typing import TypeVar
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import LOCK, STOP, DrillKillSwitch, DrillLock
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.model.errors import GuardRefused, StoreUnavailable
 from gtm.model.rollout import RolloutRecord
 from gtm.store import keys
@@ -68,7 +69,7 @@ async def entry_at(store: Store, key: str) -> Entry | None:
 def describe_kill_switch(entry: Entry) -> str:
     """Describe the engaged kill switch. Every value engages it, because it may have been written by hand."""
     stop = decode_entry(entry, DrillKillSwitch)
-    attribution = f" by {stop.owner}: {stop.reason}" if stop is not None else f" ({STOP} is set)"
+    attribution = f" by {stop.owner}: {redact_urls(stop.reason)}" if stop is not None else f" ({STOP} is set)"
     return f"all drills are stopped{attribution}; `gtm drill allow` lets them begin again"
 
 

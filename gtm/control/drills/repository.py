@@ -43,7 +43,8 @@ from gtm.drill.records import (
     state_key,
 )
 from gtm.drill.recovery.admission import baseline_of, check_recovery, with_direction
-from gtm.drill.report.redaction import redact_scenario, with_redacted_scenario
+from gtm.drill.report.redaction import redact_scenario, with_redacted_scenario, with_redacted_title
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
@@ -79,7 +80,7 @@ class DrillRepository:
             assess_drill,
             manager.world,
             manager.plan,
-            with_direction(manager.world, spec),
+            with_direction(manager.world, with_redacted_title(spec)),
             allowed,
             etcd_connected=manager.connected,
             is_lab=is_lab,
@@ -98,6 +99,7 @@ class DrillRepository:
         drill_id: str = "",
     ) -> State:
         """Acquire the drill lock. Raises GuardRefused if a safety check fails or another drill is running."""
+        spec = with_redacted_title(spec)
         assessment = await self.assess(spec, is_lab=is_lab)
         store = self._manager.store
         world = self._manager.world
@@ -139,6 +141,7 @@ class DrillRepository:
 
     async def record_rejection(self, spec: DrillPlanSpec, plan_name: str, actor: Actor, reason: str) -> None:
         """Record that a scheduled drill could not start, so that the history shows it."""
+        spec, reason = with_redacted_title(spec), redact_urls(reason)
         now = time.time()
         state = State(
             id=_new_id(now),
@@ -170,6 +173,8 @@ class DrillRepository:
         spec = DrillPlanSpec.model_validate(state.scenario)
         if not 1 <= phase_number <= len(spec.phases):
             raise ConfigError([f"phase: {phase_number} is not in 1..{len(spec.phases)}"])
+        if state.abort:
+            raise GuardRefused(state.abort)
         if state.approval and not state.approved_by:
             raise GuardRefused(f"{drill_id} needs a second person's approval: gtm drill approve {drill_id}")
         world = self._manager.world
@@ -217,7 +222,11 @@ class DrillRepository:
     async def beat(
         self, drill_id: str, phase: str, all_events: Sequence[Event], progress: Mapping[str, object]
     ) -> str:
-        """Handle a heartbeat: renew the lock, overrides and orders. Return why the drill must end, or ""."""
+        """Handle a heartbeat. Return why the drill must end, or "".
+
+        The lock shows that the runner is alive, so every heartbeat renews it. Overrides and orders are
+        renewed only while the drill may continue, so they expire even if the runner ignores an abort.
+        """
         lock, kill_switch_entry, entry = await asyncio.gather(
             self._entry(LOCK), self._entry(STOP), self._entry(state_key(drill_id))
         )
@@ -230,27 +239,17 @@ class DrillRepository:
             state.recovery and holder.expires_at <= now
         ):
             return end_reason or "its lock expired because it sent no heartbeat for too long"
-        if end_reason and not state.recovery:  # A recovery keeps the lock until it has returned.
-            return end_reason
         overrides = await self._overrides(drill_id)
-        if phase.isdigit() and not overrides and _sets_overrides(state):
-            return "its override was removed outside the drill"
+        if not end_reason and phase.isdigit() and not overrides and _sets_overrides(state):
+            end_reason = "its override was removed outside the drill"
         operations: list[WriteOperation] = []
-        compares = []
+        compares: list[Compare] = []
         if holder.expires_at - now < RENEW_BELOW_S:
             expires_at = now + DRILL_TTL_S
-            operations = [_put(LOCK, replace(holder, expires_at=expires_at))]
-            compares = [Compare(LOCK, lock.mod_revision)]
-            for override_entry, override in overrides:
-                if override is None:
-                    continue
-                operations.append(
-                    Put(override_entry.key, codec.encode(replace(override, expires_at=expires_at)))
-                )
-                compares.append(Compare(override_entry.key, override_entry.mod_revision))
-            order_compares, orders = await self._orders.renewals(state)
-            operations += orders
-            compares += order_compares
+            if not end_reason:
+                compares, operations = await self._fault_renewals(state, overrides, expires_at)
+            operations.append(_put(LOCK, replace(holder, expires_at=expires_at)))
+            compares.append(Compare(LOCK, lock.mod_revision))
         new_state = replace(state, phase=phase, events=tuple(all_events), progress=dict(progress))
         if new_state != state:
             operations.append(_put(entry.key, new_state))
@@ -261,6 +260,16 @@ class DrillRepository:
             except StaleWrite:
                 pass  # an abort or a manual override change; the next heartbeat sees it
         return end_reason
+
+    async def _fault_renewals(
+        self, state: State, overrides: Sequence[tuple[Entry, Override | None]], expires_at: float
+    ) -> tuple[list[Compare], list[WriteOperation]]:
+        compares, puts = await self._orders.renewals(state)
+        for entry, override in overrides:
+            if override is not None:
+                puts.append(Put(entry.key, codec.encode(replace(override, expires_at=expires_at))))
+                compares.append(Compare(entry.key, entry.mod_revision))
+        return compares, [*puts]
 
     async def restore(self, drill_id: str, actor: Actor, *, at_once: bool = False) -> tuple[str, ...]:
         """Remove the drill's overrides and return their ids. This is idempotent.
@@ -305,7 +314,7 @@ class DrillRepository:
             value, new_head = append_to_report_chain(
                 decode_entry(head, ReportChainHead) or ReportChainHead(),
                 drill_id,
-                {**with_redacted_scenario(report), **authorization},  # An older runner redacts nothing.
+                with_redacted_scenario({**report, **authorization}),  # An older runner redacts nothing.
             )
             ended = replace(state, phase="over", outcome=outcome, scenario=redact_scenario(state.scenario))
             operations: list[Put | Delete] = [

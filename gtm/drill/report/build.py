@@ -20,6 +20,7 @@ from gtm.drill.report.redaction import redact_scenario
 from gtm.drill.report.result import Expectation, Outcome, Report, Times, evaluate_expectations, phase_marks
 from gtm.drill.report.summary import summary_lines
 from gtm.drill.report.traffic import DrillTimeline, RatesByPeriod, TrafficRecord, summarize_traffic
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, LoadFault
 from gtm.model.ids import MonotonicTime
@@ -92,13 +93,13 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         expectations, not_tested = (), ()
     report = Report(
         id=state.id,
-        title=state.title,
+        title=redact_urls(state.title),  # An older manager redacts nothing.
         owner=state.owner,
-        reason=state.reason,
+        reason=redact_urls(state.reason),
         wall_time_s=state.wall_time_s,
         lasted_s=round(observations.ended_at - observations.started_at, 1),
         outcome=outcome,
-        why=outcome_reason,
+        why=redact_urls(outcome_reason),
         approved_by=state.approved_by,
         overruled=state.overruled,
         clusters=spec.clusters,

@@ -4,8 +4,10 @@
 from collections.abc import Mapping
 
 from gtm.drill.scenarios.url_secrets import redact_urls
+from gtm.model.document import DrillPlanSpec
 
 REDACTED = "[redacted]"
+_MAX_TITLE_LENGTH = 200
 
 
 def redact_scenario(scenario: Mapping[str, object]) -> dict[str, object]:
@@ -16,6 +18,14 @@ def redact_scenario(scenario: Mapping[str, object]) -> dict[str, object]:
 def with_redacted_scenario(record: Mapping[str, object]) -> dict[str, object]:
     """Redact a report or a drill's state in its JSON form. Probe names and errors can repeat a URL."""
     return redact_scenario(record)
+
+
+def with_redacted_title(spec: DrillPlanSpec) -> DrillPlanSpec:
+    """Redact the title, which overrides and records repeat. Shorten it if that makes it too long."""
+    title = redact_urls(spec.title)
+    while len(redacted := redact_urls(title)) > _MAX_TITLE_LENGTH:
+        title = title[:-1]
+    return spec.model_copy(update={"title": redacted})
 
 
 def _redact(key: str, value: object) -> object:

@@ -6,26 +6,28 @@ import re
 _REDACTED = "redacted"
 """Has no brackets, so that peers can still parse the URL."""
 _URL = re.compile(
-    r"(?P<scheme>https?://)(?P<user>[^\s/?#]*@)?(?P<rest>[^\s?#]*)(?P<query>\?[^\s#]*)?(?P<fragment>#\S*)?",
-    re.IGNORECASE,
+    r"://(?P<user>[^\s/?#]*@)?(?P<rest>(?:(?!://)[^\s?#])*)(?P<query>\?[^\s#]*)?(?P<fragment>#\S*)?(?<!\")"
 )
+"""A URL of any scheme. Its path ends where another URL begins, and a closing quote is not part of it."""
+_PATH_PARAMETER = re.compile(r"(?<=;)[^;/]+")
+_QUERY_PARAMETER = re.compile(r"[^&]+")
 
 
 def redact_urls(text: str) -> str:
-    """Replace the credentials, query values and fragment of each URL in a text."""
+    """Replace the credentials, path parameters, query values and fragment of each URL in a text."""
     return _URL.sub(_redact_url, text)
 
 
 def _redact_url(url: re.Match[str]) -> str:
     user = f"{_REDACTED}@" if url["user"] else ""
-    query = f"?{'&'.join(map(_redact_parameter, url['query'][1:].split('&')))}" if url["query"] else ""
+    rest = _PATH_PARAMETER.sub(_redact_parameter, url["rest"])
+    query = f"?{_QUERY_PARAMETER.sub(_redact_parameter, url['query'][1:])}" if url["query"] else ""
     fragment = f"#{_REDACTED}" if url["fragment"] else ""
-    return f"{url['scheme']}{user}{url['rest']}{query}{fragment}"
+    return f"://{user}{rest}{query}{fragment}"
 
 
-def _redact_parameter(parameter: str) -> str:
-    """A parameter without a name may be the token itself."""
-    name, has_name, value = parameter.partition("=")
-    if not has_name:
-        return parameter and _REDACTED
-    return f"{name}={value and _REDACTED}"
+def _redact_parameter(parameter: re.Match[str]) -> str:
+    """Keep a name only if a value follows it. Otherwise it may be the token itself, padded with `=`."""
+    name, _, value = parameter[0].partition("=")
+    is_name = value[:1] not in ("", "=", ";") and ";" not in name
+    return f"{name}={_REDACTED}" if is_name else _REDACTED

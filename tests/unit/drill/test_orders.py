@@ -114,6 +114,18 @@ async def test_an_order_lives_with_its_drill(manager: Manager) -> None:
     assert not await manager.orders()
 
 
+async def test_the_order_of_an_aborted_drill_is_not_renewed(manager: Manager) -> None:
+    book = DrillRepository(manager)
+    await manager.say(DrillReport(allow=("error",)))
+    state = await book.begin(ERROR, ANN)
+    await book.enter(state.id, 1, ANN)
+    orders = await manager.orders()
+    await book.abort(state.id, ANN)
+    await pass_time(manager, 15)
+    assert await book.beat(state.id, "1", [], {})
+    assert await manager.orders() == orders
+
+
 async def test_both_ends_of_a_link_are_told_whom_to_refuse(manager: Manager) -> None:
     book = DrillRepository(manager)
     for cluster in ("eu", "us"):

@@ -287,3 +287,31 @@ async def test_a_report_says_who_let_the_drill_run_whatever_its_runner_says(keep
     assert isinstance(kept, dict)
     assert (kept["owner"], kept["reason"], kept["approved_by"]) == ("ann", "audit", "bob")
     assert "9" in str(kept["overruled"])
+
+
+@pytest.mark.parametrize("cause", ["abort", "kill switch", "removed override"])
+async def test_a_drill_that_must_end_keeps_its_lock_but_not_its_overrides(keeper: Keeper, cause: str) -> None:
+    book = DrillRepository(keeper)
+    state = await book.begin(DRAIN, ANN)
+    await book.enter(state.id, 1, ANN)
+    if cause == "abort":
+        await book.abort(state.id, BOB)
+    else:
+        change = Put(STOP, b"now") if cause == "kill switch" else Delete(keys.override(f"{state.id}-1"))
+        await keeper.store.commit([], [change])
+    for _ in range(3):
+        await pass_time(keeper, DRILL_TTL_S / 2)
+        assert await book.beat(state.id, "1", [], {})
+        assert (await overview(keeper.store, keeper.world.clock))["drills"][0]["outcome"] == "running"
+    world = await keeper.look()
+    assert all((override.expires_at or 0) < world.clock for override in world.overrides.values())
+    await pass_time(keeper, DRILL_TTL_S + 1)
+    assert (await overview(keeper.store, keeper.world.clock))["drills"][0]["outcome"] == "lost"
+
+
+async def test_an_aborted_drill_enters_no_phase(keeper: Keeper) -> None:
+    book = DrillRepository(keeper)
+    state = await book.begin(DRAIN, ANN)
+    await book.abort(state.id, BOB)
+    with pytest.raises(GuardRefused, match="aborted by bob"):
+        await book.enter(state.id, 1, ANN)

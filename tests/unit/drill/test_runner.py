@@ -2,14 +2,15 @@
 """The runner ends a drill that harms users, and removes its overrides although managers stall."""
 
 import asyncio
-from itertools import cycle
+from itertools import cycle, pairwise
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from gtm.drill.manager_api import DrillFleetStatus
 from gtm.drill.probes import NoLabFaultInjector
-from gtm.drill.records import State
+from gtm.drill.records import DRILL_TTL_S, State
 from gtm.drill.report.result import Outcome, Report, phase_marks
 from gtm.drill.runner import Runner
 from gtm.drill.scenarios.parser import read_drill_scenario
@@ -143,3 +144,53 @@ def test_a_rollback_that_is_named_like_a_phase_is_no_phase(monkeypatch):
     stored = msgspec.json.decode(msgspec.json.encode(report), type=Report)
     assert "phase out the banner: HTTP 200" in [event.what for event in stored.events]
     assert [mark.what for mark in phase_marks(stored.events)] == ["phase 1 of 1", "restoring"]
+
+
+class RestoringManagers(Managers):
+    """While the drill restores, `respond` answers heartbeats, and `targets` fails for about a minute."""
+
+    def __init__(self, respond=lambda: ""):
+        super().__init__(DRAIN)
+        self.respond, self.beats_at, self.at_once = respond, [], None
+
+    async def beat(self, _drill, phase, _events, _progress):
+        self.beats_at.append(asyncio.get_running_loop().time())
+        return self.respond() if phase == "restoring" else ""
+
+    async def targets(self):
+        if self.at_once is not None and asyncio.get_running_loop().time() < 60:
+            raise GtmError("not yet")
+        return {}
+
+    async def finish(self, _drill, _outcome, _report):
+        self.beats_at.append(asyncio.get_running_loop().time())
+
+    def run(self):
+        async def run():
+            with patch("time.monotonic", asyncio.get_running_loop().time):
+                return await Runner(self, NoLabFaultInjector(), None, print).run(DRAIN)
+
+        return run_in_virtual_time(run())
+
+
+def test_an_abort_ends_the_wait_for_the_restore():
+    managers = RestoringManagers(lambda: "aborted by bob: see http://a.test/?key=s3cret")
+    report = managers.run()
+    assert (report.outcome, report.times.restored) == (Outcome.ABORTED, None)
+    assert "aborted by bob" in report.why
+    assert b"s3cret" not in msgspec.json.encode(report)
+    assert managers.beats_at[-1] < 10
+
+
+def test_silent_managers_do_not_end_the_wait_for_the_restore():
+    def fail():
+        raise GtmError("no response")
+
+    assert RestoringManagers(fail).run().times.restored > 50
+
+
+def test_heartbeats_continue_during_failed_reads_and_slow_rollback_calls(monkeypatch):
+    monkeypatch.setattr("gtm.drill.runner.call_rollback_urls", lambda *_: asyncio.sleep(60))
+    managers = RestoringManagers()
+    managers.run()
+    assert max(later - earlier for earlier, later in pairwise(managers.beats_at)) < DRILL_TTL_S / 3

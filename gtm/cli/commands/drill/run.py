@@ -58,6 +58,7 @@ from gtm.cli.watch import Row
 from gtm.drill.probes import NoLabFaultInjector, RunnerFaultInjector, TrafficGenerator
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
+from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.drill.switchover import SwitchoverInjector
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import SwitchoverFault
@@ -131,7 +132,7 @@ async def run(
     flags = ProbeFlags(statuses, bodies, secret_headers, ca_file, secrets_dir, rate, allow_unprobed)
     flags.check(without, urls or ())
     secrets_dir, _ = flags.secret_files(urls or ())
-    reason = reason or _default_reason(without, force=force)
+    reason = redact_urls(reason) or _default_reason(without, force=force)
     _check_report_paths(report or ())
     identity_dir = resolve_identity_dir(access.identity)
     body = {**(scenario_fields(scenario) if scenario else {}), "lab": lab_of(identity_dir) is not None}

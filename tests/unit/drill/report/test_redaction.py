@@ -2,21 +2,46 @@
 """Reports and the history show no header value other than Host and no secret of a URL."""
 
 import json
+import time
+from base64 import b64encode, urlsafe_b64encode
+from types import SimpleNamespace
 
 import msgspec
 import pytest
+from aiohttp.test_utils import make_mocked_request
+from hypothesis import given
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from gtm.api.handlers import drills as handlers
+from gtm.api.handlers.rollback import AuditLog
+from gtm.api.handlers.timeline import TimelineReads
 from gtm.control.drills.history import overview, read_drill
 from gtm.control.drills.repository import DrillRepository
-from gtm.drill.records import HEAD, ReportChainHead, append_to_report_chain, report_key, state_key
+from gtm.control.timeline.events import EventKind, StoredEvent, TimelineStep
+from gtm.control.timeline.storage import EVENTS
+from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
+from gtm.drill.records import (
+    HEAD,
+    STOP,
+    DrillKillSwitch,
+    ReportChainHead,
+    append_to_report_chain,
+    report_key,
+    state_key,
+)
 from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.drill.scenarios.url_options import UrlOptions, url_probe
+from gtm.drill.scenarios.url_secrets import redact_urls
+from gtm.model.document import DrillPlanSpec
+from gtm.notify.drills import DrillResults
+from gtm.notify.records import NotificationCheckpoint
 from gtm.store import keys
 from gtm.store.protocol import Put
 from tests.support.drill_reports import drain_report
-from tests.unit.drill.test_repository import ANN, keeper
+from tests.unit.drill.test_repository import ANN, DRAIN, keeper
 
 __all__ = ["keeper"]
 _PROVIDER = (
@@ -71,7 +96,13 @@ async def test_an_earlier_report_is_redacted_when_read_and_its_chain_still_verif
     ("url", "shown"),
     [
         ("https://a.test/cart", "https://a.test/cart"),
-        ("https://a.test/a@b?x=s3cret&y=s3cret==&z=", "https://a.test/a@b?x=redacted&y=redacted&z="),
+        ("https://a.test/a@b?x=s3cret&y=s3cret==&z=", "https://a.test/a@b?x=redacted&y=redacted&redacted"),
+        ("http://a.test/?U0VDMTJTRUMxMg==", "http://a.test/?redacted"),
+        ("http://a.test/a;jsessionid=s3cret;s3cret/b", "http://a.test/a;jsessionid=redacted;redacted/b"),
+        (
+            '"postgres://ann:s3cret@db.test/?password=s3cret"',
+            '"postgres://redacted@db.test/?password=redacted"',
+        ),
         ("http://ann:s3cret@s3cret@[::1]:8080/", "http://redacted@[::1]:8080/"),
         ("https://s3cret@a.test?s3cret#token=s3cret", "https://redacted@a.test?redacted#redacted"),
         ("https://a.test/?next=https://b.test/?t='s3cret'", "https://a.test/?next=redacted"),
@@ -90,3 +121,90 @@ def test_probes_whose_urls_differ_only_in_a_token_have_distinct_names_without_it
     probes = [url_probe(url, number, urls, UrlOptions()) for number, url in enumerate(urls)]
     assert [probe.provider.url for probe in probes] == urls
     assert len({probe.name for probe in probes if "s3cret" not in probe.name}) == 2
+
+
+_WORDS = st.text("abc019-_.", min_size=1, max_size=6)
+_PLACES = (
+    "?{secret}",
+    "?{word}={secret}",
+    "?{word}=1&{secret}&{word}",
+    "?{secret};{word}=1",
+    "#{secret}",
+    ";{segment}",
+    ";jsessionid={segment}/{word}",
+    ";{word}=1;{segment}?{secret}",
+    ",https://{word}:{segment}@b.test",
+)
+
+
+@given(
+    start=st.sampled_from(["http://", "HTTPS://", "wss://", "postgres://ann:{segment}@"]),
+    host=st.sampled_from(["a.test", "a.test:8443", "[::1]"]),
+    word=_WORDS,
+    place=st.sampled_from(_PLACES),
+    token=st.binary(min_size=12, max_size=20),
+    text=st.sampled_from(["{}", "see {} now", '"{}"', "({}), ok"]),
+)
+def test_no_generated_url_keeps_its_secret(start, host, word, place, token, text):
+    secret, segment = (encode(b"SECRET" + token).decode() for encode in (b64encode, urlsafe_b64encode))
+    url = f"{start}{host}/{word}{place}".format(secret=secret, segment=segment, word=word)
+    shown = redact_urls(text.format(url))
+    assert not any(part in shown for part in (secret[:8], secret[-12:], segment[-12:]))
+    assert f"{host}/{word}" in shown
+    assert redact_urls(shown) == shown
+
+
+LINK = "see http://a.test/?token=s3cret"
+
+
+async def test_no_record_stores_the_secret_of_a_title_or_a_reason(keeper, monkeypatch):
+    async def call(handler, drill_id="", **body):
+        async def read_body(_request, body_type):
+            return msgspec.convert({"reason": LINK, **body}, type=body_type)
+
+        monkeypatch.setattr(handlers, "read_body", read_body)
+        response = await handler(SimpleNamespace(match_info={"id": drill_id}))
+        await keeper.look()
+        assert [each.key for each in (await keeper.store.list("")).entries if b"s3cret" in each.value] == []
+        return json.loads(response.body)
+
+    monkeypatch.setattr(handlers, "actor_of", lambda _, reason, **__: Actor(name="ann", reason=reason))
+    api = handlers.DrillChanges(keeper, None)
+    spec = DRAIN.model_copy(update={"title": LINK})
+    await DrillRepository(keeper).record_rejection(spec, "nightly", ANN, LINK)
+    state = await call(api.begin, text=spec.model_dump_json(by_alias=True, exclude_none=True))
+    assert state["title"] == state["reason"] == "see http://a.test/?token=redacted"
+    await call(api.phase, state["id"], number=1)
+    for handler in (api.abort, api.restore, api.stop, api.allow):
+        await call(handler, state["id"])
+
+
+@pytest.mark.parametrize("length", [170, 173, 177, 178, 181])
+async def test_a_title_stays_valid_although_redaction_lengthens_it(keeper, length):
+    spec = DRAIN.model_copy(update={"title": f"{'x' * length} http://a.test/?k=v"})
+    state = await DrillRepository(keeper).begin(spec, ANN)
+    assert DrillPlanSpec.model_validate(with_redacted_scenario(state.scenario)).title == state.title
+
+
+async def test_an_earlier_title_and_reason_are_redacted_when_read(keeper, state):
+    store, now = keeper.store, time.time()
+    steps = (TimelineStep(now, LINK),)
+    records = {
+        state_key(state.id): replace(state, title=LINK, reason=LINK, outcome="passed"),
+        STOP: DrillKillSwitch(owner="ann", reason=LINK, at=0),
+        f"{EVENTS}e": StoredEvent(
+            id="e", kind=EventKind.DRILL, started_s=now, updated_s=now, summary=LINK, steps=steps
+        ),
+    }
+    puts = [Put(key, msgspec.json.encode(record)) for key, record in records.items()]
+    actor = Actor(name="ann", reason=LINK)
+    await transactions.commit(store, keeper.world, [], puts, actor, "begin-drill", {"title": LINK})
+    checkpoint = NotificationCheckpoint(sequence=0, position=keeper.world.position, changes="")
+    request = make_mocked_request("GET", "/")
+    shown = {
+        "history": await overview(store, keeper.world.clock),
+        "audit": (await AuditLog(keeper).audit(request)).body,
+        "timeline": (await TimelineReads(keeper).timeline(request)).body,
+        "notification": await DrillResults(store).read(checkpoint, keeper.world.clock),
+    }
+    assert [name for name, each in shown.items() if "s3cret" in str(each) or "token=" not in str(each)] == []
