@@ -9,6 +9,7 @@ from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord
 from gtm.model.recovery_run import RecoveryState
 from gtm.model.world import World
+from gtm.policy.analysis.denied_ports import denied_ports
 from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.recovery_plans.readiness.evaluate import fleet_readiness
 from gtm.recovery_plans.readiness.evidence import Observer, max_age_s
@@ -30,11 +31,12 @@ def recovery_incidents(world: World, observer: Observer) -> Iterator[Incident]:
             continue
         lockouts = {lockout.describe() for lockout in served_lockouts(world, readiness.services)}
         if lockouts.issuperset(readiness.reasons):
-            continue  # `port-closed` reports them, and unlike this incident, it stops no upgrade.
+            continue  # `port-closed` reports them.
         since = _unready_since(world, plans[key])
         grace_s = min(max(plans[key].spec.check_interval, _MIN_GRACE_S), _MAX_GRACE_S)
         if world.clock - since >= grace_s:
-            yield _unready(readiness, since)
+            closed_ports = lockouts.union(denied_ports(world, readiness.services, readiness.standby))
+            yield _unready(readiness, since, has_only_closed_ports=closed_ports.issuperset(readiness.reasons))
 
 
 def recovery_activity(world: World) -> Iterator[Activity]:
@@ -58,7 +60,7 @@ def _unready_since(world: World, plan: RecoveryPlan) -> float:
     return min(expiries, default=world.clock)
 
 
-def _unready(plan: PlanReadiness, since: float) -> Incident:
+def _unready(plan: PlanReadiness, since: float, *, has_only_closed_ports: bool) -> Incident:
     return Incident(
         id=f"recovery-not-ready/{plan.plan}",
         kind="recovery-not-ready",
@@ -70,6 +72,7 @@ def _unready(plan: PlanReadiness, since: float) -> Incident:
         effect=f"A recovery from the loss of {plan.active or 'a site'} may fail or lose data.",
         reaction="gtm keeps checking, but never repairs or rebuilds a standby.",
         next_step="Run `gtm recovery status` to see every reason.",
+        may_be_intended=has_only_closed_ports,
     )
 
 

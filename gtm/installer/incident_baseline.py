@@ -53,6 +53,13 @@ def incident_baseline(
     return PreUpgradeIncidents(incident_ids=frozenset({*active_ids, *ids_expected_from_upgrade}))
 
 
+def _describes_resources(incident: Incident) -> bool:
+    """A recovery plan may be unready by intent only if policies close its ports."""
+    return incident.kind in _UNRELATED_KINDS or (
+        incident.kind == "recovery-not-ready" and incident.may_be_intended
+    )
+
+
 def new_incident_summaries(status: FleetIncidentStatus, baseline: PreUpgradeIncidents) -> list[str]:
     if status.incidents is None:
         return [alert for alert in status.alarms if alert not in baseline.incident_ids]
@@ -61,6 +68,6 @@ def new_incident_summaries(status: FleetIncidentStatus, baseline: PreUpgradeInci
         for incident in status.incidents
         if incident.id not in baseline.incident_ids
         and not incident.has_never_worked
-        and incident.kind not in _UNRELATED_KINDS
+        and not _describes_resources(incident)
         and (incident.started_s is None or incident.started_s >= baseline.unreported_until_s)
     ]

@@ -106,6 +106,13 @@ class HookResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def has_ended(self) -> bool:
         return self.state not in {HookState.PENDING, HookState.RUNNING}
 
+    @property
+    def write_problem(self) -> str:
+        """Why a primary that takes no writes fails its check, whatever the exit code. Otherwise ''."""
+        if self.database_role is DatabaseRole.PRIMARY and self.is_writable is False:
+            return "it takes no writes" + (f" ({self.reason})" if self.reason else "")
+        return ""
+
 
 class InstalledHook(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     namespace: str

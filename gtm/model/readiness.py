@@ -181,6 +181,11 @@ class PlanReadiness(msgspec.Struct, frozen=True, kw_only=True):
     awaited_checks: tuple[Sentence, ...] = ()
     """The checks that can run now, and have no result since the last change or refresh."""
 
+    @property
+    def other_warnings(self) -> list[Sentence]:
+        """The warnings that repeat no reason. A closed port is both."""
+        return [warning for warning in self.warnings if not warning.startswith(self.reasons)]
+
 
 class RefreshedChecks(msgspec.Struct, frozen=True, kw_only=True):
     """The response to a request for new checks."""

@@ -24,6 +24,7 @@ from gtm.model.world import World
 from gtm.recovery_plans.readiness.roles import last_checks
 from gtm.recovery_plans.readiness.schedule import awaited_checks
 from gtm.recovery_plans.readiness.sites import recovery_status
+from gtm.recovery_plans.readiness.standbys import unfinished_run
 
 
 class RecoveryReads:
@@ -56,12 +57,35 @@ class RecoveryReads:
     async def _detailed(self, world: World, readiness: PlanReadiness, caller: Caller) -> PlanReadiness:
         key, checks = ServiceKey.parse(readiness.plan), readiness.checks
         may_read = caller.role.includes(Role.OPERATOR) and not namespace_error(caller, [readiness.plan])
-        if may_read and self._manager.connected:
+        if self._manager.connected:
             with suppress(StoreUnavailable):
-                checks = tuple([await self._with_reasons(world, key, check) for check in checks])
+                if may_read:
+                    checks = tuple([await self._with_reasons(world, key, check) for check in checks])
+                if stopped := await self._stopped_check(world, key):
+                    checks = (*checks, stopped if may_read else structs.replace(stopped, reasons=()))
         record = world.readiness.get(key, ReadinessRecord())
         awaited = awaited_checks(world, world.recovery_plans()[key], record)
         return structs.replace(readiness, checks=checks, awaited_checks=awaited)
+
+    async def _stopped_check(self, world: World, key: ServiceKey) -> CheckStatus | None:
+        """No periodic check runs while a run is stopped, so show the check that stopped it."""
+        run = unfinished_run(world, key)
+        step = run.current_step if run else None
+        if step is None or (step.action, step.state) != ("check", "failed") or not step.order_id:
+            return None
+        orders = HookOrders(self._manager.store, self._manager.signer)
+        if (result := await orders.result(step.cluster, step.order_id)) is None:
+            return None
+        return CheckStatus(
+            service=step.services[0],
+            cluster=step.cluster,
+            hook=step.hook,
+            passed=False,
+            role=result.database_role,
+            checked_ago_s=round(max(0.0, world.clock - (step.started_at or world.clock)), 1),
+            has_reasons=bool(result.printed_reasons),
+            reasons=result.printed_reasons,
+        )
 
     async def _with_reasons(self, world: World, key: ServiceKey, check: CheckStatus) -> CheckStatus:
         orders = HookOrders(self._manager.store, self._manager.signer)

@@ -16,7 +16,7 @@ from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavail
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveRecord
 from gtm.model.world import World
-from gtm.policy.analysis.lockouts import lockout_warnings
+from gtm.policy.analysis.denied_ports import closed_port_warnings
 from gtm.recovery_plans.held_groups import advise_held, describe_run, run_of
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
@@ -80,7 +80,7 @@ async def _plan(manager: Manager, world: World, group: Group, request: Switchove
             services=group.services, previous=previous, target=target, revision=group.revision
         )
     plan = preview(group, request)
-    plan = replace(plan, warnings=(*plan.warnings, *lockout_warnings(world, group.services)))
+    plan = replace(plan, warnings=(*plan.warnings, *closed_port_warnings(world, group.services, plan.target)))
     # The override lock must not keep a closed service closed.
     obeys_lock = request.action == "start" and plan.previous not in ("", plan.target) and not request.force
     if obeys_lock:

@@ -166,7 +166,7 @@ class PortPolicies:
         access = connection_access(port.security_of(policy), self._trust) or ConnectionAccess()
         for caller, security in access.callers:
             alone = ConnectionAccess(callers=((caller, security),))
-            is_possible = _admits_any(alone, self._gateways) if self._gateways else _can_be_pod(caller)
+            is_possible = admits_any(alone, self._gateways) if self._gateways else can_be_pod(caller)
             if caller != OTHER_WORKLOADS and not is_possible:
                 yield caller
 
@@ -242,21 +242,21 @@ def _port_lockouts(
         yield from _http_lockouts(port)
     elif access.unsupported_policies:
         yield from _locate(port, _UNSUPPORTED, lambda part: bool(port.access_of(part).unsupported_policies))
-    elif access.callers and gateways and not _admits_any(access, gateways):
+    elif access.callers and gateways and not admits_any(access, gateways):
         # A DENY rule for the callers' gateways is deliberate.
         allowed = tuple((caller, replace(security, deny=())) for caller, security in access.callers)
-        if not _admits_any(ConnectionAccess(callers=allowed), gateways):
+        if not admits_any(ConnectionAccess(callers=allowed), gateways):
             yield from _locate(port, _UNKNOWN_DOMAIN, lambda part: bool(port.access_of(part).named_callers))
-    elif access.callers and not (_admits_any(access, gateways_with_mesh) if gateways else has_mesh):
+    elif access.callers and not (admits_any(access, gateways_with_mesh) if gateways else has_mesh):
         yield Lockout(port, port.identity_policy, "spec", _NO_MESH)
 
 
 @lru_cache(maxsize=1 << 12)
-def _admits_any(access: ConnectionAccess, gateways: tuple[str, ...]) -> bool:
-    return any(_can_be_pod(caller) for gateway in gateways for caller in access.admitted_at(gateway))
+def admits_any(access: ConnectionAccess, gateways: tuple[str, ...]) -> bool:
+    return any(can_be_pod(caller) for gateway in gateways for caller in access.admitted_at(gateway))
 
 
-def _can_be_pod(caller: str) -> bool:
+def can_be_pod(caller: str) -> bool:
     return caller == OTHER_WORKLOADS or re.fullmatch("/ns/[a-z0-9-]+/sa/[a-z0-9.-]+", caller) is not None
 
 
@@ -310,7 +310,7 @@ def _split_rule(rule: AccessRulePart) -> Iterator[tuple[str, AccessRulePart]]:
 
 
 @dataclass(frozen=True, slots=True)
-class _ResourcesKey:
+class ResourcesKey:
     """States share their resources until one changes. The reference to the state keeps the ID unique."""
 
     documents_id: int
@@ -318,7 +318,7 @@ class _ResourcesKey:
 
 
 @lru_cache(maxsize=2)
-def _lockout_finder(key: _ResourcesKey) -> Callable[[ServiceName | None], list[Lockout]]:
+def _lockout_finder(key: ResourcesKey) -> Callable[[ServiceName | None], list[Lockout]]:
     world = key.world
     # Without a WorkloadIdentity, only HTTP fields can close a port.
     documents = world.documents if world.workload_identity() else world.documents_of(AuthorizationPolicy)
@@ -338,7 +338,7 @@ def served_lockouts(
     world: World, services: Iterable[ServiceName] | None = None, *, observe_by_default: bool = False
 ) -> list[Lockout]:
     """Return the lockouts of these services, or of all, except for services in observe mode."""
-    find = _lockout_finder(_ResourcesKey(id(world.documents), world))
+    find = _lockout_finder(ResourcesKey(id(world.documents), world))
     lockouts = find(None) if services is None else [lockout for name in services for lockout in find(name)]
     modes = ("serve",) if observe_by_default else ("serve", None)
     served = (

@@ -13,7 +13,8 @@ from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord, Stand
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.model.world import World
-from gtm.policy.analysis.lockouts import lockout_warnings, served_lockouts
+from gtm.policy.analysis.denied_ports import closed_port_warnings, denied_ports
+from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.recovery_plans.readiness.capacity import FleetCapacity, move_obstacles
 from gtm.recovery_plans.readiness.evidence import (
     ANY_OBSERVER,
@@ -115,6 +116,7 @@ class _Evaluation:
             for lockout in served_lockouts(self._world, services)
             if lockout.affects(self._standby)
         ]
+        closed_ports += denied_ports(self._world, services, self._standby)
         findings = self._findings([*closed_ports, *hook_problems, *move_problems])
         rehearsal = self._run.last_rehearsal if self._run else None
         return PlanReadiness(
@@ -137,7 +139,10 @@ class _Evaluation:
             rehearsal_outage_s=rehearsal.outage_s if rehearsal else None,
             planned_move_problems=tuple(self._planned_move_problems()),
             unverified_primaries=tuple(self._unverified_primaries()),
-            warnings=(*unhooked_warnings(self._world, plan), *lockout_warnings(self._world, services)),
+            warnings=(
+                *unhooked_warnings(self._world, plan),
+                *closed_port_warnings(self._world, services, self._standby),
+            ),
             has_wrong_role=any(roles.has_wrong_role for roles in self._roles.values()),
             checks=tuple(check_statuses(self._world, plan, self._observer)),
         )

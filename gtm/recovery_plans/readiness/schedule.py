@@ -189,8 +189,8 @@ def _outcome(
         since = previous.role_since if previous and previous.role == role else order.ordered_at
         return CheckEvidence(
             order=order,
-            passed=_PASSED.get(result.state),
-            problem=result.reason[:_MAX_PROBLEM_LENGTH],
+            passed=False if result.write_problem else _PASSED.get(result.state),
+            problem=(result.write_problem or result.reason)[:_MAX_PROBLEM_LENGTH],
             data_age_s=result.data_age_s,
             role=role,
             role_since=since if role else UNSET,

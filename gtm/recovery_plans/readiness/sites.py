@@ -215,7 +215,7 @@ def _plan_findings(plans: Sequence[PlanReadiness], lost: set[str]) -> Iterator[F
             yield Readiness.UNKNOWN, describe(plan)
         elif plan.state is not Readiness.READY:
             yield Readiness.NOT_READY, describe(plan)
-        yield from ((Readiness.READY, warning) for warning in plan.warnings)
+        yield from ((Readiness.READY, warning) for warning in plan.other_warnings)
 
 
 def _unplanned_finding(entry: UnplannedService) -> Finding:

@@ -84,6 +84,8 @@ def _require_demotable(result: HookResult) -> str:
         return "the primary is not verified, because the hook printed no role"
     if result.database_role is DatabaseRole.STANDBY:
         raise StepFailed("the database is a standby")
+    if result.write_problem:
+        raise StepFailed(result.write_problem)
     require_success(result)
     return ""
 
@@ -93,7 +95,8 @@ def _require_primary(run: RecoveryRun, step: RecoveryStep, result: HookResult) -
     if result.database_role is DatabaseRole.STANDBY:
         raise StepFailed("the database is a standby, so it takes no writes")
     if result.is_writable is False:
-        raise StepFailed("the database is not writable; `gtm recovery status --refresh` shows why")
+        hint = "; `gtm recovery status` shows the hook's reasons" if result.printed_reasons else ""
+        raise StepFailed(f"the database is not writable{hint}")
     if result.database_role is DatabaseRole.PRIMARY:
         return "" if result.state is HookState.SUCCEEDED else f"it fails its check: {result.reason}"
     # The other site's hook may be newer than this site's.

@@ -13,7 +13,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep
 from gtm.model.world import World
-from gtm.policy.analysis.lockouts import lockout_warnings
+from gtm.policy.analysis.denied_ports import closed_port_warnings
 from gtm.recovery_plans.readiness.standbys import is_scaled_to_zero
 from gtm.recovery_plans.run import moves, switchovers
 from gtm.recovery_plans.run.transition import Evidence, StepFailed
@@ -27,7 +27,8 @@ def check_run(
 ) -> tuple[list[str], list[str]]:
     """Return the failed checks and the warnings."""
     world = evidence.world
-    refused, warnings = list(_conflicts(world, run)), lockout_warnings(world, sorted(run.services))
+    refused = list(_conflicts(world, run))
+    warnings = closed_port_warnings(world, sorted(run.services), run.target)
     # A later step's problem must not keep a closed service closed.
     must_finish = is_new and not run.is_fenced
     # A check that only asks for a role blocks nothing if it cannot start.

@@ -84,6 +84,14 @@ def test_an_older_manager_sees_only_the_results_of_the_standby():
     assert [result["passed"] for result in stored["evidence"].values()] == [False]
 
 
+def test_a_primary_that_takes_no_writes_fails_its_check_whatever_its_exit_code():
+    eu, us = (msgspec.structs.replace(result, is_writable=False) for result in (PRIMARY, STANDBY))
+    status = readiness(reported(with_current_agents(), eu=eu, us=us))
+    assert "it takes no writes" in status.planned_move_problems[0]
+    assert {check.cluster: check.passed for check in status.checks} == {"eu": False, "us": True}
+    assert status.state == "ready"
+
+
 def test_a_primary_that_fails_its_check_prevents_only_a_planned_move():
     world = reported(with_current_agents(), eu=FAILING_PRIMARY, us=STANDBY)
     assert "shop/db in eu failed db-check" in readiness(world).planned_move_problems[0]

@@ -2,13 +2,17 @@
 """A run asks the databases for their roles, and succeeds only if the target takes writes."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
+from gtm.api.handlers import recovery_status
+from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.model.errors import GuardRefused
 from gtm.model.hook import HookResult, HookState
 from gtm.model.single_active import GateReport
+from gtm.recovery_plans.readiness.evaluate import fleet_readiness
 from gtm.recovery_plans.run_advice import advise
 from tests.support.recovery_simulator import FAILED, PASSED, RUNNING, SECOND_SWITCHOVER, SWITCHOVER, Simulator
 from tests.support.single_active_fleet import DB, QUEUE, with_reports
@@ -104,6 +108,34 @@ def test_a_run_fails_until_its_new_primary_is_writable(sim, fenced, result):
     sim.outcomes["check us"], sim.started = replace(PASSED, is_writable=True), []
     assert sim.submit("resume").state == "succeeded"
     assert (changes(sim), sim.open_clusters) == ([], {"us"})
+
+
+@pytest.mark.parametrize(("role", "reasons"), [(Role.OPERATOR, ("read only",)), (Role.VIEWER, ())])
+async def test_the_status_shows_operators_why_the_new_primary_is_not_writable(
+    sim, monkeypatch, role, reasons
+):
+    sim.outcomes["smoke"] = RUNNING
+    sim.results[sim.submit(to="us").current_step.order_id] = PASSED
+    sim.outcomes["check us"] = replace(PASSED, is_writable=False, printed_reasons=("read only",))
+    run = sim.settle()
+    assert "`gtm recovery status` shows" in run.message
+    assert "read only" not in run.message  # Viewers and notifications get the message.
+
+    async def result(cluster, order_id):
+        return sim.results[order_id]
+
+    monkeypatch.setattr(recovery_status, "HookOrders", lambda *_: SimpleNamespace(result=result))
+    reads = recovery_status.RecoveryReads(SimpleNamespace(connected=True, store=None, signer=None))
+    (plan,) = fleet_readiness(sim.world).values()
+    caller = Caller(name="me", role=role, auth_method=next(iter(AuthMethod)))
+    (check,) = (await reads._detailed(sim.world, plan, caller)).checks
+    assert (check.cluster, check.passed, check.has_reasons, check.reasons) == ("us", False, True, reasons)
+
+
+def test_a_planned_run_does_not_demote_a_primary_that_takes_no_writes(sim):
+    sim.outcomes["check eu"] = replace(PASSED, is_writable=False)
+    run = sim.submit(to="us")
+    assert (run.state, "it takes no writes" in run.message, changes(sim)) == ("stopped", True, [])
 
 
 def test_a_standby_may_report_that_it_is_not_writable(sim):

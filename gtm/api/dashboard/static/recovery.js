@@ -60,7 +60,8 @@ function planCard(plan, verdict) {
     h("div", { class: "head" }, h("h2", {}, plan.plan), verdict),
     plan.reasons.map((reason) => h("p", { class: `alarm ${TONES[plan.state] ?? ""}` }, prose(reason))),
     plan.planned_move_problems.map((problem) => h("p", { class: "alarm held" }, "A planned move is not possible: ", prose(problem))),
-    plan.warnings.map((warning) => h("p", { class: "alarm held" }, prose(warning))),
+    plan.warnings.filter((warning) => !plan.reasons.some((reason) => warning.startsWith(reason)))
+      .map((warning) => h("p", { class: "alarm held" }, prose(warning))),
     plan.unverified_primaries.map((cause) => h("p", { class: "quiet" }, "Primary not verified: ", prose(cause))),
     h("dl", { class: "facts" }, facts.map(([name, text]) => h("div", {}, h("dt", {}, name), h("dd", {}, text)))),
     plan.checks.length > 0 && table(`Checks of ${plan.plan}`, ["Database", "Cluster", "Role", "Last check"], plan.checks.map(checkRow)),

@@ -172,7 +172,7 @@ def _plan_rows(plan: PlanReadiness) -> Iterator[tuple[str, str]]:
     yield from (("reason", reason) for reason in plan.reasons)
     yield from (("no planned move", problem) for problem in plan.planned_move_problems)
     yield from (("primary not verified", cause) for cause in plan.unverified_primaries)
-    yield from (("warning", warning) for warning in plan.warnings)
+    yield from (("warning", warning) for warning in plan.other_warnings)
     yield "data age", _data_age(plan)
     for check in plan.checks:
         yield from _check_rows(check)
