@@ -34,5 +34,5 @@ def refused_port_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident
             if down
             else "Callers that use the gateways connect to another cluster. DNS answers do not change.",
             reaction="The agent withholds the port from its gateways until an endpoint listens again.",
-            next_step="Check that the server runs and listens on the port, and add a `healthCheck`.",
+            next_step="Check that the server listens on the port, and give the service a health check.",
         )
