@@ -5,7 +5,6 @@ import asyncio
 
 import pytest
 
-from gtm.waiting import cancel_and_wait
 from tests.e2e.world import MARKS, eventually
 
 pytestmark = [*MARKS, pytest.mark.faults, pytest.mark.timeout(900)]
@@ -36,18 +35,16 @@ async def test_a_policy_that_denies_every_call_is_named_and_undone(lab):
         print(f"$ gtm {' '.join(arguments)}\n{ran.out}{ran.err}exit code {ran.code}")
         return ran
 
-    async def is_named():
+    async def is_named(remedy):
         return remedy in (await lab.gtm("status")).out
 
-    calls = asyncio.create_task(call_web())
-    try:
+    async def make_and_undo_changes():
         await eventually(has_usual_traffic, "calls succeed")
         await gtm("apply", "-f", "-", "--reason", "allow Prometheus")
         audit = (await lab.gtm("audit", "-o", "json")).json()
         record = next(row["record"] for row in audit if row["why"] == "allow Prometheus")
-        remedy = f"gtm rollback {record}"
         try:
-            await eventually(is_named, "an incident names the change")
+            await eventually(lambda: is_named(f"gtm rollback {record}"), "an incident names the change")
         finally:
             await gtm("status")
         assert (await gtm("rollback", str(record), "--reason", "web returns 403")).code == 0
@@ -62,7 +59,12 @@ async def test_a_policy_that_denies_every_call_is_named_and_undone(lab):
         assert "was undone" in (await gtm("status")).out
         await gtm("audit")
         assert "rolled back" in (await gtm("events")).out
+
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            calls = tasks.create_task(call_web())
+            await make_and_undo_changes()
+            calls.cancel()
     finally:
-        await cancel_and_wait(calls)
         # If this test fails, the policy must not break the next ones.
         await lab.gtm("delete", "AuthorizationPolicy", "shop/web-metrics")
