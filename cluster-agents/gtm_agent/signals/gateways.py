@@ -82,7 +82,9 @@ class GatewaySignals:
                     samples[counts.service, subset].add_counts(
                         counts, self._settings_of(counts.service, subset).failing_4xx
                     )
-        interval_s = max(load.attempts_interval_s for load in self._load_by_node.values()) or INTERVAL_S
+        longest_s = max(load.attempts_interval_s for load in self._load_by_node.values())
+        # A frozen Envoy reports a long interval, which would dilute the rates of the others.
+        interval_s = min(longest_s, STALE_S) or INTERVAL_S
         self.calls.add(self._load_by_node.values(), interval_s)
         self.responses.add(self._load_by_node.values(), interval_s, self._last_report_at_s)
         self._expected_nodes = frozenset(self._load_by_node)

@@ -88,7 +88,7 @@ _SCOPES: str = metrics_pb2.ResourceMetrics.DESCRIPTOR.fields_by_number[2].name
 _SERVICE = "opentelemetry.proto.collector.metrics.v1.MetricsService"
 _TYPES = "type.googleapis.com/envoy"
 _SINK = f"{_TYPES}.extensions.stat_sinks.open_telemetry.v3.SinkConfig"
-_MIN_INTERVAL_S = 0.001
+_MIN_INTERVAL_S, _MAX_INTERVAL_S = 0.001, 3600.0
 
 _Export = metrics_service_pb2.ExportMetricsServiceRequest
 _Untyped = Any
@@ -220,7 +220,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
     longest_s = 0.0
     for metric, point in _data_points(export_request, (_OFFERED, _CLIENTS)):
         tags = _tags(point)
-        interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
+        interval_s = _interval_s(point)
         if interval_s < _MIN_INTERVAL_S:
             continue
         longest_s = max(longest_s, interval_s)
@@ -318,7 +318,7 @@ def _read_attempts(
     for metric, point in _data_points(export_request, (_LATENCY, _ERRORS)):
         if metric == _LATENCY and not (point.count and list(point.explicit_bounds) == _BOUNDS):
             continue
-        interval_s = max(interval_s, (point.time_unix_nano - point.start_time_unix_nano) / 1e9)
+        interval_s = max(interval_s, _interval_s(point))
         tags = _tags(point)
         series = tags.get(SERIES_TAG) or tags.get(names.DETAIL_SERIES_TAG, "")
         if metric == _LATENCY:
@@ -353,7 +353,7 @@ def _read_backend_traffic(export_request: _Export) -> dict[str, SideTraffic]:
         except ValueError:
             continue
         if not names.is_service_entry_host(service):
-            interval_s = max(_MIN_INTERVAL_S, (point.time_unix_nano - point.start_time_unix_nano) / 1e9)
+            interval_s = max(_MIN_INTERVAL_S, _interval_s(point))
             rates[str(service)][tags.get(names.EVENT_TAG, names.ENDED)] += count / interval_s
     return {
         name: SideTraffic(
@@ -397,7 +397,7 @@ def _read_listener_traffic(export_request: _Export) -> dict[str, SideTraffic]:
     values_by_listener: dict[str, dict[str, float]] = {}
     for metric, point in _data_points(export_request, _LISTENER_STATS):
         listener = _tags(point).get(_LISTENER_TAG, "")
-        interval_s = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
+        interval_s = _interval_s(point)
         scale = 1.0 if metric != "gtm.side.requests" else 1 / max(interval_s, _MIN_INTERVAL_S)
         values_by_listener.setdefault(listener, {})[metric] = max(0, point.as_int) * scale
     return {
@@ -417,6 +417,12 @@ def _service_and_locality(stat_tags: Mapping[str, str]) -> tuple[ServiceKey, str
         return (names.service_of(stat_tags.get(_VIRTUAL_HOST_TAG, "")), locality) if locality else None
     except ValueError:
         return None
+
+
+def _interval_s(point: _Untyped) -> float:
+    """Envoy's first report gives its start in microseconds, so its interval seems to last for decades."""
+    interval_s: float = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
+    return interval_s if interval_s <= _MAX_INTERVAL_S else INTERVAL_S
 
 
 def _tags(point: _Untyped) -> dict[str, str]:
