@@ -61,6 +61,7 @@ _TESTS_BY_PACKAGE = {
     "gtm.model.hosts.": (
         "model/test_host_ownership.py",
         "model/test_host_reports.py",
+        "model/test_host_successors.py",
         "manager/test_host_services.py",
         "manager/test_host_owners.py",
     ),

@@ -187,6 +187,12 @@ def test_a_silent_agent_is_reported_only_with_a_failed_ingress_check(key, cluste
     assert (failed_ingress, status.fails_ingress_check, status.is_agent_silent) == expected
 
 
+@pytest.mark.parametrize(("are_targets", "expected"), [(True, False), (False, True)])
+def test_failing_targets_do_not_count_as_a_failing_load_balancer(are_targets, expected):
+    destinations = ClusterDestinations((target(healthy=False),), are_targets=are_targets)
+    assert all_failing_status(view(), destinations).is_down_behind_load_balancer is expected
+
+
 @pytest.mark.parametrize(("voters", "text"), [(("ap", "us"), "ap, us"), ((), "nobody")])
 def test_the_reason_for_an_unreachable_listener_names_its_voters(voters, text):
     cluster_view = view(sides={"public": Withdrawal(at=1.0, voters=voters)})

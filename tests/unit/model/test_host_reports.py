@@ -13,6 +13,7 @@ from gtm.model.report import (
     Exposure,
     FailingEndpoint,
     HostGroup,
+    HostSuccessor,
     HttpHost,
     LocalityHealth,
     Served,
@@ -62,6 +63,15 @@ def test_a_host_lists_failing_endpoints_only_if_its_own_backends_have_some(healt
 def test_witnesses_request_only_the_hosts_own_name():
     report = host_report(a=ingress(hosts=("admin.example.com", HOST)))
     assert [entry.host for entry in report.exposure.ready_http_hosts] == [HOST]
+
+
+def test_a_host_keeps_only_its_own_path_and_successor():
+    hosts = ("admin.example.com", HOST)
+    paths = tuple(HttpHost(host=host, gateway="lb:443", path="/api") for host in hosts)
+    successors = tuple(HostSuccessor(host, "rival") for host in hosts)
+    report = host_report(a=with_exposure(ingress(hosts=hosts), path_only_hosts=paths, successors=successors))
+    assert [entry.host for entry in report.exposure.path_only_hosts] == [HOST]
+    assert [entry.host for entry in report.exposure.successors] == [HOST]
 
 
 @pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])

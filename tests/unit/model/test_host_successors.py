@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gtm.model.hosts.ownership import SUCCESSOR
 from gtm.model.ids import ServiceKey
-from gtm.model.report import HostSuccessor, LocalityHealth
+from gtm.model.report import HostSuccessor, LocalityHealth, Served
 from gtm.model.sync_record import COPIES
 from gtm.policy.analysis.rules import analyze, hosts_claimed_twice
 from gtm.policy.finding import Severity
@@ -111,6 +111,16 @@ def test_a_successor_without_healthy_pods_waits_for_them_or_for_the_end_of_the_o
     assert fleet.answers == ["shop", "rival"]
 
 
+def test_a_successor_waits_for_its_load_balancer():
+    fleet = serving()
+    without_address = replace(report("rival", HOST), served=Served())
+    fleet.put({keys.service_report("eu", ServiceKey("rival", "web")): without_address})
+    fleet.ingress("shop/web", "rival")
+    assert fleet.answers == ["shop"]
+    fleet.ingress("rival/web")
+    assert fleet.answers == ["shop", "rival"]
+
+
 def test_namespaces_that_name_each_other_do_not_pass_the_host_around():
     fleet = serving()
     fleet.ingress("rival/web")
@@ -148,11 +158,20 @@ def test_a_synced_global_service_waits_until_all_its_copies_name_the_successor()
         assert fleet.answers == answers
 
 
-def test_an_ingress_cannot_give_away_a_host_that_an_administrator_lists():
-    fleet = serving(listing("shop/web", HOST))
+@pytest.mark.parametrize(("synced", "answers"), [(False, ["shop"]), (True, ["shop", "rival"])])
+def test_an_ingress_can_give_away_a_listed_host_only_if_the_listing_is_synced(synced, answers):
+    fleet = serving(listing("shop/web", HOST, synced=synced))
     fleet.ingress("rival/web")
     fleet.ingress("shop/web", "rival")
-    assert fleet.answers == ["shop"]
+    assert fleet.answers == answers
+
+
+def test_an_administrators_listing_takes_the_host_before_it_passes_the_host_on():
+    fleet = serving()
+    fleet.ingress("rival/web")
+    fleet.ingress("third/web")
+    fleet.apply(annotated(listing("rival/web", HOST), **{SUCCESSOR: "third"}))
+    assert fleet.answers == ["shop", "rival", "third"]
 
 
 @pytest.mark.parametrize(
