@@ -29,5 +29,5 @@ def _redact_url(url: re.Match[str]) -> str:
 def _redact_parameter(parameter: re.Match[str]) -> str:
     """Keep a name only if a value follows it. Otherwise it may be the token itself, padded with `=`."""
     name, _, value = parameter[0].partition("=")
-    is_name = value[:1] not in ("", "=", ";") and ";" not in name
+    is_name = (value[:1].isalnum() or value[:1] == "%") and ";" not in name
     return f"{name}={_REDACTED}" if is_name else _REDACTED
