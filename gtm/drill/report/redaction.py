@@ -2,9 +2,12 @@
 """Removes header values and the secrets in URLs from a report or a history entry. Every viewer reads them."""
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from gtm.drill.scenarios.url_secrets import redact_urls
-from gtm.model.document import DrillPlanSpec
+
+if TYPE_CHECKING:
+    from gtm.model.document import DrillPlanSpec
 
 REDACTED = "[redacted]"
 _MAX_TITLE_LENGTH = 200
@@ -20,7 +23,7 @@ def with_redacted_scenario(record: Mapping[str, object]) -> dict[str, object]:
     return redact_scenario(record)
 
 
-def with_redacted_title(spec: DrillPlanSpec) -> DrillPlanSpec:
+def with_redacted_title(spec: "DrillPlanSpec") -> "DrillPlanSpec":
     """Redact the title, which overrides and records repeat. Shorten it if that makes it too long."""
     title = redact_urls(spec.title)
     while len(redacted := redact_urls(title)) > _MAX_TITLE_LENGTH:
