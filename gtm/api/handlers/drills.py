@@ -177,7 +177,7 @@ class DrillChanges:
         return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
 
     def _spec_and_actor(self, request: web.Request, drill_request: Wanted) -> tuple[DrillPlanSpec, Actor]:
-        actor = _drill_actor(request, drill_request.reason, forced=drill_request.force)
+        actor = _redacted_actor_of(request, drill_request.reason, forced=drill_request.force)
         require_reason(drill_request.reason, "a drill")
         return _scenario_of(drill_request, self._manager.world).spec, actor
 
@@ -187,7 +187,7 @@ class DrillChanges:
         """
         body = await read_body(request, Entering)
         drill_id = request.match_info["id"]
-        actor = _drill_actor(request, body.reason, forced=body.force)
+        actor = _redacted_actor_of(request, body.reason, forced=body.force)
         override_ids = await self._repository.enter(drill_id, body.number, actor)
         agent_actions = await self._repository.wait_for_agents(drill_id) if body.number == 1 else ()
         return json_response({"overrides": override_ids, "done": agent_actions})
@@ -213,7 +213,7 @@ class DrillChanges:
     async def restore(self, request: web.Request) -> web.Response:
         """Remove the drill's overrides."""
         body = await read_body(request, DrillRestoreRequest)
-        actor = _drill_actor(request, body.reason)
+        actor = _redacted_actor_of(request, body.reason)
         removed = await self._repository.restore(request.match_info["id"], actor, at_once=body.at_once)
         return json_response({"removed": removed})
 
@@ -228,28 +228,30 @@ class DrillChanges:
     async def abort(self, request: web.Request) -> web.Response:
         """Abort the drill."""
         body = await read_body(request, Why)
-        await self._repository.abort(request.match_info["id"], _drill_actor(request, body.reason))
+        await self._repository.abort(request.match_info["id"], _redacted_actor_of(request, body.reason))
         return json_response({"aborting": True})
 
     async def approve(self, request: web.Request) -> web.Response:
         """Approve a drill that another person started."""
         body = await read_body(request, Why)
-        await self._repository.approve(request.match_info["id"], _drill_actor(request, body.reason))
+        await self._repository.approve(request.match_info["id"], _redacted_actor_of(request, body.reason))
         return json_response({"approved": True})
 
     async def stop(self, request: web.Request) -> web.Response:
         """Engage the kill switch: end all drills and block new ones."""
         body = await read_body(request, Why)
-        return json_response({"removed": await self._repository.stop(_drill_actor(request, body.reason))})
+        return json_response(
+            {"removed": await self._repository.stop(_redacted_actor_of(request, body.reason))}
+        )
 
     async def allow(self, request: web.Request) -> web.Response:
         """Release the kill switch, so that drills can run again."""
         body = await read_body(request, Why)
-        await self._repository.allow(_drill_actor(request, body.reason))
+        await self._repository.allow(_redacted_actor_of(request, body.reason))
         return json_response({"allowed": True})
 
 
-def _drill_actor(request: web.Request, reason: str, *, forced: bool = False) -> Actor:
+def _redacted_actor_of(request: web.Request, reason: str, *, forced: bool = False) -> Actor:
     """Every viewer reads a drill's reasons, so they lose the secrets of their URLs before they are stored."""
     return actor_of(request, redact_urls(reason), forced=forced)
 
