@@ -44,13 +44,14 @@ test-quick: setup ## Run only the unit and golden tests
 coverage: setup ## Run the tests of `make test-all` and measure their coverage
 	@.ci/test coverage
 
+# mypy and the architecture tests each need one core for a minute, so they run side by side.
 check: setup ## Check formatting, lint, types, import layers and that the docs match the code
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
-	$(BIN)/mypy --strict -p gtm -p gtm_agent
 	$(BIN)/lint-imports
 	$(BIN)/mkdocs build --strict -f .ci/mkdocs.yml
-	$(BIN)/python -m pytest -q tests/architecture
+	$(BIN)/mypy --strict -p gtm -p gtm_agent & mypy=$$!; trap wait EXIT; \
+		$(BIN)/python -m pytest -q tests/architecture; wait $$mypy
 
 format: setup ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff check --fix-only .

@@ -57,6 +57,7 @@ _SLOW_JOBS = {
     "integration": ["tests/integration"],
     "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
     "agent": ["tests/integration/agent"],
+    "recovery-publishing": [f"tests/integration/{name}" for name in ("recovery", "hosted_dns", "dns_publish")],
     "manager": ["tests/integration/manager"],
     "gateways": ["tests/integration/gateways"],
     "gateway-connections": _files(
@@ -171,6 +172,7 @@ _KUBERNETES = _split(
     {
         "kubernetes": ["tests/integration"],
         "installer": ["tests/integration/installer"],
+        "charts": ["tests/integration/deploy"],
         # As with the suite `extended`, only `.ci/run all` runs these files.
         "extended-kubernetes": _files(
             "integration/kubernetes", "drills conformance rotation public_certificates"
@@ -187,8 +189,8 @@ _LONG_RECOVERIES = (
     " or prunes_no_crd) and not the_standby_takes_over"
 )
 _PLATFORMS = "test_platforms.py or test_cluster_dns.py"
-_LONG_KUBERNETES = "(test_cloudnative_pg_ or test_sync_readiness)"
-_CI_KUBERNETES = _select(_KUBERNETES["kubernetes"], f"not {_LONG_KUBERNETES}")
+_LONG_CHARTS = "(test_cloudnative_pg_ or test_sync_readiness)"
+_CI_CHARTS = _select(_KUBERNETES["charts"], f"not {_LONG_CHARTS}")
 _CI_INSTALLER = _select(_KUBERNETES["installer"], f"not ({_LONG_RECOVERIES} or {_PLATFORMS})")
 _RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integration/installer"])
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
@@ -207,10 +209,12 @@ SUITES = {
     "faults": Suite(list(_FAULTS.values()), parallel=2),
     "upgrade": Suite([Job("upgrade", _UPGRADES)]),
     "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
-    "faults-and-kubernetes": Suite([*_CI_FAULTS, _CI_KUBERNETES, _CI_INSTALLER], parallel=2),
+    "faults-and-kubernetes": Suite(
+        [*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER, _CI_CHARTS], parallel=2
+    ),
     "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS]),
     "platforms": Suite(
-        [_select(_KUBERNETES["installer"], _PLATFORMS), _select(_KUBERNETES["kubernetes"], _LONG_KUBERNETES)]
+        [_select(_KUBERNETES["installer"], _PLATFORMS), _select(_KUBERNETES["charts"], _LONG_CHARTS)]
     ),
     "older-envoy": Suite([_OLDER_ENVOY, _ENVOY_1_37]),
     "older-kubernetes": Suite([_OLDER_KUBERNETES]),
