@@ -13,10 +13,10 @@ from gtm.model.ids import ServiceKey
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.vote import NetworkPolicyConflict
 from gtm.supervision import Task
-from gtm.xds.gateway.localize import LocalEndpoint, read_subsets, select_endpoint
+from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
 from gtm.xds.gateway.unreachable_peers import has_healthy_peer
 from gtm.xds.resource import CLUSTER, XdsSnapshot
-from gtm.xds.resources.cluster.clusters import endpoint_selector_of
+from gtm.xds.resources.cluster.clusters import endpoint_selector_of, speaks_http
 from gtm.xds.resources.names import is_local_cluster, service_of
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses
@@ -31,7 +31,9 @@ from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.leader_orders import LeaderOrders
 from gtm_agent.gateways.self_probe import SelfProbe
-from gtm_agent.health._refused_ports import RefusedPorts, try_connect
+from gtm_agent.health._connect_probes import try_connect
+from gtm_agent.health._ejected_ports import EjectedPorts
+from gtm_agent.health._refused_ports import RefusedPorts
 from gtm_agent.health.gateway_checks import GatewayChecks
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.health.summary import EndpointHealthState
@@ -87,7 +89,7 @@ class AgentLocalComponents:
         )
         self._certificates = self._open_certificate_watcher()
         self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
-        self._refused_ports = self._open_refused_ports()
+        self._refused_ports, self._ejected_ports = self._open_port_monitors()
         self.gateway_server.load_callbacks.append(self._on_load)
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
         self.gateway_addresses = GatewayAddressTracker(
@@ -165,18 +167,25 @@ class AgentLocalComponents:
             self.kubernetes, source.certificates, lambda: merger.assignment, merger.set_host_certificates
         )
 
-    def _open_refused_ports(self) -> RefusedPorts:
-        return RefusedPorts(
-            self._ingress_endpoints,
-            partial(try_connect, self._settings.checks.allowed_networks),
+    def _open_port_monitors(self) -> tuple[RefusedPorts, EjectedPorts]:
+        connect = partial(try_connect, self._settings.checks.allowed_networks)
+        refused_ports = RefusedPorts(
+            lambda name: self._tcp_endpoints(name) if is_local_cluster(name) else [],
+            connect,
             lambda key: self.merger.set_services(self._endpoints([key])),
             lambda key: self.merger.assignment is not None and has_healthy_peer(self.merger.assignment, key),
         )
+        return refused_ports, EjectedPorts(self._healthy_tcp_endpoints, connect)
 
-    def _ingress_endpoints(self, envoy_cluster: str) -> list[LocalEndpoint]:
-        """Return a local Envoy cluster's endpoints, unless its callers have no other cluster to try."""
+    def _healthy_tcp_endpoints(self, envoy_cluster: str) -> list[LocalEndpoint]:
+        """The cluster's report already shows the other endpoints as unhealthy."""
+        endpoints = self._tcp_endpoints(envoy_cluster)
+        return [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY]
+
+    def _tcp_endpoints(self, envoy_cluster: str) -> list[LocalEndpoint]:
+        """Return the local endpoints of a TCP port's Envoy cluster, unless its service is single-active."""
         cluster = self.merger.assignment.of(CLUSTER).get(envoy_cluster) if self.merger.assignment else None
-        if cluster is None or not is_local_cluster(envoy_cluster):
+        if cluster is None or speaks_http(cluster.body):
             return []
         observed = self.observer.observed_services.get(service_of(envoy_cluster))
         if observed is None or self.observer.may_be_single_active(observed.service.key):
@@ -230,6 +239,7 @@ class AgentLocalComponents:
         yield Task("gateway checks", self.self_probe.run, on_restart=updates.gateways_changed)
         yield Task("link probes", self._links.run)
         yield Task("refused ports", self._refused_ports.run)
+        yield Task("ejected ports", self._ejected_ports.run)
         if self._certificates:
             yield Task("host certificates", self._certificates.run)
         if self._settings.callers:
@@ -258,7 +268,7 @@ class AgentLocalComponents:
         return [*file_alerts, *certificate_alerts, *self.observer.alerts()]
 
     def services_with_refused_ports(self) -> tuple[str, ...]:
-        return self._refused_ports.services()
+        return tuple(sorted({*self._refused_ports.services(), *self._ejected_ports.services()}))
 
     def overdue_certificates(self) -> Iterator[OverdueServerCertificate]:
         """Yield the overdue certificates of the gateways' Secrets and of checked endpoints."""
@@ -303,6 +313,7 @@ class AgentLocalComponents:
         if self.merger.assignment is not None:
             self._links.record_load(self.merger.assignment, load.total_rps_by_service)
         self._refused_ports.record_failures(load.failing_tcp_clusters)
+        self._ejected_ports.record_ejections(load.ejecting_egress_clusters)
 
     def _on_health_changed(self, changed_services: frozenset[ServiceKey]) -> None:
         # Update local gateways first: they need neither etcd nor a manager.

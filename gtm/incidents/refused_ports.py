@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The incident of TCP ports that an agent withholds from its gateways. The plan does not show them."""
+"""The incident of TCP ports whose endpoints all refuse connections. The plan does not show them."""
 
 from collections.abc import Iterator
 
@@ -33,6 +33,7 @@ def refused_port_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident
             effect=f"Connections to {abbreviate_names(down)} fail, because no other cluster is available."
             if down
             else "Callers that use the gateways connect to another cluster. DNS answers do not change.",
-            reaction="The agent withholds the port from its gateways until an endpoint listens again.",
+            reaction="The gateways eject the endpoints. Once a caller from another cluster has failed, "
+            "the agent withholds the port until an endpoint listens again.",
             next_step="Check that the server listens on the port, and give the service a health check.",
         )

@@ -125,7 +125,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     overdue_server_certificates: tuple[OverdueServerCertificate, ...] | msgspec.UnsetType = msgspec.UNSET
     """The first 50 to expire, of those that its health checks see or its gateways serve."""
     services_with_refused_ports: tuple[ServiceName, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The services whose TCP port an agent withholds from its gateways, because every endpoint refuses."""
+    """The services with a TCP port at which every endpoint refuses the agent's connections."""
     task_alert_kinds: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The kind of each of the `task_alerts`, such as `geoip-file`. Older processes omit it."""
 

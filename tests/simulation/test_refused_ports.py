@@ -9,7 +9,8 @@ import pytest
 from gtm.waiting import cancel_and_wait
 from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import local_tcp_cluster
-from gtm_agent.health._refused_ports import ConnectResult, RefusedPorts
+from gtm_agent.health._connect_probes import ConnectResult
+from gtm_agent.health._refused_ports import RefusedPorts
 from tests.simulation.generator import generate
 from tests.simulation.resources import ENDPOINTS, SERVICE
 from tests.simulation.scenario import Incident, Scenario, Site

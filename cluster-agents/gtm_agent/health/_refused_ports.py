@@ -13,47 +13,32 @@ trial fails callers if the server is still down, so trials become rare while ano
 """
 
 import asyncio
-import socket
-import struct
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from enum import Enum, auto
 from typing import NamedTuple
 
 import structlog
 
-from gtm.checks.allow_list import why_outside_allow_list
 from gtm.model.ids import ServiceKey
 from gtm.retry import Backoff
-from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
+from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import service_of
+from gtm_agent.health._connect_probes import MAX_PORTS, Connect, ConnectResult, connect_to_any
 
 _log = structlog.get_logger()
 
-MAX_PORTS = 64
 REVIEW_INTERVAL_S = 600.0
 """How often the agent decides whether the gateways should try a withheld port again."""
 MAX_WITHHELD_S = 3600.0
 """The longest time between trials. It bounds how long a firewall can keep a working port closed."""
 _TRIAL_MEMORY_S = 3600.0
 """A failure within this time after a trial began belongs to the same outage."""
-_ROUND_S, _SPACING_S, _CONNECT_TIMEOUT_S = 0.5, 0.05, 1.0
+_ROUND_S = 0.5
 _MIN_BACKOFF_S, _MAX_BACKOFF_S = 4.0, 30.0
 _REPORT_LINGER_S = 30.0
 """A port that is restored only for a trial stays reported, so that its incident does not reopen."""
-_RECVERR = {socket.AF_INET: (socket.IPPROTO_IP, 11), socket.AF_INET6: (socket.IPPROTO_IPV6, 25)}
-"""Linux's IP_RECVERR and IPV6_RECVERR, which queue the ICMP error that failed a connection."""
 
 _Sockets = frozenset[tuple[str, int]]
-
-
-class ConnectResult(Enum):
-    ACCEPTED = auto()
-    REFUSED = auto()
-    """The server's host sent a TCP reset."""
-    UNKNOWN = auto()
-    """A timeout or an ICMP error may come from overload, or from a firewall that admits only the gateways."""
 
 
 class _Pause(NamedTuple):
@@ -67,7 +52,7 @@ class RefusedPorts:
     def __init__(
         self,
         endpoints_of: Callable[[str], Sequence[LocalEndpoint]],
-        connect: Callable[[str, int], Awaitable[ConnectResult]],
+        connect: Connect,
         on_change: Callable[[ServiceKey], None],
         has_other_cluster: Callable[[ServiceKey], bool],
     ) -> None:
@@ -147,7 +132,7 @@ class RefusedPorts:
         review_s = loop.time() + REVIEW_INTERVAL_S
         while loop.time() < review_s:
             endpoints = self._endpoints_of(name)
-            if (result := await self._connect_to_any(endpoints)) is not ConnectResult.REFUSED:
+            if (result := await connect_to_any(self._connect, endpoints)) is not ConnectResult.REFUSED:
                 return result
             if (sockets := _sockets_of(endpoints)) != self._withheld[name]:
                 self._withheld[name] = sockets
@@ -155,15 +140,6 @@ class RefusedPorts:
                 self._on_change(service_of(name))
             await asyncio.sleep(_ROUND_S)
         return ConnectResult.REFUSED
-
-    async def _connect_to_any(self, endpoints: Sequence[LocalEndpoint]) -> ConnectResult:
-        """Try the endpoints that Envoy prefers, and stop at the first that does not refuse."""
-        healthy = [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY]
-        for endpoint in healthy or endpoints:
-            await asyncio.sleep(_SPACING_S)
-            if (result := await self._connect(endpoint.address, endpoint.port)) is not ConnectResult.REFUSED:
-                return result
-        return ConnectResult.REFUSED if endpoints else ConnectResult.UNKNOWN
 
 
 def _sockets_of(endpoints: Iterable[LocalEndpoint]) -> _Sockets:
@@ -178,30 +154,3 @@ def _without_sockets(endpoint: LocalEndpoint, sockets: _Sockets) -> LocalEndpoin
 
     targets = {number: target(port) for number, port in endpoint.target_by_service_port.items()}
     return replace(endpoint, port=target(endpoint.port), target_by_service_port=targets)
-
-
-async def try_connect(allowed_networks: Iterable[str], address: str, port: int) -> ConnectResult:
-    if why_outside_allow_list(address, allowed_networks):
-        return ConnectResult.UNKNOWN
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with suppress(OSError), socket.socket(family, socket.SOCK_STREAM) as connection:
-        connection.settimeout(0)
-        connection.setsockopt(*_RECVERR[family], 1)
-        # As in HAProxy's checks, a reset replaces the delayed last ACK, so the server accepts nothing.
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        try:
-            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                await asyncio.get_running_loop().sock_connect(connection, (address, port))
-        except ConnectionRefusedError:
-            return ConnectResult.UNKNOWN if _has_icmp_error(connection) else ConnectResult.REFUSED
-        return ConnectResult.ACCEPTED
-    return ConnectResult.UNKNOWN
-
-
-def _has_icmp_error(connection: socket.socket) -> bool:
-    try:
-        connection.recv(1, socket.MSG_ERRQUEUE)
-    except BlockingIOError:
-        return False
-    return True

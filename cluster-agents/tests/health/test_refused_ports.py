@@ -14,13 +14,8 @@ from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
 from gtm.xds.gateway.unreachable_peers import has_healthy_peer
 from gtm.xds.resources.names import local_tcp_cluster
 from gtm.xds.snapshot import build_snapshot
-from gtm_agent.health._refused_ports import (
-    MAX_PORTS,
-    REVIEW_INTERVAL_S,
-    ConnectResult,
-    RefusedPorts,
-    try_connect,
-)
+from gtm_agent.health._connect_probes import MAX_PORTS, ConnectResult, try_connect
+from gtm_agent.health._refused_ports import REVIEW_INTERVAL_S, RefusedPorts
 from tests.support.gateway_world import Fleet, gateway, route, service_document
 from tests.support.network import SKIP_REASON, own_network
 from tests.support.pki import cluster_trust_domain, make_pki

@@ -147,6 +147,8 @@ class GatewayLoad:
     failed_responses: Mapping[FailureSeries, int] = field(default_factory=dict)
     workers: int = 0
     """Envoy's worker threads, or 0 if its bootstrap does not report them."""
+    ejecting_egress_clusters: frozenset[str] = frozenset()
+    """The egress clusters that had an ejected endpoint or peer gateway during the interval."""
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -249,6 +251,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         calls=read_calls(counters),
         failed_responses=read_failures((tags, failure_status(tags), count) for tags, count in counters),
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
+        ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
     )
 
 
@@ -387,6 +390,12 @@ def _read_ejected(export_request: _Export) -> dict[str, int]:
             service = cluster.partition("|")[0].partition("@")[0]
             ejected[service] = max(ejected.get(service, 0), point.as_int if metric == _EJECTED else 1)
     return ejected
+
+
+def _read_ejecting_egress_clusters(export_request: _Export) -> frozenset[str]:
+    points = (point for _, point in _data_points(export_request, _OUTLIERS) if point.as_int > 0)
+    clusters = (_tags(point).get(_CLUSTER_TAG, "") for point in points)
+    return frozenset(cluster for cluster in clusters if names.egress_service(cluster) is not None)
 
 
 def _read_listener_traffic(export_request: _Export) -> dict[str, SideTraffic]:

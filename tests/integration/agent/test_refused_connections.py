@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Remote TCP callers fail over from a cluster whose unchecked endpoints refuse connections."""
+"""TCP callers fail over from unchecked endpoints that refuse connections, and the agent reports the port."""
 
 import pytest
 
@@ -63,3 +63,31 @@ async def test_callers_fail_over_and_return_without_a_manager(tmp_path):
         await fleet.us.start_agent()
         await eventually(lambda: served_by("us"), "a new agent restores the port")
         assert await session.echo("still open")
+
+
+async def test_a_port_with_only_local_callers_is_reported_but_not_withheld(tmp_path):
+    async with two_clusters(tmp_path) as fleet:
+        port, backend = fleet.other_port, fleet.eu.tcp
+
+        async def reports_after_a_call():
+            await answers(fleet.eu.address, port)
+            heartbeats = fleet.manager.world.member_heartbeats()
+            return {name: beat.services_with_refused_ports or () for name, beat in heartbeats.items()}
+
+        async def reports(eu):
+            return await reports_after_a_call() == {"eu": eu, "us": ()}
+
+        async def is_served_locally():
+            return await answers(fleet.eu.address, port) == "eu"
+
+        spec = {"routing": {"strategy": "failover", "order": ["eu", "us"]}}
+        await fleet.apply(service_document(str(OTHER), protocol="TCP", port=port, spec=spec))
+        await eventually(is_served_locally, "eu serves its own callers")
+        await eventually(lambda: reports(()), "no port is reported")
+
+        backend._server.close()
+        await eventually(lambda: reports((str(OTHER),)), "eu reports the port")
+        await backend.start(backend.address, backend.port)
+        await eventually(lambda: reports(()), "the report ends")
+        await eventually(is_served_locally, "the callers return")
+        assert "tcp_endpoints_withheld" not in (fleet.eu.directory / "agent.log").read_text()

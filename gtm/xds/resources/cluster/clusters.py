@@ -224,6 +224,10 @@ def endpoint_selector_of(serialised_cluster: bytes) -> EndpointSelector:
     )
 
 
+def speaks_http(serialised_cluster: bytes) -> bool:
+    return HTTP_OPTIONS in cluster_pb2.Cluster.FromString(serialised_cluster).typed_extension_protocol_options
+
+
 @cache
 def _default_cluster(*, enable_panic_mode: bool) -> bytes:
     """Serialise the default settings that every service's cluster starts from."""
