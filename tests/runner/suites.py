@@ -57,7 +57,9 @@ _SLOW_JOBS = {
     "integration": ["tests/integration"],
     "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
     "agent": ["tests/integration/agent"],
-    "recovery-publishing": [f"tests/integration/{name}" for name in ("recovery", "hosted_dns", "dns_publish")],
+    "recovery-publishing": [
+        f"tests/integration/{name}" for name in ("recovery", "hosted_dns", "dns_publish")
+    ],
     "manager": ["tests/integration/manager"],
     "gateways": ["tests/integration/gateways"],
     "gateway-connections": _files(
