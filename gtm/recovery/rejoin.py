@@ -140,12 +140,13 @@ async def _read_lost_changes(
 ) -> list[str]:
     host, own = site.host, plan.own
     no_data = f"{host.site} has no old data, so its lost changes cannot be listed"
-    if not await host.has_data() or (own and not own.voters):
+    if own and not own.voters:
         report(no_data)
         return []
     current = await _ask_cluster(site, plan, "reach a peer", lambda client: client.read(keys.audit("")))
     try:
-        if own is None and (await read_log_state(site)).is_empty:  # A new cluster has an empty volume.
+        # A new Kubernetes cluster has an empty volume.
+        if not await host.has_data() or (own is None and (await read_log_state(site)).is_empty):
             report(no_data)
             # The regular member would join as the new learner, and then lose what it has acknowledged.
             await host.isolate(empty=True)

@@ -153,6 +153,27 @@ async def test_rejoin_tells_an_empty_volume_from_a_damaged_one(tmp_path, capsys,
         assert "the old data is unreadable" in change
 
 
+async def test_a_member_without_data_cannot_join_early_when_its_service_restarts(tmp_path, monkeypatch):
+    """It would acknowledge entries as the new learner, lose them in the next step, and then crash."""
+    join = LocalMember.join
+
+    async def restart_and_join(member, peer_urls):
+        await machines.start("eu")
+        await until(lambda: log_files(tmp_path / "eu"))
+        await asyncio.sleep(3)  # A learner catches up in this time.
+        await join(member, peer_urls)
+
+    async with Machines(tmp_path) as machines:
+        await machines.lose("eu", survivor="us")
+        await machines.take_over("us")
+        shutil.rmtree(tmp_path / "eu" / "member")
+        with (tmp_path / "eu.env").open("a") as settings:
+            settings.write("ETCD_INITIAL_CLUSTER_STATE=existing\n")
+        monkeypatch.setattr(LocalMember, "join", restart_and_join)
+        assert await machines.rejoin("eu") == []
+        assert services(await machines.world("eu")) == {"web"}
+
+
 async def test_rejoin_reports_a_lost_disk_after_the_member_has_restarted_empty(tmp_path, capsys):
     async with Machines(tmp_path) as machines:
         await machines.lose("eu", survivor="us")
