@@ -102,7 +102,7 @@ class HttpProbeTraffic:
                 self._groups = []
 
     async def try_survivors(self) -> list[str]:
-        """Send the probes to the sites that will take over, and return the failures."""
+        """Send the probes to the surviving sites, and return the failures."""
         if self._allowed_networks is not None and (
             rejections := [
                 f'a manager cannot run the probe "{plan.probe}": {plan.manager_rejection}'

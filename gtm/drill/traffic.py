@@ -93,7 +93,7 @@ class DrillTraffic:
                 await cancel_and_wait(*self._tasks)
 
     async def try_survivors(self, control: object, spec: DrillPlanSpec) -> list[str]:
-        """Create the clients and try the sites that will take over. Return why the drill must not start."""
+        """Create the clients and try the surviving sites. Return why the drill must not start."""
         if not any(isinstance(probe.provider, HttpProvider) for probe in spec.steady_state_hypothesis.probes):
             return []
         plan, allowed_networks = None, None
@@ -107,7 +107,7 @@ class DrillTraffic:
         if failures := await self._clients.try_survivors():
             return failures
         return [
-            f"expect: {', '.join(expectations)} cannot be measured, because no site that takes over "
+            f"expect: {', '.join(expectations)} cannot be measured, because no surviving site of "
             f"{service} can be reached from here; run the drill from a machine that reaches them"
             for service in self._clients.services_without_reachable_survivor()
             if (expectations := request_expectations(spec))

@@ -269,7 +269,7 @@ def _advise(world: World, group: Group, target: str) -> str:
             flags = scope_flags(world, name, Action.FORCE_DOWN, group.services)
             commands = " and ".join(f"`gtm override clear {name} force-down {flag}`" for flag in flags)
             return f"If {name} can serve again, run {commands}."
-    return f"No cluster is ready to take over. `gtm explain {group.services[0]}` shows their health."
+    return f"No cluster is ready to become active. `gtm explain {group.services[0]}` shows their health."
 
 
 def _incident(

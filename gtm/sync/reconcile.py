@@ -335,7 +335,7 @@ def asks_to_adopt(manifest: JsonObject) -> bool:
 def _conflict(key: DocumentKey, source: str) -> ObjectSyncResult:
     origin = f"is synced from cluster {source}" if source else "was applied directly"
     message = (
-        f"{key}: this copy differs from the version in effect, which {origin}. Make them equal, or take over "
+        f"{key}: this copy differs from the version in effect, which {origin}. Make them equal, or adopt it "
         f"by adding the annotation {ADOPT}: 'true' (remove it first if it is set)"
     )
     return ObjectSyncResult(

@@ -197,7 +197,7 @@ stage_own_ingress_broken_survivor() {
     output=$(run_drill 2>&1) || status=$?
     set_ingress_path 1 /
     wait_for "us to respond 200" balancer_responds 1 200
-    prints 'us .* would take over, but fails .*HTTP 404' tr -s '\n ' ' ' <<<"$output" ||
+    prints 'us .* would get the traffic, but fails .*HTTP 404' tr -s '\n ' ' ' <<<"$output" ||
         fail "the drill did not blame us"
     [ "$status" = 3 ] || fail "the drill exited with $status instead of 3"
 }

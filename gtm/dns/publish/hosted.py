@@ -172,7 +172,7 @@ class HostedPublication:
 
     async def _write(self, changes: Sequence[NameChange], may_write: Callable[[], bool]) -> None:
         if not may_write():
-            raise PublishFault("another manager has taken over publishing")
+            raise PublishFault("another manager now publishes the records")
         self._is_propagating |= bool(changes and self._provider.propagation_s)
         rdatas = self._lease.render(changes, propagating=self._is_propagating)
         await self._provider.write(changes, *rdatas)

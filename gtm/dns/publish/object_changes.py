@@ -15,7 +15,7 @@ from gtm.dns.publish.external_dns import (
 )
 from gtm.dns.publish.report import Line, Proposal
 
-LOST_LEADERSHIP = "another manager has taken over publishing"
+LOST_LEADERSHIP = "another manager now publishes the records"
 
 
 def propose_changes(

@@ -128,7 +128,7 @@ class ZoneServer:
     ) -> bool:
         """Send one update. Return False if a prerequisite failed."""
         if not may_write():
-            raise PublishFault("another manager has taken over publishing")
+            raise PublishFault("another manager now publishes the records")
         message = render_update(self._origin_wire, changes, secrets.randbelow(1 << 16))
         if lease is not None:
             renewal = lease.render(changes)

@@ -130,7 +130,7 @@ class ZoneLease:
         if self._on_takeover is not None and is_takeover:
             await self._on_takeover(contents, observation.unchanged_since)
             self._adopted_lease = observation.lease
-            raise RecordsAdopted("this node is taking over from another node")
+            raise RecordsAdopted("this node is replacing another node as the publisher")
 
     def check_zone(self, contents: ZoneContents) -> None:
         """Take the records that the next writes are based on. Raises PublishFault if they may be newer."""

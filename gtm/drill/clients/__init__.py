@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients that repeat a drill's `http` probes, and the check of the sites that will take over."""
+"""The clients that repeat a drill's `http` probes, and the check of the surviving sites."""

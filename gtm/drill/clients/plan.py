@@ -44,7 +44,7 @@ class DrillSite(msgspec.Struct, frozen=True, kw_only=True):
     unchecked: tuple[str, ...] = ()
     """The targets that no health check dials, because of `checkAddress` or `check: false`."""
     hosts: tuple[str, ...] = ()
-    """The service's hosts, if the site takes over. It needs a certificate for each."""
+    """The service's hosts, if the site gets the traffic. It needs a certificate for each."""
     lab_ports: dict[str, PortNumber] = {}
     """The public port of each gateway on loopback. In a lab, it replaces the port in the probe's URL."""
     takes_over: bool = False

@@ -82,7 +82,7 @@ class ProbeClients:
             if not self.name_servers:
                 problems["no name server answers here"].append(locality.name)
             elif addresses and all(map(self.sites.is_unreachable, addresses)):
-                problems["the sites that take over cannot be reached from here"].append(locality.name)
+                problems["the surviving sites cannot be reached from here"].append(locality.name)
             else:
                 caches = LocalityCaches(self.name_servers, self._host, locality.subnets)
                 key = RouteKey(self.plan.service, str(Source(SourceKind.CLIENTS, locality.name)))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sends each probe straight to the sites that will take over, before any traffic moves."""
+"""Sends each probe straight to the surviving sites, before any traffic moves."""
 
 import asyncio
 import errno
@@ -33,7 +33,7 @@ _BLOCKED_HERE = {os.strerror(code).lower() for code in (errno.EACCES, errno.EPER
 
 
 class SurvivorResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one probe at one address of a site that will take over."""
+    """The result of one probe at one address of a surviving site."""
 
     probe: str
     cluster: str
@@ -45,8 +45,9 @@ class SurvivorResult(msgspec.Struct, frozen=True, kw_only=True):
     def __str__(self) -> str:
         site = f"{self.cluster} ({self.address})" if self.address else self.cluster
         if self.result == "not-tested":
-            return f'{site} would take over, but was not tried with the probe "{self.probe}": {self.detail}.'
-        verb = "passes" if self.result == "passed" else "would take over, but fails"
+            verb = "would get the traffic, but was not tried with"
+            return f'{site} {verb} the probe "{self.probe}": {self.detail}.'
+        verb = "passes" if self.result == "passed" else "would get the traffic, but fails"
         return f'{site} {verb} the probe "{self.probe}": {self.detail}'
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm drill plan --probe`: tries the sites that would take over, from this machine."""
+"""`gtm drill plan --probe`: tries the surviving sites, from this machine."""
 
 from collections.abc import Sequence
 from pathlib import Path
