@@ -4,6 +4,7 @@
 import json
 
 import pytest
+import pytest_asyncio
 import yaml
 
 from gtm.installer.cluster import InstallError, cluster_clients
@@ -115,6 +116,16 @@ def is_protected(manifest):
     )
 
 
+@pytest_asyncio.fixture(loop_scope="package")
+async def own_crds(test_fleet):
+    """All tests share the API servers, and a CRD remembers which tool set each of its fields."""
+    (cluster,) = cluster_clients(load_fleet_file(test_fleet.write(["eu"])))
+    await cluster.kubectl("delete", "customresourcedefinitions", "--all")
+    yield
+    await cluster.kubectl("delete", "customresourcedefinitions", "--all")
+
+
+@pytest.mark.usefixtures("own_crds")
 async def test_an_upgrade_from_the_files_of_0_7_prunes_no_crd(test_fleet, tmp_path):
     path = test_fleet.write(["eu"], values={"manager": {"documents": {"enabled": True}}})
     fleet, directory = load_fleet_file(path), tmp_path / "rendered"
