@@ -54,25 +54,26 @@ _CPU_BOUND_JOBS = {
     "property": ["tests/property"],
 }
 _SLOW_JOBS = {
-    "integration": ["tests/integration"],
-    "dashboard": ["tests/integration/dashboard", "tests/integration/standalone"],
+    "gateways": ["tests/integration/gateways"],
     "agent": ["tests/integration/agent"],
+    "manager": ["tests/integration/manager"],
+    "integration": ["tests/integration"],
     "recovery-publishing": [
         f"tests/integration/{name}" for name in ("recovery", "hosted_dns", "dns_publish")
     ],
-    "manager": ["tests/integration/manager"],
-    "gateways": ["tests/integration/gateways"],
+    "dashboard": ["tests/integration/dashboard"],
+    "standalone": ["tests/integration/standalone"],
     "gateway-connections": _files(
         "integration/gateways", "signals balancers tcp protocols peer_pools connections_of_rules"
     ),
     "store": ["tests/integration/store"],
+    "dns": ["tests/integration/dns", "tests/conformance"],
+    # This job takes every directory that no other job lists, so no new test is missed.
+    "other": ["tests"],
     "gateway-routing": _files("integration/gateways", "traffic hosts rules changes failover_order ports")
     + _files("integration/gateways", "link_loss")
     + _files("integration/xds_engine", "server client envoy"),
-    "manager-processes": _files("integration/manager", "process mutations failback observe glass"),
-    "dns": ["tests/integration/dns", "tests/conformance", "tests/install"],
-    # This job takes every directory that no other job lists, so no new test is missed.
-    "other": ["tests"],
+    "manager-processes": _files("integration/manager", "mutations failback observe glass"),
     "e2e": ["tests/e2e"],
 }
 # Building SPIRE takes far longer than these tests, so only `.ci/run all` builds it.
@@ -81,7 +82,7 @@ _SPIRE_JOBS = {"spire": _files("integration/identity", "spire spire_agent")}
 _EXTENDED_JOBS = {
     "extended-drills": _files("integration/drills", "peer_disagreement"),
     "extended-manager": _files("integration/manager", "soak drills drill_real_traffic bulk past plan_time")
-    + _files("integration/manager", "task_failures notifications"),
+    + _files("integration/manager", "task_failures notifications process"),
     "extended-gateways": _files("integration/gateways", "interception public_sds mutants stream_windows")
     + _files("integration/gateways", "caller_metrics istio_metrics telemetry backend_traffic wasm_plugins")
     + _files("integration/xds_engine", "silent_peers"),
@@ -96,6 +97,7 @@ _EXTENDED_JOBS = {
         *_files("integration/dns", "encrypted_abuse"),
         *_files("integration/dns_guides", "delegation lets_encrypt ping"),
     ],
+    "extended-install": ["tests/install"],
     "extended-e2e": _files("e2e", "intent drills ports log_levels"),
 }
 _ORDINARY = _split(
@@ -212,7 +214,7 @@ SUITES = {
     "upgrade": Suite([Job("upgrade", _UPGRADES)]),
     "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
     "faults-and-kubernetes": Suite(
-        [*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER, _CI_CHARTS], parallel=2
+        [*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER, _CI_CHARTS], parallel=3
     ),
     "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS]),
     "platforms": Suite(
