@@ -71,6 +71,11 @@ async def test_a_slow_lossy_link_stays_in_use_and_every_service_avoids_a_cut_lin
         monitor.record_load(assignment, load)
         probing = group.create_task(monitor.run())
         assert await served_by("web") == "us"
+        # A lost SYN uses up the connect timeout, and that request fails over. So open the connections first.
+        (backend,) = mesh.sites["us"].backends["shop/web"]
+        backend.delay_s = 2.0
+        await asyncio.gather(*(served_by("web") for _ in range(60)))
+        backend.delay_s = 0.0
         link.delay_s, link.loss = 0.1, 0.01
         probe = monitor.probes["us"]
         await eventually(lambda: probe.state.responses_since_outage == STABLE_ROUNDS, "the link is up")
