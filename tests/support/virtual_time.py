@@ -50,3 +50,8 @@ async def pass_virtual_time(seconds):
     """Let other tasks run until the clock has advanced. A test on a real clock must wait for a condition."""
     assert isinstance(asyncio.get_running_loop(), VirtualTimeLoop)
     await asyncio.sleep(seconds)
+
+
+def in_virtual_time(test):
+    """Run an async test without arguments in virtual time."""
+    return lambda: run_in_virtual_time(test())

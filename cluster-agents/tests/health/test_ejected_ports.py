@@ -10,7 +10,7 @@ from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import egress_cluster
 from gtm_agent.health._connect_probes import MAX_PORTS, ConnectResult
 from gtm_agent.health._ejected_ports import MAX_REPORTED_S, PAUSE_S, EjectedPorts
-from tests.support.virtual_time import pass_virtual_time, run_in_virtual_time
+from tests.support.virtual_time import in_virtual_time, pass_virtual_time, run_in_virtual_time
 
 
 class Servers:
@@ -31,10 +31,6 @@ class Servers:
     async def reported_after(self, seconds):
         await pass_virtual_time(seconds)
         return self.monitor.services()
-
-
-def in_virtual_time(test):
-    return lambda: run_in_virtual_time(test())
 
 
 @in_virtual_time

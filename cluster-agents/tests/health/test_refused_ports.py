@@ -19,7 +19,7 @@ from gtm_agent.health._refused_ports import REVIEW_INTERVAL_S, RefusedPorts
 from tests.support.gateway_world import Fleet, gateway, route, service_document
 from tests.support.network import SKIP_REASON, own_network
 from tests.support.pki import cluster_trust_domain, make_pki
-from tests.support.virtual_time import pass_virtual_time, run_in_virtual_time
+from tests.support.virtual_time import in_virtual_time, pass_virtual_time
 
 DB = ServiceKey("shop", "db")
 LOOPBACK = ("127.0.0.0/8", "::1/128")
@@ -57,10 +57,6 @@ class Servers:
 
     def ports(self, service=DB):
         return [endpoint.port for endpoint in self.monitor.apply(service, tuple(self.endpoints))]
-
-
-def in_virtual_time(test):
-    return lambda: run_in_virtual_time(test())
 
 
 @in_virtual_time
