@@ -128,11 +128,13 @@ async def test_concurrent_requests_get_several_connections(tmp_path):
         eu, (backend,) = mesh.sites["eu"], mesh.sites["us"].backends["shop/remote"]
         mesh.publish(exports={**mesh.fleet.exports, "shop/remote": ("us",)})
         await mesh.settle()
+        # Until Envoy's main thread has added a new address, each request gets its own host and connection.
+        await ask(session, eu, host="remote.shop.global")
+        assert sum((await eu.envoy.counters("^cluster.us.*peer.membership_total$")).values()) == 1
         backend.delay_s = 60
         requests = asyncio.gather(*(ask(session, eu, host="remote.shop.global") for _ in range(40)))
-        await eventually(lambda: backend.requests["GET"] == 40, "all requests reached the backend")
+        await eventually(lambda: backend.requests["GET"] == 41, "all requests reached the backend")
         connections = await eu.envoy.counters("^cluster.us.*peer.upstream_cx_active$")
         requests.cancel()
         await asyncio.wait([requests])
-        # Each carries at most four. The number of spare connections depends on the order of the handshakes.
-        assert 10 <= sum(connections.values()) < 40
+        assert sum(connections.values()) == 10, "each connection carries four requests"
