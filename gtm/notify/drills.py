@@ -2,15 +2,17 @@
 """Finds the drills that have ended, from their records in the store."""
 
 import msgspec
+from msgspec.structs import replace
 
 from gtm.drill.records import LOCK, DrillLock, State, report_key, state_key
 from gtm.drill.scenarios.url_secrets import redact_urls
-from gtm.notify.message import NotificationMessage, distinct_lines, one_line
+from gtm.notify.message import Notification, NotificationMessage, distinct_lines, one_line
 from gtm.notify.records import NotificationCheckpoint, decode
 from gtm.store import keys
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
 
+_DRILL_ENDED = "drill.ended"
 _MAX_PER_READ = 4
 _AUDIT_HEAD = keys.audit("_head")
 
@@ -41,7 +43,7 @@ class DrillResults:
                 if state.recovery:
                     reason += " The application may remain at the other site; see `gtm recovery status`."
                 messages.append(_message(state, "lost", reason))
-                notification_head = msgspec.structs.replace(notification_head, lost_drill=lock.drill)
+                notification_head = replace(notification_head, lost_drill=lock.drill)
         return notification_head, messages
 
     async def _read_ended_drills(
@@ -68,9 +70,7 @@ class DrillResults:
                 last_event = state.events[-1].what if state.events else ""
                 reason = verdict.why if verdict else last_event
                 messages.append(_message(state, state.outcome, reason))
-                notification_head = msgspec.structs.replace(
-                    notification_head, drills_revision=listed_entry.mod_revision
-                )
+                notification_head = replace(notification_head, drills_revision=listed_entry.mod_revision)
                 if len(messages) == _MAX_PER_READ:
                     break
         if not messages:
@@ -78,9 +78,18 @@ class DrillResults:
         return notification_head, messages
 
 
+def with_redacted_drill_result(notification: Notification) -> Notification:
+    """Earlier releases queued a drill's result with the secrets in its URLs."""
+    message = notification.message
+    if message.type != _DRILL_ENDED:
+        return notification
+    summary, *details = map(redact_urls, (message.summary, *message.details))
+    return replace(notification, message=replace(message, summary=summary, details=tuple(details)))
+
+
 def _message(state: State, drill_outcome: str, reason: str) -> NotificationMessage:
     return NotificationMessage(
-        type="drill.ended",
+        type=_DRILL_ENDED,
         summary=one_line(f"Drill {drill_outcome}: {redact_urls(state.title)}"),
         details=distinct_lines(
             [

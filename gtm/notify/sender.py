@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from prometheus_client import Counter
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.notify.drills import with_redacted_drill_result
 from gtm.notify.message import Notification, NotificationMessage
 from gtm.notify.records import (
     CURSORS,
@@ -145,7 +146,7 @@ class Sender:
             if notification is not None:
                 sequence -= 1  # the gap ends before this entry
             notification = _gap_notice(previous_sequence, sequence, notification)
-        return sequence, notification
+        return sequence, with_redacted_drill_result(notification)
 
     async def _send_from(
         self, cursor: DeliveryCursor, log_sequence: int, notification: Notification

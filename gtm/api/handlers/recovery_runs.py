@@ -12,6 +12,7 @@ from gtm.control.hook_orders import HookOrders
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.dates import run_with_dates
 from gtm.control.writes.recovery_runs import log_tail, submit_request
+from gtm.drill.scenarios.url_secrets import redact_drill_title
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.recovery_plans.run.messages import HookLog, RecoveryProgress, RecoveryRequest
 from gtm.recovery_plans.run.switchovers import unconfirmed_opening
@@ -27,7 +28,7 @@ class RecoveryRunHandlers:
     async def runs(self, _request: web.Request) -> web.Response:
         """List the latest run of each RecoveryPlan."""
         return json_response(
-            [self._dated(run) for _, run in sorted(self._manager.world.recovery_runs.items())]
+            [self._for_display(run) for _, run in sorted(self._manager.world.recovery_runs.items())]
         )
 
     async def progress(self, request: web.Request) -> web.Response:
@@ -39,14 +40,16 @@ class RecoveryRunHandlers:
         elif run.state is RecoveryState.RUNNING and world.rivals:
             waiting = "two sites have taken over; see `gtm status`"
         next_step = advise(world, run) if run.state is RecoveryState.STOPPED else ""
-        return json_response(RecoveryProgress(run=self._dated(run), next_step=next_step, waiting=waiting))
+        return json_response(
+            RecoveryProgress(run=self._for_display(run), next_step=next_step, waiting=waiting)
+        )
 
     async def submit(self, request: web.Request) -> web.Response:
         """Start, resume or abort a run, which the managers drive. With `dry_run`, only show its steps."""
         body, scope = await read_body(request, RecoveryRequest), [service_in_path(request)]
         actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force, services=scope)
         preview = await submit_request(self._manager, self._orders(), key_in_path(request), body, actor)
-        return json_response(replace(preview, run=self._dated(preview.run)))
+        return json_response(replace(preview, run=self._for_display(preview.run)))
 
     async def log(self, request: web.Request) -> web.Response:
         """Read the end of the failed hook's log. It may hold secrets, so viewers cannot."""
@@ -54,7 +57,8 @@ class RecoveryRunHandlers:
         actor_of(request, body.reason, services=[service_in_path(request)])
         return json_response(HookLog(text=await log_tail(self._orders(), self._run_of(request))))
 
-    def _dated(self, run: RecoveryRun) -> RecoveryRun:
+    def _for_display(self, run: RecoveryRun) -> RecoveryRun:
+        run = replace(run, reason=redact_drill_title(run.reason))
         return run_with_dates(run, self._manager.world.calendar)
 
     def _orders(self) -> HookOrders:

@@ -16,6 +16,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes import audit_log, audit_store
 from gtm.control.writes.rollback import AuditRecord, commit_rollback, decode_audit_record, prepare_rollback
 from gtm.drill.report.redaction import with_redacted_scenario
+from gtm.drill.scenarios.url_secrets import redact_drill_title
 from gtm.model.ids import AuditSequenceNumber
 from gtm.store.bulk import staging
 from gtm.store.protocol import Entry
@@ -68,7 +69,7 @@ def _audit_row(entry: Entry, undoable_bulk_ids: Collection[str]) -> dict[str, ob
         "at": record.wall_time_s,
         "who": record.who,
         "proof": record.proof,
-        "why": record.why,
+        "why": redact_drill_title(record.why),
         "action": record.action,
         "forced": record.forced,
         "documents": record.documents,

@@ -13,7 +13,7 @@ from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.timeline.events import MAX_AGE_S, EventKind, Timeline, TimelineEvent, newest_first
 from gtm.control.timeline.storage import TimelineReader
-from gtm.drill.scenarios.url_secrets import redact_urls
+from gtm.drill.scenarios.url_secrets import redact_drill_title, redact_urls
 from gtm.model.errors import ConfigError
 
 
@@ -43,7 +43,6 @@ class TimelineReads:
 
 def _redacted(event: TimelineEvent) -> TimelineEvent:
     """Earlier releases stored the URLs in a drill's title and reasons with their secrets."""
-    if event.kind is not EventKind.DRILL:
-        return event
-    steps = tuple(replace(step, text=redact_urls(step.text)) for step in event.steps)
-    return replace(event, summary=redact_urls(event.summary), steps=steps)
+    redact = redact_urls if event.kind is EventKind.DRILL else redact_drill_title
+    steps = tuple(replace(step, text=redact(step.text)) for step in event.steps)
+    return replace(event, summary=redact(event.summary), steps=steps)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.views.dates import switchover_with_dates
 from gtm.control.views.fleet import ApiJsonObject
+from gtm.drill.scenarios.url_secrets import redact_drill_title
 from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.incidents.wording import abbreviate_names
@@ -79,7 +80,9 @@ def single_active_rows(manager: Manager) -> list[SingleActiveRow]:
         if row.switchover and (run := run_of(manager.world, group)):
             row = replace(row, next_step=advise_held(manager.world, group, run))
         state = "" if manager.connected else state_without_etcd(group, facts)
-        switchover = row.switchover and switchover_with_dates(row.switchover, group.calendar)
+        if switchover := row.switchover:
+            switchover = replace(switchover, reason=redact_drill_title(switchover.reason))
+            switchover = switchover_with_dates(switchover, group.calendar)
         lockouts = served_lockouts(
             manager.world, group.services, observe_by_default=facts.observes_by_default
         )

@@ -11,11 +11,20 @@ _URL = re.compile(
 """A URL of any scheme. Its path ends where another URL begins, and a closing quote is not part of it."""
 _PATH_PARAMETER = re.compile(r"(?<=;)[^;/]+")
 _QUERY_PARAMETER = re.compile(r"[^&]+")
+_DRILL_TITLE = re.compile(r"(?<=\bdrill-)[0-9]{8}-[-0-9a-f]+: .*", re.DOTALL)
 
 
 def redact_urls(text: str) -> str:
     """Replace the credentials, path parameters, query values and fragment of each URL in a text."""
     return _URL.sub(_redact_url, text)
+
+
+def redact_drill_title(text: str) -> str:
+    """Redact the URLs that follow a drill's ID.
+
+    A drill's recovery run has that ID and the title as its reason, which earlier releases did not redact.
+    """
+    return _DRILL_TITLE.sub(lambda title: redact_urls(title[0]), text)
 
 
 def _redact_url(url: re.Match[str]) -> str:

@@ -2,10 +2,22 @@
 """Only the caller who supplied a drill's header values, or who may run it, gets them back."""
 
 import json
+import time
 
+import msgspec
 import pytest
 import yaml
+from msgspec.structs import replace
 
+from gtm.control.timeline.events import EventKind, StoredEvent, TimelineStep
+from gtm.control.timeline.storage import EVENTS
+from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
+from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
+from gtm.store import codec, keys
+from gtm.store.protocol import Put
+from tests.support.recovery_records import recovery_records
+from tests.support.single_active_fleet import DB, fleet
 from tests.unit.api.test_rollouts import api
 
 __all__ = ["api"]
@@ -46,3 +58,25 @@ async def test_a_viewer_reads_no_header_value_during_or_after_a_drill(api):
         paths = (drill, "drills", "status", "audit", "timeline", "overrides", "backup")
         read = json.dumps([await api.ask("GET", path, by="vic") for path in paths])
         assert ("Authorization" in read, "s3cret" in read) == (True, False)
+
+
+async def test_a_viewer_reads_no_url_secret_in_the_records_of_an_earlier_recovery_drill(api):
+    """A drill's recovery run and its switchovers have the drill's ID and title as their reason."""
+    reason = "drill-20260101-120000-00ff: see http://a.test/?token=s3cret"
+    key, service, now = "recoveries/shop/shop", fleet().global_services()[DB], time.time()
+    switchover = Switchover(target="us", stage=SwitchoverStage.CLOSING, reason=reason)
+    steps = (TimelineStep(now, f"ann started the run: {reason}"),)
+    event = StoredEvent(
+        id="e", kind=EventKind.SWITCHOVER, started_s=now, updated_s=now, summary="a run", steps=steps
+    )
+    await api.loaded(
+        Put(key, codec.encode(replace(recovery_records()[key], reason=reason))),
+        Put(keys.document(service.key), codec.encode(service)),
+        Put(keys.active(DB), codec.encode(ActiveRecord(cluster="eu", change_id="1", switchover=switchover))),
+        Put(f"{EVENTS}e", msgspec.json.encode(event)),
+    )
+    actor = Actor(name="ann", reason=reason)
+    await transactions.commit(api.store, api.backend.world, [], [], actor, "recovery", {})
+    paths = ("recovery-runs", "recovery-runs/shop/shop", "status", "timeline", "audit")
+    read = {path: json.dumps(await api.ask("GET", path, by="vic")) for path in paths}
+    assert [path for path, text in read.items() if "s3cret" in text or "token=" not in text] == []

@@ -184,6 +184,18 @@ async def test_overflow_and_corruption_are_reported_to_the_destination(tmp_path)
     assert registry.get_sample_value("outcomes_total", {"destination": "ops", "result": "dropped"}) == 8
 
 
+async def test_a_drills_result_that_an_earlier_release_queued_loses_its_url_secrets(tmp_path):
+    link, store = "see http://a.test/?token=s3cret", await logged(1)
+    message = NotificationMessage(type="drill.ended", summary=link, details=(link,))
+    await store.commit(
+        [], [Put(log_key(1), msgspec.json.encode(Notification(id="1", at_s=0, message=message)))]
+    )
+    async with Receiver().running() as receiver, sending(store, webhook(tmp_path, receiver.url), None):
+        await until(lambda: receiver.accepted)
+    shown = "see http://a.test/?token=redacted"
+    assert receiver.accepted[0]["data"] == {"summary": shown, "details": [shown]}
+
+
 async def test_a_manager_that_cannot_reach_the_destination_lets_another_try(tmp_path):
     store, resigned = await logged(1), asyncio.Event()
 
