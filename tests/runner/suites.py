@@ -111,8 +111,16 @@ _ORDINARY |= {name: replace(_ORDINARY[name], alone=True) for name in ("e2e", "ex
 if os.environ.get("TRACE_COVERAGE") == "true":
     _ORDINARY |= {name: replace(_ORDINARY[name], coverage=True) for name in _UNIT_JOBS}
 
+# These tests mostly wait for timers, so they run side by side.
+_WAITING_FAULTS = {
+    "drill-faults": ["tests/integration/drills"],
+    "manager-faults": ["tests/integration/manager", "tests/integration/recovery"],
+    "agent-faults": ["tests/integration/agent", "tests/integration/identity"],
+    "dns-faults": ["tests/integration/standalone", "tests/integration/dns_guides"],
+}
 _FAULTS = _split(
     {
+        **_WAITING_FAULTS,
         "lab-faults": ["tests/e2e"],
         "failovers": ["tests/disaster", "tests/database"],
         "vms": ["tests/vms"],
@@ -122,18 +130,15 @@ _FAULTS = _split(
     },
     "faults and not kubernetes",
 )
-# Beside a lab, the processes of other tests can stall for half a minute.
-_LABS = ("lab-faults", "failovers", "lab-decisions", "vms")
-_FAULTS |= {name: replace(_FAULTS[name], alone=True) for name in _LABS}
-# These tests compare gtm with a plain Envoy under the same load, so nothing else may take the CPU.
-_FAULTS["overload"] = replace(_FAULTS["overload"], alone=True)
+# Beside a lab or a flood, the processes of other tests can stall for half a minute.
+# The overload tests compare gtm with a plain Envoy under the same load, so nothing else may take the CPU.
+_FAULTS |= {name: replace(job, alone=True) for name, job in _FAULTS.items() if name not in _WAITING_FAULTS}
 
 # CI has time for one disaster and the database guide. Its demo adds more faults.
 _SHORT_FAILOVERS = "recover_from_a_partition or twenty_switchovers"
 _CI_FAULTS = [_select(_FAULTS["failovers"], _SHORT_FAILOVERS)]
 _LONG_FAULTS = [
-    _FAULTS["overload"],
-    *(_FAULTS[name] for name in ("faults", "lab-faults", "lab-decisions", "vms")),
+    *(job for name, job in _FAULTS.items() if name != "failovers"),
     _select(_FAULTS["failovers"], f"not ({_SHORT_FAILOVERS})"),
 ]
 
@@ -196,7 +201,7 @@ _PLATFORMS = "test_platforms.py or test_cluster_dns.py"
 _LONG_CHARTS = "(test_cloudnative_pg_ or test_sync_readiness)"
 _CI_CHARTS = _select(_KUBERNETES["charts"], f"not {_LONG_CHARTS}")
 _CI_INSTALLER = _select(_KUBERNETES["installer"], f"not ({_LONG_RECOVERIES} or {_PLATFORMS})")
-_RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integration/installer"])
+_RECOVERY_VARIANTS = Job("etcd-recovery", ["-k", _LONG_RECOVERIES, "tests/integration/installer"], alone=True)
 _QUICK = _split(_UNIT_JOBS, "not kubernetes and not faults and not integration")
 
 SUITES = {
@@ -210,13 +215,13 @@ SUITES = {
     "coverage": Suite([replace(job, coverage=True) for job in _ORDINARY.values()], parallel=2),
     "quick": Suite(list(_QUICK.values()), parallel=2),
     "properties": Suite([_PROPERTIES]),
-    "faults": Suite(list(_FAULTS.values()), parallel=2),
+    "faults": Suite(list(_FAULTS.values()), _PARALLEL),
     "upgrade": Suite([Job("upgrade", _UPGRADES)]),
     "kubernetes": Suite(list(_KUBERNETES.values()), parallel=2),
     "faults-and-kubernetes": Suite(
         [*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER, _CI_CHARTS], parallel=3
     ),
-    "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS]),
+    "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS], _PARALLEL),
     "platforms": Suite(
         [_select(_KUBERNETES["installer"], _PLATFORMS), _select(_KUBERNETES["charts"], _LONG_CHARTS)]
     ),
