@@ -12,7 +12,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from gtm.control.drills.kill_switch import decode_entry, entry_at, start_blockers
+from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, start_blockers
 from gtm.control.drills.local_runner import planned_shares
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager
@@ -20,7 +20,7 @@ from gtm.control.writes import transactions
 from gtm.control.writes.override_switch import wait_for_latest_overrides
 from gtm.control.writes.transactions import Actor
 from gtm.drill.manager_api import SharesBySource, shares_in_scope
-from gtm.drill.records import LOCK, DrillLock, Event, State, state_key
+from gtm.drill.records import LOCK, STOP, DrillLock, Event, State, state_key
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused, StaleWrite
 from gtm.model.ids import DocumentKey
@@ -112,7 +112,11 @@ class DrillFollower:
             name.startswith(state.id) for name in manager.world.overrides
         )
         drains = messages.operator_drains(manager.world, _parse(state.scenario))
-        return messages.DrillProgress(end_reason, is_settled, self._shares(state), drains)
+        kill_switch = await entry_at(manager.store, STOP)
+        abort = describe_kill_switch(kill_switch) if kill_switch else state.abort
+        return messages.DrillProgress(
+            abort or end_reason, is_settled, self._shares(state), drains, bool(abort)
+        )
 
     async def _on_restore(self, request: messages.DrillRestore) -> Empty:
         """This also works after a restart, because the overrides have the drill's ID."""

@@ -48,6 +48,8 @@ class _Drill:
     shares_before: dict[str, SharesBySource] = field(default_factory=dict)
     end_reasons: dict[str, str] = field(default_factory=dict)
     """Why the drill must end, by peer."""
+    abort_reason: str = ""
+    """An operator's abort on a peer. Unlike the loss of a peer, it also ends the wait for the restore."""
     reported_peers: set[str] = field(default_factory=set)
     """The peers for which the runner has aborted. The restore does not wait for them."""
 
@@ -164,7 +166,9 @@ class DrillLeader(DrillRepository):
     ) -> str:
         end_reason = await super().beat(drill_id, phase, all_events, progress)
         drill = await self._find(drill_id)
-        return end_reason or (_report_end(drill) if drill and phase != "restoring" else "")
+        if end_reason or drill is None:
+            return end_reason
+        return drill.abort_reason if phase == "restoring" else _report_end(drill)
 
     async def restore(self, drill_id: str, actor: Actor, *, at_once: bool = False) -> tuple[str, ...]:
         """Raises GuardRefused, after the restore here, until every peer has confirmed its own."""
@@ -220,9 +224,10 @@ class DrillLeader(DrillRepository):
             if reply.value is not None:
                 drill.heard_at[reply.address] = now
                 if reply.value.end_reason:
-                    drill.end_reasons.setdefault(
-                        reply.address, f"peer {reply.address}: {reply.value.end_reason}"
-                    )
+                    end_reason = f"peer {reply.address}: {reply.value.end_reason}"
+                    drill.end_reasons.setdefault(reply.address, end_reason)
+                    if reply.value.is_aborted:
+                        drill.abort_reason = end_reason
             elif (
                 reply.is_rejection or now - drill.heard_at.get(reply.address, drill.began_at) > _MAX_SILENCE_S
             ):

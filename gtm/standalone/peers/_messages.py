@@ -71,6 +71,8 @@ class DrillProgress(msgspec.Struct):
     is_settled: bool = False
     shares: SharesBySource = {}
     drains: list[str] = []
+    is_aborted: bool = False
+    """Whether an operator of this node has aborted the drill, or has stopped all drills."""
 
 
 class DrillRestore(msgspec.Struct, forbid_unknown_fields=True):

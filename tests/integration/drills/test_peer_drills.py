@@ -142,8 +142,9 @@ async def test_an_abort_on_the_peer_ends_the_drill_and_keeps_an_operators_drain(
             await node.until_answer("us")
 
 
-@slow
-async def test_a_drill_is_not_restored_until_the_peer_is(shell):
+@asynccontextmanager
+async def drill_that_waits_for_ns2(shell):
+    """Yield ns2 and the task of a drill whose fault has ended. A drain keeps ns2 from being restored."""
     async with (
         own_service_on_two_nodes(shell) as (_sites, ns1, ns2),
         drill_in_progress(shell, ns2, hold="25s") as drill,
@@ -152,11 +153,25 @@ async def test_a_drill_is_not_restored_until_the_peer_is(shell):
         await ns1.gtm("override lock --reason test")
         assert (await ns2.gtm("drain eu --step 100% --reason upgrade")).code == 1
         await ns1.until_answer("eu")
+        yield ns2, drill
+
+
+@slow
+async def test_a_drill_is_not_restored_until_the_peer_is(shell):
+    async with drill_that_waits_for_ns2(shell) as (ns2, drill):
         await asyncio.wait([drill], timeout=12)
         assert not drill.done(), drill.result()
         await ns2.gtm("undrain eu")
         _, report = await drill
         assert report["times"]["restored"] > 10, report
+
+
+@slow
+@pytest.mark.parametrize("command", ["abort", "panic-stop"])
+async def test_an_operator_of_the_peer_can_end_the_wait_for_the_restore(shell, command):
+    async with drill_that_waits_for_ns2(shell) as (ns2, drill):
+        assert (await ns2.gtm(f"drill {command} --reason enough")).code == 0
+        await assert_aborts(drill, NS2, "enough", "before the restore was confirmed")
 
 
 @slow
