@@ -40,7 +40,7 @@ class Shop:
         self.up, self.port = Standalone(directory), free_port()
 
     def write(self, *, is_bound=True, is_checked=True):
-        check = f"healthCheck: {{port: {self.port}, interval: 200ms, timeout: 20s, rise: 1}}" * is_checked
+        check = f"healthCheck: {{port: {self.port}, interval: 200ms, timeout: 10s, rise: 1}}" * is_checked
         self.up.file.write_text(
             zone() + SERVICES.format(eu=EU, us=US, check=check, binding="boundTo: eu" * is_bound)
         )
