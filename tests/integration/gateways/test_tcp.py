@@ -323,6 +323,21 @@ async def test_connections_end_when_a_drain_begins_and_when_it_ends(tmp_path: Pa
         assert mesh.refusals == []
 
 
+async def test_connections_that_open_as_a_drain_begins_or_ends_are_counted(tmp_path, pki):
+    """A proxy's default config has no loggers, so `gtm drain --wait` would not wait for its connections."""
+    services = (tcp_service(DB, free_port("127.0.61.1")),)
+    async with running_mesh(tmp_path, pki, ["eu"], services, {DB: (route("eu", {"eu": 100}),)}) as mesh:
+        eu = mesh.sites["eu"]
+        for drained in [("eu",), ()] * 3:
+            mesh.publish(drained=drained)
+            settled = asyncio.create_task(mesh.settle())
+            while not settled.done():
+                assert await answers(eu.address, port_of(mesh))
+            await settled
+        accepted = await eu.envoy.counters("^tcp[.].*downstream_cx_total$")
+        assert [name for name, count in accepted.items() if count] == [f"tcp.{DB}.downstream_cx_total"]
+
+
 def treatment(policy: str) -> tuple[Document]:
     text = f"""
     apiVersion: networking.istio.io/v1

@@ -55,6 +55,7 @@ from gtm.xds.resources.listener._source_blocks import (
     take_destination_rules,
 )
 from gtm.xds.resources.listener._tcp_admission import decide, for_route
+from gtm.xds.resources.listener.drain import without_drain_prefix
 from gtm.xds.resources.listener.peer_discovery import move_to_ecds, tcp_peer_identities
 from gtm.xds.resources.listener.tcp_handshakes import terminates_tls, wait_for_handshake, with_handshake_wait
 from gtm.xds.resources.listener.tcp_proxy import BLACKHOLE_CLUSTER
@@ -287,7 +288,9 @@ def _move_settings(
     match = FilterChainMatch()
     match.CopyFrom(chain.filter_chain_match)
     match.ClearField("server_names")
-    prefix = f"{_CONFIG_PREFIX}{listener_name}/{chain.name}/{_digest(destinations, match)}"
+    # A drain keeps the names. Until a new config arrives, connections would be neither logged nor counted.
+    chain_name = without_drain_prefix(chain.name)
+    prefix = f"{_CONFIG_PREFIX}{listener_name}/{chain_name}/{_digest(destinations, match)}"
     if waits_inline and terminates_tls(chain):
         wait_for_handshake(destinations)
     allow_all = build_network_rbac(ServiceSecurity())
