@@ -78,7 +78,19 @@ def with_recent_changes(incident: Incident, world: World, facts: LocalProcessHea
     ):
         incident = replace(incident, severity=IncidentSeverity.WARNING, may_be_intended=True)
     advice = f"Check the recent {describe_changes(changes)}. {changes[0].remedy}, if it is the cause."
+    if incident.kind == "name-removed":
+        advice += _remedies_for_removals(changes[1:_MAX_NAMED], world, facts)
     return replace(incident, next_step=f"{advice} {incident.next_step.removeprefix(CHECK_RELEASE).lstrip()}")
+
+
+def _remedies_for_removals(changes: Sequence[RecentChange], world: World, facts: LocalProcessHealth) -> str:
+    """All removed names share one incident, so undoing the newest change may not end it."""
+    host_by_record = {record: host for host, (record, _) in sorted(recorded_removals(world, facts).items())}
+    return "".join(
+        f" Record {change.record} removed {host_by_record[change.record]}. {change.remedy}."
+        for change in changes
+        if change.record in host_by_record and not change.intended
+    )
 
 
 def describe_changes(changes: Sequence[RecentChange]) -> str:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The verdict on a change that coincides with a quota, a shutdown, another incident or an old gateway."""
 
+import re
 from dataclasses import replace
 
 import msgspec
@@ -59,6 +60,16 @@ def test_a_deliberate_change_of_the_whole_fleet_does_not_hide_a_later_outage():
     change = streams.change(intended=True, resources=("Cluster/old",))
     streams.changes = [replace(change, services=AffectedServices(fleet=True))]
     assert streams.run(60, calls(4)).run(30, calls(4, 503)).opened.keys() == {INCIDENT}
+
+
+def test_the_summary_of_excess_incidents_names_their_changes(monkeypatch):
+    monkeypatch.setattr(compute, "MAX_PER_KIND", 0)
+    streams = Streams().run(60, calls(4), calls(4, service=CART))
+    streams.change(WEB)
+    streams.run(40, calls(4, 403), calls(4, service=CART)).change(CART)
+    [summary] = streams.run(30, calls(4, 403), calls(4, 403, CART)).incidents
+    assert (summary.id, summary.services) == ("service-errors/more", (CART, WEB))
+    assert re.findall(r"audit record (\d)", summary.next_step) == ["2", "1"]
 
 
 def with_removed_name(world):

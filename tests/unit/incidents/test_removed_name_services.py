@@ -98,5 +98,13 @@ def test_a_deliberate_removal_does_not_excuse_a_later_one(is_recorded):
     assert ("`gtm rollback 2`" in incident.next_step) is is_recorded
 
 
+@pytest.mark.parametrize("is_first_intended", [False, True])
+def test_the_advice_undoes_every_mistake_that_removed_a_missed_name(is_first_intended):
+    other = "web.example.com"
+    records = [edit(1, 2900, CART, HOST, intended=is_first_intended), edit(2, 2910, WEB, other)]
+    advice = removed_name(records, (HOST, other)).next_step
+    assert ("`gtm rollback 1`" in advice, "`gtm rollback 2`" in advice) == (not is_first_intended, True)
+
+
 def test_unreadable_previous_values_name_no_service():
     assert removed_name([replace(edit(1, 2900, CART, HOST), before="?")]).services == ()
