@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The entry points: all incidents and all planned activity of one planning cycle."""
 
-import dataclasses
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -12,7 +11,6 @@ from gtm.incidents._caller_outages import with_caller_outages
 from gtm.incidents._failed_calls import with_failed_calls
 from gtm.incidents._lockouts import lockout_incidents
 from gtm.incidents._never_worked import with_never_worked
-from gtm.incidents._recent_changes import with_recent_changes
 from gtm.incidents.activity import override_activity, rollout_activity
 from gtm.incidents.causes import merge_by_cause
 from gtm.incidents.certificates import certificate_incidents, server_certificate_incidents
@@ -58,6 +56,8 @@ from gtm.recovery_plans.readiness.evidence import Observer
 HEALTHY_PROCESS = LocalProcessHealth()
 MAX_PER_KIND = 10
 """Further incidents of a kind that each service can have are folded into one."""
+_MAX_QUOTED = 10
+"""The folded incident quotes this many summaries, because a summary names the change behind an outage."""
 _PER_SERVICE_KINDS = frozenset(
     {
         "service-down",
@@ -134,7 +134,7 @@ def compute_incidents(
     ]
     unique = {incident.id: with_never_worked(incident, world, plan) for incident in incidents}
     ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)
-    return sorted(_fold_excess(ordered, world, process_facts), key=_urgency)
+    return sorted(_fold_excess(ordered), key=_urgency)
 
 
 def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_PROCESS) -> list[Activity]:
@@ -221,9 +221,7 @@ def _with_unix_start_times(
         yield replace(incident, started_s=first_seen.get(incident.id) or recorded_s)
 
 
-def _fold_excess(
-    incidents: Iterable[Incident], world: World, facts: LocalProcessHealth
-) -> Iterator[Incident]:
+def _fold_excess(incidents: Iterable[Incident]) -> Iterator[Incident]:
     counts = Counter[str]()
     excess: dict[str, list[Incident]] = {}
     for incident in incidents:
@@ -234,15 +232,13 @@ def _fold_excess(
             yield incident
     for kind, rest in excess.items():
         services = sorted({service for incident in rest for service in incident.services})
-        folded = replace(
+        yield replace(
             rest[0],
             id=f"{kind}/more",
             summary=f"{len(rest)} more incidents of the kind {kind}: {abbreviate_names(services)}",
             services=tuple(services),
             clusters=tuple(sorted({cluster for incident in rest for cluster in incident.clusters})),
-            effect="",
+            effect=f"They include: {'; '.join(incident.summary for incident in rest[:_MAX_QUOTED])}.",
             reaction="",
             next_step="`gtm status -o json` lists their services. Run `gtm explain SERVICE`.",
         )
-        # Services join it at any time, so changes after its start count too.
-        yield with_recent_changes(folded, world, dataclasses.replace(facts, previous_incidents=()))

@@ -11,6 +11,7 @@ from gtm.control.views.traffic import TrafficTable
 from gtm.incidents import compute
 from gtm.incidents.change_verdict import UnknownCause, Verdict, change_verdict
 from gtm.incidents.undo_machine import advance
+from gtm.incidents.wording import alert_text
 from gtm.model.affected_services import AffectedServices
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
@@ -64,12 +65,15 @@ def test_a_deliberate_change_of_the_whole_fleet_does_not_hide_a_later_outage():
 
 def test_the_summary_of_excess_incidents_names_their_changes(monkeypatch):
     monkeypatch.setattr(compute, "MAX_PER_KIND", 0)
-    streams = Streams().run(60, calls(4), calls(4, service=CART))
-    streams.change(WEB)
+    streams = Streams()
+    streams.change(WEB, CART)
+    streams.run(120, calls(4), calls(4, service=CART)).change(WEB)
     streams.run(40, calls(4, 403), calls(4, service=CART)).change(CART)
     [summary] = streams.run(30, calls(4, 403), calls(4, 403, CART)).incidents
     assert (summary.id, summary.services) == ("service-errors/more", (CART, WEB))
-    assert re.findall(r"audit record (\d)", summary.next_step) == ["2", "1"]
+    named = re.findall(r"(\S+) fail after audit record (\d)", summary.effect)
+    assert sorted(named) == [(CART, "3"), (WEB, "2")]
+    assert "record 1" not in alert_text(summary), "both services survived it"
 
 
 def with_removed_name(world):
