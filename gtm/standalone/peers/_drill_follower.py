@@ -115,7 +115,7 @@ class DrillFollower:
         kill_switch = await entry_at(manager.store, STOP)
         abort = describe_kill_switch(kill_switch) if kill_switch else state.abort
         return messages.DrillProgress(
-            abort or end_reason, is_settled, self._shares(state), drains, bool(abort)
+            abort or end_reason, is_settled, self._shares(state), drains, is_aborted=bool(abort)
         )
 
     async def _on_restore(self, request: messages.DrillRestore) -> Empty:
