@@ -6,7 +6,7 @@ import sys
 
 from gtm import compat
 
-__version__ = "0.8.0.dev0"
+__version__ = "0.9.0.dev0"
 """The only source of the version. `make reference` copies it into the files that cannot read it."""
 
 # The variable does not start with `GTM_`, because such variables are settings.

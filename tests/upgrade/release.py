@@ -27,6 +27,7 @@ COMMITS = {
     "0.5.0": "96d9b79e",
     "0.6.0": "23587000",
     "0.7.0": "9f761f4d",
+    "0.8.0": "b461dc9bc",
 }
 """The commit of each release, oldest first."""
 DEADLINE_S = 180.0
