@@ -1,0 +1,14 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Lists the finders of closed access. The analysis, the upgrade check and the incident all read them."""
+
+from collections.abc import Callable, Iterator
+
+from gtm.policy.closed_access.record import ClosedAccess
+from gtm.policy.translate.document_set import DocumentSet
+
+FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = ()
+
+
+def find_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
+    for finder in FINDERS:
+        yield from finder(resources)
