@@ -1,4 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cluster agent. Importing `gtm` installs the alias table, which covers this package too."""
-
-import gtm as gtm
+"""The cluster agent: reports a cluster's endpoints and health, and configures its gateways and sidecars."""

@@ -4,7 +4,6 @@
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from functools import partial
 
 from gtm.drill.manager_api import DrillControl
 from gtm.drill.records import DRILL_TTL_S, State
@@ -76,14 +75,12 @@ async def remove_overrides(control: DrillControl, drill_id: str, *, at_once: boo
 
     A stalled request stays open beside the next one, because its manager may only be slow.
     """
-    # An implementation of `DrillControl` from an earlier release lacks the argument.
-    restore = partial(control.restore, at_once=True) if at_once else control.restore
     pending: set[asyncio.Task[None]] = set()
     last_error = "no manager responded"
     try:
         async with asyncio.timeout(_TIMEOUT_S):
             while True:
-                pending.add(asyncio.create_task(restore(drill_id)))
+                pending.add(asyncio.create_task(control.restore(drill_id, at_once=at_once)))
                 done, pending = await asyncio.wait(
                     pending, timeout=_STALLED_AFTER_S, return_when=asyncio.FIRST_COMPLETED
                 )

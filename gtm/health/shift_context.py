@@ -36,10 +36,6 @@ class ShiftContext:
     """The requests/s that the current routes send to a cluster's backends. Infinite if demand is unknown."""
     moved_rps_by_receiver: Callable[[str, int], Mapping[str, float]] = lambda _name, _percent: {}
     """The requests/s that each cluster gains if a cluster keeps only this percentage. Empty if unknown."""
-    has_ready_receiver: Callable[[str], bool] = lambda _name: True
-    """Unused."""
-    has_whole_share: Callable[[str], bool] = lambda _name: True
-    """Unused."""
     all_clusters: Collection[str] = ()
     """The service's clusters, in rotation or not."""
 

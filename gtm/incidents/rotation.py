@@ -48,8 +48,6 @@ _UNREACHED_ADVICE = (
     "If clients can reach the address, a firewall drops only gtm's checks: "
     "allow the witnesses, or set the Cluster's ingressCheck to TCP."
 )
-FAILBACK_OVERRIDE_S = 10
-"""Deprecated: the length of the force-up that gtm suggested before `gtm failback` existed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,8 +121,6 @@ class Impairment(msgspec.Struct, frozen=True, kw_only=True):
     """Plan time from which an undone shift or comparison may be tried again, or null."""
     usual_latency_ms: float | None = None
     """The cluster's usual 90th percentile of latency, or null if it is unknown."""
-    missing_receivers: tuple[str, ...] = ()
-    """Unused."""
     failback_approved: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether an operator has ended the wait for failback. The approval ends with the state."""
 

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every public Python name of a release still resolves, and accepts every call that it accepted then."""
+"""The documented Python API of the previous release still accepts every call that it accepted then."""
 
 import json
+import re
 
 import pytest
 
-from tests.upgrade.release import COMMITS, CURRENT, SCRIPTS, old_release
+from tests.upgrade.release import CURRENT, PREVIOUS, SCRIPTS, old_release
 
 POSITIONAL = ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")
 KEYWORD = ("POSITIONAL_OR_KEYWORD", "KEYWORD_ONLY")
@@ -37,23 +38,24 @@ def signature_breaks(old: list, new: list) -> list[str]:
 
 
 def api_breaks(old: dict, new: dict) -> list[str]:
-    breaks = [f"{path} is gone; add it to gtm/aliases.txt" for path in old if path not in new]
+    breaks = [f"{path} is gone" for path in old if path not in new]
     for path, parameters in old.items():
         if parameters is not None and new.get(path) is not None:
             breaks += [f"{path}: {problem}" for problem in signature_breaks(parameters, new[path])]
     return breaks
 
 
-async def test_the_released_python_api_keeps_working():
-    script = SCRIPTS / "python_api.py"
-    released = {name: (await old_release(name).python(script)).json() for name in COMMITS}
-    paths = sorted({path for api in released.values() for path in api})
-    current = (await CURRENT.python(script, stdin=json.dumps(paths))).json()
+async def test_the_documented_python_api_keeps_working():
+    old, script = old_release(PREVIOUS), SCRIPTS / "python_api.py"
+    page = (old.root / "docs/reference/python-api.md").read_text()
+    names = json.dumps(re.findall(r"^\| `(gtm\.[\w.]+)`", page, re.MULTILINE))
+    # The variable hides that release's undocumented old names.
+    released = (await old.python(script, stdin=names, NO_GTM_ALIASES="1")).json()
+    current = (await CURRENT.python(script, stdin=names)).json()
 
-    for api in released.values():
-        assert api["gtm.routing.compute:compute_plan"][0] == ["world", "POSITIONAL_OR_KEYWORD", True]
-        assert {"gtm.api.client:ApiClient.get", "gtm.store.keys:CLOCK", "gtm_agent.app:main"} <= api.keys()
-    breaks = [f"{name}: {problem}" for name, api in released.items() for problem in api_breaks(api, current)]
+    assert released["compute_plan"][0] == ["world", "POSITIONAL_OR_KEYWORD", True]
+    assert {"ApiClient.get", "PriorityLevel", "World.documents", "RoutingPlan.services"} <= released.keys()
+    breaks = api_breaks(released, current)
     assert not breaks, "\n".join(breaks)
 
 
@@ -63,7 +65,7 @@ ZONE, TTL = ["zone", "POSITIONAL_OR_KEYWORD", True], ["ttl", "POSITIONAL_OR_KEYW
 @pytest.mark.parametrize(
     ("new", "problem"),
     [
-        ({}, "is gone; add it"),
+        ({}, "f is gone"),
         ({"f": [ZONE]}, "the keyword `ttl` is gone"),
         ({"f": [ZONE, ["ttl_s", "POSITIONAL_OR_KEYWORD", False]]}, "the keyword `ttl` is gone"),
         ({"f": [ZONE, ["ttl", "KEYWORD_ONLY", False]]}, "`ttl` has lost position 2"),

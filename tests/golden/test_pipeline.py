@@ -6,10 +6,8 @@ from functools import reduce
 import pytest
 
 from gtm.xds.gates.envoy_gates import EnvoyGates
-from gtm.xds.gateway.capabilities import adapt_to_extensions
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.pipeline import ReplicaPipeline, add_runtime_layer
-from gtm.xds.resource import LISTENER
 from gtm.xds.validation import check_snapshot
 from tests.golden.render import case_names, envoy_output, outputs, published, run_agent
 
@@ -56,11 +54,3 @@ def test_leaving_out_a_replica_pass_changes_a_golden_file(step_name):
 )
 def test_the_input_of_each_other_pass_changes_a_golden_file(case, changed_input):
     assert envoy_output(case, run_agent(case, **changed_input).snapshot) != outputs(case)[1]
-
-
-@pytest.mark.parametrize("case", ["agent-to-envoy", "multi-port", "stream-window"])
-def test_the_released_adapter_builds_the_same_listeners(case):
-    agent = published(case)
-    adapted = adapt_to_extensions(agent.gateway_snapshot, agent.session.extensions)
-    with_checks = LinkCheckInserter(agent.session.name).apply(adapted, agent.session.extensions)
-    assert with_checks.of(LISTENER) == agent.snapshot.of(LISTENER)

@@ -59,7 +59,6 @@ class Standalone:
                 env={
                     "PATH": os.environ["PATH"],
                     "TMPDIR": str(self._root),
-                    "NO_GTM_ALIASES": "1",
                     **self.environment,
                 },
             )

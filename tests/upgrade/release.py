@@ -30,6 +30,8 @@ COMMITS = {
     "0.8.0": "b461dc9bc",
 }
 """The commit of each release, oldest first."""
+PREVIOUS = list(COMMITS)[-1]
+"""The only release from which a fleet upgrades."""
 DEADLINE_S = 180.0
 
 
@@ -47,7 +49,6 @@ class Release:
         return {
             "PYTHONPATH": os.pathsep.join(map(str, paths)),
             "PYTHONSAFEPATH": "1",  # Otherwise `python -m` prefers the checkout in the working directory.
-            "NO_GTM_ALIASES": "",  # A script that runs on several releases uses their old names.
         }
 
     def is_at_least(self, name: str) -> bool:

@@ -13,10 +13,7 @@ from gtm.control.views.dates import date_of, service_with_dates, with_dates
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import liveness as liveness_of
 from gtm.incidents import control_plane
-from gtm.incidents.compute import compute_incidents
-from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
-from gtm.incidents.wording import alert_text
 from gtm.model.calendar import Calendar
 from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import ServiceKey
@@ -410,13 +407,3 @@ def _gateway_state(
     elif wanted_agent_assignment_digest and status.assignment not in {"", wanted_agent_assignment_digest}:
         state, since_s, reason = "PENDING", 0.0, "its agent's assignment differs from this manager's"
     return {"state": state, "since_s": since_s, "why": reason}
-
-
-def alarms(
-    world: World, plan: RoutingPlan, now_s: float, *, etcd_connected: bool, has_loaded_state: bool = True
-) -> list[str]:
-    """Return one line for each incident that the state shows. `now_s` is this process's Unix time."""
-    facts = LocalProcessHealth(
-        unix_time_s=now_s, is_etcd_connected=etcd_connected, has_loaded_state=has_loaded_state
-    )
-    return [alert_text(incident) for incident in compute_incidents(world, plan, facts)]

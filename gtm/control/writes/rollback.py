@@ -181,14 +181,6 @@ async def commit_rollback(
     )
 
 
-def plan_rollback(world: World, audit_entry: Entry) -> RollbackPlan:
-    """Return the writes that undo a record, without reading later records. Raises ConfigError."""
-    try:
-        return _plan(world, _inline_change(audit_entry), _LaterChanges())
-    except (ValueError, RecordError) as error:
-        raise _unreadable_error(decode_audit_record(audit_entry).sequence, error) from error
-
-
 def _unreadable_error(audit_sequence: int, error: Exception) -> ConfigError:
     return ConfigError([f"record {audit_sequence}: {error}; apply the earlier manifests instead"])
 

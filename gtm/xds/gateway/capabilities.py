@@ -33,19 +33,6 @@ from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
 _LOGGERS = "envoy.access_loggers."
 
 
-def adapt_to_extensions(
-    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_inserter: InternalHopInserter | None = None
-) -> XdsSnapshot:
-    """Apply this module's passes; an Envoy that listed no extensions gets the snapshot unchanged.
-
-    This released function is for other programs. gtm uses gtm.xds.pipeline, which also adds gates and pins.
-    """
-    for step in (remove_missing_loggers, exempt_internal_listeners, count_attempts, count_backend_traffic):
-        snapshot = step(snapshot, envoy_extensions)
-    snapshot = add_internal_hops(snapshot, envoy_extensions, hop_inserter or InternalHopInserter())
-    return keep_sessions(snapshot, envoy_extensions)
-
-
 def exempt_internal_listeners(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     return _map_listeners(snapshot, exempt_if_internal) if PUBLIC_LIMIT in envoy_extensions else snapshot
 

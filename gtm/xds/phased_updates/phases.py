@@ -109,16 +109,12 @@ class RouteConfigUpdateState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class XdsUpdateState:
-    """One gateway's rollout state. The default means that nothing has been published yet.
-
-    `closing` is ignored. It remains for callers of earlier releases.
-    """
+    """One gateway's rollout state. The default means that nothing has been published yet."""
 
     published: XdsSnapshot | None = None
     route_states: Mapping[XdsResourceName, RouteConfigUpdateState] = field(default_factory=dict)
     waiting_since_s: Mapping[HostOrListenerKey, MonotonicTime] = field(default_factory=dict)
     withdrawn_at_s_by_host: Mapping[str, MonotonicTime] = field(default_factory=dict)
-    closing: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,14 +6,12 @@ import inspect
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from gtm.api import deprecated
 from gtm.api.handlers.changes import actor_of
 from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import ApiRoute, add_routes
 from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.routes import ROUTES
 from gtm.manager.break_glass import FixedCallerAuthenticator
-from tests.unit.api.test_reference import Nobody
 
 
 def test_writes_need_the_operator_role_except_these():
@@ -53,14 +51,3 @@ async def test_the_declared_role_is_enforced_and_an_undeclared_route_needs_admin
     async with TestClient(TestServer(application)) as client:
         paths = ("operator", "admin", "undeclared")
         assert [(await client.post(f"/api/v1/{path}")).status for path in paths] == [200, 403, 403]
-
-
-def test_the_released_names_follow_the_table():
-    assert deprecated.role_for_route("POST", "restore") == (Role.ADMIN, "restoring a backup")
-    assert deprecated.role_for_route("POST", "whatif")[0] is Role.VIEWER
-    assert deprecated.role_for_route("POST", "unknown")[0] is Role.OPERATOR
-    assert deprecated.QUERIES["flows"] == ("service",)
-    application = web.Application()
-    deprecated.add_drills(application, Nobody())
-    deprecated.add_switches(application.router, Nobody())
-    assert len([route for route in application.router.routes() if route.method != "HEAD"]) == 14 + 4

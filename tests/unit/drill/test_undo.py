@@ -69,7 +69,7 @@ def test_an_incident_counts_only_if_a_survivor_of_this_drill_fails(new_incident,
 
 async def test_an_unconfirmed_removal_promises_no_further_wait(monkeypatch):
     class CutOffPeer:
-        async def restore(self, _drill_id):
+        async def restore(self, _drill_id, *, at_once):
             raise GuardRefused("peer ns2 did not respond")
 
     monkeypatch.setattr(undo, "_TIMEOUT_S", 0.2)

@@ -3,7 +3,6 @@
 
 import pytest
 
-from gtm.health.deprecated.plan_time import agreed_wall_time, caught_up_plan_time
 from gtm.health.liveness import (
     ClockAdvance,
     HeartbeatLossWatch,
@@ -174,26 +173,14 @@ def planners(*wall_times: float) -> World:
     )
 
 
-@pytest.mark.parametrize(
-    ("wall_times", "agreed"),
-    [
-        ((1000.0, 1004.0, 4600.0), 1000.0),
-        ((1000.0, 4600.0), None),
-        ((1000.0, 1001.0, 0.0, 0.0), None),
-        ((1000.0,), 1000.0),
-        ((), None),
-    ],
-)
-def test_plan_time_ignores_wall_time_even_if_most_planners_agree(
-    wall_times: tuple[float, ...], agreed: float | None
-) -> None:
+@pytest.mark.parametrize("wall_times", [(1000.0, 1004.0, 4600.0), (1000.0, 4600.0), (1000.0,), ()])
+def test_plan_time_ignores_wall_time_even_if_most_planners_agree(wall_times):
     now = planners(*wall_times)
-    assert agreed_wall_time(now) == agreed
     watch = PlanTimeAdvancer()
     watch.observe(now, 0.0)
     advance = watch.observe(now, 1.0)
     assert advance is not None
-    assert (caught_up_plan_time(now), advance.plan_time) == (50.0, 51.0)
+    assert advance.plan_time == 51.0
 
 
 def test_a_slow_commit_loses_no_time():

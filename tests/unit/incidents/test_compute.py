@@ -18,7 +18,6 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
-from gtm.incidents.rotation import FAILBACK_OVERRIDE_S
 from gtm.incidents.wording import FILE_REJECTED, NAME_SERVERS_DIFFER, alert_text, describe_traffic_split
 from gtm.model.document import HTTPRoute, Rollout, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -378,7 +377,7 @@ def test_a_short_force_up_also_ends_a_manual_failback():
         fleet.set_backends("eu", healthy=healthy)
         fleet.run(10)
     now = fleet.world.clock
-    override = force_up("eu", now, expires_at=now + FAILBACK_OVERRIDE_S)
+    override = force_up("eu", now, expires_at=now + 10)
     fleet.override("force-up-eu", override)
     fleet.run(600, until=lambda: fleet.shares() == {"eu": 100})
     assert fleet.shares() == {"eu": 100}

@@ -4,13 +4,14 @@
 import pytest
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
-from gtm.control.views.fleet import alarms, gateway_views
+from gtm.control.views.fleet import gateway_views
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.ledger import ServiceLedger
 from gtm.model.persistent_map import Map
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import Signal
 from gtm.routing.simulation.scenarios import settle_and_plan
+from tests.support.alert_lines import alarms
 from tests.support.fleet_records import WEB
 from tests.support.single_active_fleet import failing, fleet, silent
 

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 # Release 0.2.0 also runs this script, so it uses that release's paths.
-from gtm.api.demand.history_file import HistoryFile
+from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.steps import step_at
 
 if __name__ == "__main__":

@@ -26,7 +26,6 @@ from gtm.cli.manifests import (
     SEPARATOR,
     DefaultNamespaceOption,
     is_namespaced,
-    read_file,  # noqa: F401  # released under this module
     read_manifests,
 )
 from gtm.cli.names import NamespaceOption, find_namespace, split_name

@@ -21,6 +21,7 @@ from gtm.routing.compute import compute_plan
 from tests.simulation.processes import EPOCH_S
 from tests.simulation.scripted import ScriptedFleet
 from tests.support import ingress_world
+from tests.support.alert_lines import alarms
 from tests.support.fleet_records import WEB
 
 CLUSTERS = {"eu": "eu", "us": "us", "ap": "ap"}
@@ -34,7 +35,7 @@ def world() -> World:
 
 
 def _alarms(world: World, **more: bool) -> list[str]:
-    return fleet.alarms(world, compute_plan(world)[0], NOW, **{"etcd_connected": True, **more})
+    return alarms(world, compute_plan(world)[0], NOW, **{"etcd_connected": True, **more})
 
 
 def test_all_views_are_json_and_deterministic(world: World) -> None:

@@ -81,7 +81,7 @@ class Managers:
     async def targets(self):
         return {}
 
-    async def restore(self, _drill):
+    async def restore(self, _drill, *, at_once):
         pass
 
     async def finish(self, _drill, _outcome, _report):
