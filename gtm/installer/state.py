@@ -93,6 +93,8 @@ class ClusterInstallState:
     releases: dict[ReleaseDefinition, InstalledRelease] = field(default_factory=dict)
     workload_release_names: frozenset[str] = frozenset()
     """The release names on gtm's StatefulSets, including those that Helm did not install."""
+    workload_versions: frozenset[str] = frozenset()
+    """The gtm versions on those StatefulSets."""
     addresses: ClusterAddresses = ClusterAddresses()
     manager_volume: HelmValues = field(default_factory=dict)
     """The Helm values of the volume that the managers have, or will get."""
@@ -147,10 +149,13 @@ async def read_state(cluster: ClusterClient) -> ClusterInstallState:
     if state.has_namespace:
         state.fleet_record = await read_record(cluster)
         state.addresses = await read_addresses(cluster)
+        workloads = await list_stateful_sets(cluster)
+        labels = (workload["metadata"]["labels"] for workload in workloads)
+        state.workload_versions = frozenset(each.get("app.kubernetes.io/version", "") for each in labels)
         # Argo CD can replace this label in an object's metadata, but never in its selector.
         state.workload_release_names = frozenset(
             workload["spec"]["selector"].get("matchLabels", {}).get("app.kubernetes.io/instance", "")
-            for workload in await list_stateful_sets(cluster)
+            for workload in workloads
         )
         for release in (MANAGER, AGENT):
             if installed := await read_release(cluster, release):

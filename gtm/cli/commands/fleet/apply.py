@@ -19,6 +19,7 @@ from gtm.cli.commands.fleet.options import (
 from gtm.cli.commands.traffic.drain_wait import ClusterDrainTracker
 from gtm.cli.output import command, duration_s, is_writable_file
 from gtm.installer.checkout.build import ImageBuild, build_and_push, plan_builds
+from gtm.installer.closed_access import check_closed_access
 from gtm.installer.cluster import InstallError
 from gtm.installer.connection import connect_fleet
 from gtm.installer.delegation import describe_delegation
@@ -88,6 +89,12 @@ _ForgetOption = Annotated[
     list[str] | None,
     typer.Option("--forget", metavar="CLUSTER", help="Remove a cluster that no longer exists. Repeatable."),
 ]
+_AcceptOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--accept", metavar="CAUSE", help="Upgrade although this default closes access. Repeatable."
+    ),
+]
 _ManagerSetOption = Annotated[
     str, typer.Option("--manager-set", metavar="KEY=VALUE,…", help="Override `values.manager` for this run.")
 ]
@@ -110,6 +117,7 @@ async def apply(
     resources_out: _ResourcesOutOption = None,
     force: _ForceOption = False,
     forget: _ForgetOption = None,
+    accept: _AcceptOption = None,
     manager_set: _ManagerSetOption = "",
     agent_set: _AgentSetOption = "",
     build: _BuildOption = False,
@@ -119,9 +127,9 @@ async def apply(
     The command checks the clusters and shows its plan before it changes anything. You can interrupt it and
     run it again. It needs kubectl and helm.
 
-    An upgrade changes one cluster at a time, and stops at a new incident. A cluster that is no longer in the
-    file is drained and uninstalled, after you confirm. A cluster that is down is skipped, until a later run.
-    The command then exits with 1, unless you agree at the prompt or a takeover has removed that cluster.
+    An upgrade stops if it would close access. It changes one cluster at a time, and stops at a new incident.
+    A cluster that is no longer in the file is drained and uninstalled, after you confirm. A cluster that is
+    down is skipped. The command then exits with 1, unless you agree or a takeover has removed that cluster.
 
     If Argo CD or Flux deploys the pods, pass --stop-after identities. The command then removes a cluster from
     gtm's records and from etcd, and changes no pod.
@@ -149,6 +157,7 @@ async def apply(
     if resources_out:
         _check_resources_out_path(resources_out, file)
     installation = await _check_and_show_plan(fleet, options)
+    await check_closed_access(installation, accept or ())
     builds = await _check_and_show_builds(installation) if build else []
     if dry_run:
         _fail_if_skipped(installation.down_clusters, "A real run would update only the other sites.")

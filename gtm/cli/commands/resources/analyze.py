@@ -4,7 +4,7 @@
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
@@ -16,7 +16,18 @@ from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, api_command, make_gri
 from gtm.cli.render.sarif import LocatedFinding, render_sarif
 from gtm.model.errors import ConfigError
 from gtm.model.ids import RuleId, Sentence
-from gtm.policy.finding import Finding, Severity, describe_rules, rule_of, with_dead_ends_as_errors
+from gtm.policy.finding import (
+    Finding,
+    Severity,
+    describe_rules,
+    rule_id,
+    rule_of,
+    sort_by_severity,
+    with_dead_ends_as_errors,
+)
+
+if TYPE_CHECKING:
+    from gtm.api.client import ApiClient
 
 ANALYZE_TIMEOUT_S = 300.0
 """How long a manager may take to analyze a large fleet."""
@@ -71,6 +82,9 @@ async def analyze(
     A route to an undefined host or subset is an error here, although `gtm apply` only warns about it. It is a
     warning when files without any GlobalService are analyzed offline.
 
+    While the fleet runs the previous release, the command also reports the access that the upgrade would
+    close, and the files that this release rejects. Both are errors.
+
     Examples:
 
     gtm analyze -f all.yaml
@@ -90,11 +104,35 @@ async def analyze(
             response = await client.post(
                 "analyze", {"text": text if files else None}, within_s=ANALYZE_TIMEOUT_S
             )
-        analysis = msgspec.convert(response, _Analysis)
+            analysis = await _with_upgrade_check(client, msgspec.convert(response, _Analysis), text)
     _report(analysis, files, texts, output)
     rank = list(Severity).index
     if any(rank(finding.severity) <= rank(fail_on) for finding in analysis.findings):
         raise typer.Exit(EXIT_FAILED)
+
+
+async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: str) -> _Analysis:
+    from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release, stored_documents
+    from gtm.policy.closed_access.report import as_finding, closed_access
+    from gtm.policy.load import load_manifest_text
+
+    if not await runs_older_release(client):
+        return analysis
+    loaded, rule = load_manifest_text(text), rule_id(closed_access)
+    # The fleet keeps running the stored version of a resource until its file is applied.
+    stored = await stored_documents(client)
+    found = [*closed_by_upgrade(stored), *closed_by_upgrade([*stored, *loaded.documents])]
+    added = [
+        *(loaded.locate(finding) for finding in loaded.findings if finding.severity is Severity.ERROR),
+        *(loaded.locate(replace(as_finding(closed, Severity.ERROR), rule=rule)) for closed in found),
+    ]
+    kept = [finding for finding in analysis.findings if finding.rule != rule]
+    unique = {str(finding): finding for finding in (*kept, *added)}
+    return replace(
+        analysis,
+        rules=analysis.rules | describe_rules([closed_access]),
+        findings=sort_by_severity(unique.values()),
+    )
 
 
 def _analyze_offline(text: str) -> _Analysis:

@@ -1,0 +1,10 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares the versions that gtm's processes and charts report. Pure."""
+
+import re
+
+
+def release_of(version: str) -> tuple[int, ...]:
+    """Return the major and minor number. A development build counts as its release, and other text as 0.0."""
+    match = re.match(r"(\d{1,9})\.(\d{1,9})", version)
+    return tuple(map(int, match.groups())) if match else (0, 0)

@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reports the closed access that no resource's author has accepted. Pure."""
+
+from collections.abc import Iterator
+
+from gtm.policy.closed_access.record import ClosedAccess
+from gtm.policy.closed_access.table import find_closed_access
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.translate.document_set import DocumentSet
+
+ACCEPT_ANNOTATION = "gtm.internal/accept-closed"
+"""Lists the causes whose effect on a resource is intended, separated by commas."""
+
+
+def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
+    for closed in find_closed_access(resources):
+        accepted = closed.resource.metadata.annotations.get(ACCEPT_ANNOTATION, "")
+        if closed.cause not in map(str.strip, accepted.split(",")):
+            yield closed
+
+
+def describe_fix(closed: ClosedAccess) -> str:
+    """Return the fix, and how to accept the closure instead."""
+    return f"{closed.fix}; if this is intended, add the annotation {ACCEPT_ANNOTATION}: {closed.cause}"
+
+
+def as_finding(closed: ClosedAccess, severity: Severity) -> Finding:
+    return finding_on(severity, closed.resource, closed.field_path, closed.message, describe_fix(closed))
+
+
+def closed_access(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports callers that a safe default denies, although the resource seems to admit them."""
+    for closed in unaccepted_closed_access(resources):
+        yield as_finding(closed, Severity.WARNING)
