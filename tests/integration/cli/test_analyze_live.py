@@ -36,7 +36,7 @@ async def test_a_viewer_learns_that_a_canary_would_reach_nobody_and_nothing_is_w
             await stage.settled(node)
             stored = await stage.ask(node, "documents")
             ran = await gtm("analyze")
-            assert (ran.code, ran.err) == (0, "")
+            assert (ran.code, ran.err) == (0, ""), ran.out
             assert "warning: DestinationRule/shop/web: spec.subsets[1]: shop/web: subset v2 has no" in ran.out
             ran = await gtm("analyze", "--live", *files, "-o", "json")
             first = ran.json()[0]

@@ -96,14 +96,12 @@ async def analyze(
     if namespace and not file:
         raise ConfigError(["--namespace: applies to manifests and requires -f"])
     files, texts = read_manifests(file or [], namespace)
-    text = SEPARATOR.join(texts)
-    if files and not live:
+    text = SEPARATOR.join(texts) if files else None
+    if text is not None and not live:
         analysis = _analyze_offline(text)
     else:
         async with access.connect() as client:
-            response = await client.post(
-                "analyze", {"text": text if files else None}, within_s=ANALYZE_TIMEOUT_S
-            )
+            response = await client.post("analyze", {"text": text}, within_s=ANALYZE_TIMEOUT_S)
             analysis = await _with_upgrade_check(client, msgspec.convert(response, _Analysis), text)
     _report(analysis, files, texts, output)
     rank = list(Severity).index
@@ -111,14 +109,15 @@ async def analyze(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: str) -> _Analysis:
+async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: str | None) -> _Analysis:
     from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release, stored_documents
     from gtm.policy.closed_access.report import as_finding, closed_access
-    from gtm.policy.load import load_manifest_text
+    from gtm.policy.load import LoadedManifest, load_manifest_text
 
     if not await runs_older_release(client):
         return analysis
-    loaded, rule = load_manifest_text(text), rule_id(closed_access)
+    loaded = LoadedManifest([], [], {}) if text is None else load_manifest_text(text)
+    rule = rule_id(closed_access)
     # The fleet keeps running the stored version of a resource until its file is applied.
     stored = await stored_documents(client)
     found = [*closed_by_upgrade(stored), *closed_by_upgrade([*stored, *loaded.documents])]
