@@ -8,11 +8,20 @@ gtm.policy.loader.unsupported_fields warns about Gateway fields that try to set 
 from collections.abc import Iterator
 from typing import Annotated, Literal, NamedTuple, Self, get_args
 
-from pydantic import BeforeValidator, Field, model_validator
+from pydantic import BeforeValidator, Field, ValidationInfo, model_validator
 
 from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP, HostnamePattern
+from gtm.model.document.gateway_api.namespace_selector import (
+    ALL_NAMESPACES,
+    NO_NAMESPACES,
+    ROUTE_NAMESPACES,
+    NamespaceSelectorPart,
+    NamespaceSet,
+    format_route_namespaces,
+    parse_route_namespaces,
+)
 from gtm.model.document.istio.destination_rule import API_VERSIONS, lowercase_host, uppercase_protocol
-from gtm.model.document_base import NamespacedBase, Part, ValidPortNumber
+from gtm.model.document_base import APPLY_CONTEXT, NamespacedBase, Part, ValidPortNumber
 
 GatewayVersion = Literal[
     "networking.istio.io/v1",
@@ -49,6 +58,7 @@ class AcceptedHost(NamedTuple):
 
     Among listeners on one `port`, the most specific host wins. Port 0 shares its hosts with all listeners.
     The Gateway API route kinds that may attach are written as `group/kind`; empty means all.
+    `selected_namespaces` is the result of the listener's selector, or None if the selector is missing.
     """
 
     host: str
@@ -56,6 +66,7 @@ class AcceptedHost(NamedTuple):
     listener_name: str = ""
     port: int = 0
     route_kinds: tuple[str, ...] = ()
+    selected_namespaces: NamespaceSet | None = ALL_NAMESPACES
 
 
 class ServerPortPart(Part):
@@ -95,8 +106,10 @@ class RouteNamespacesPart(Part):
     """Namespaces from which routes may attach."""
 
     source: Literal["Same", "All", "Selector", "None"] = Field(default="Same", alias="from")
-    """`Same` is the Gateway's namespace. `Selector` acts as `All`, because gtm cannot see namespace labels.
-    """
+    """`Same` is the Gateway's namespace. `Selector` admits the namespaces that `selector` matches."""
+    selector: NamespaceSelectorPart | None = Field(default=None, exclude=True)
+    """gtm evaluates conditions on `kubernetes.io/metadata.name`. Conditions on other labels match only the
+    namespaces in the annotation `gtm.internal/route-namespaces`, where gtm also stores the result."""
 
 
 class RouteKindPart(Part):
@@ -140,6 +153,11 @@ class ListenerPart(Part):
     allowed_routes: AllowedRoutesPart = AllowedRoutesPart()
     """Routes that may attach to the listener."""
 
+    def without_selector(self) -> Self:
+        namespaces = self.allowed_routes.namespaces.model_copy(update={"selector": None})
+        allowed_routes = self.allowed_routes.model_copy(update={"namespaces": namespaces})
+        return self.model_copy(update={"allowed_routes": allowed_routes})
+
 
 class GatewaySpec(Part):
     """The hosts that the public listener accepts for routes attached to this Gateway."""
@@ -173,6 +191,36 @@ class Gateway(NamespacedBase):
             raise ValueError(f"spec.{required_field}: is missing")
         return self
 
+    @model_validator(mode="after")
+    def _move_selectors_to_annotation(self, info: ValidationInfo) -> Self:
+        """Replace the selectors with their result. Older processes reject unknown fields in the spec."""
+        if info.context == APPLY_CONTEXT:
+            try:
+                parse_route_namespaces(self.metadata.annotations.get(ROUTE_NAMESPACES, ""))
+            except ValueError as error:
+                raise ValueError(f"metadata.annotations: {ROUTE_NAMESPACES}: {error}") from None
+        if not any(listener.allowed_routes.namespaces.selector for listener in self.spec.listeners):
+            return self
+        listed, selected = self.selected_namespaces, dict[str, NamespaceSet]()
+        for listener in self.spec.listeners:
+            namespaces = listener.allowed_routes.namespaces
+            if namespaces.source == "Selector" and namespaces.selector:
+                result = namespaces.selector.select(listed.get(listener.name, NO_NAMESPACES))
+                selected[listener.name] = result & selected.get(listener.name, ALL_NAMESPACES)
+        annotation = {ROUTE_NAMESPACES: format_route_namespaces(listed | selected)} if selected else {}
+        metadata = self.metadata.model_copy(update={"annotations": self.metadata.annotations | annotation})
+        listeners = tuple(listener.without_selector() for listener in self.spec.listeners)
+        spec = self.spec.model_copy(update={"listeners": listeners})
+        return self.model_copy(update={"metadata": metadata, "spec": spec})
+
+    @property
+    def selected_namespaces(self) -> dict[str, NamespaceSet]:
+        """The result of each listener's selector, by listener name. An invalid annotation has no results."""
+        try:
+            return parse_route_namespaces(self.metadata.annotations.get(ROUTE_NAMESPACES, ""))
+        except ValueError:
+            return {}
+
     @property
     def accepted_hosts(self) -> Iterator[AcceptedHost]:
         """The hosts that this Gateway accepts."""
@@ -181,9 +229,12 @@ class Gateway(NamespacedBase):
             for server_host in server.hosts:
                 namespace, _, host = server_host.rpartition("/")
                 yield AcceptedHost(host, {".": own_namespace, "*": ""}.get(namespace, namespace))
+        by_listener = self.selected_namespaces
         for listener in self.spec.listeners:
             allowed_from = listener.allowed_routes.namespaces.source
             kinds = tuple(f"{kind.group}/{kind.kind}" for kind in listener.allowed_routes.kinds or ())
             if allowed_from != "None":
                 namespace = own_namespace if allowed_from == "Same" else ""
-                yield AcceptedHost(listener.hostname or "*", namespace, listener.name, listener.port, kinds)
+                selected = by_listener.get(listener.name) if allowed_from == "Selector" else ALL_NAMESPACES
+                host = listener.hostname or "*"
+                yield AcceptedHost(host, namespace, listener.name, listener.port, kinds, selected)

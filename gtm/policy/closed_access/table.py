@@ -3,10 +3,14 @@
 
 from collections.abc import Callable, Iterator
 
+from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.translate.document_set import DocumentSet
 
-FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = ()
+FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
+    find_routes_without_gateway,
+    find_unknown_selectors,
+)
 
 
 def find_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:

@@ -6,6 +6,7 @@ A host that no service owns is assigned to the first service that the oldest res
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import NamedTuple
 
 from gtm.model.document import (
@@ -43,11 +44,18 @@ class AttachedListener(NamedTuple):
     """A Gateway listener that accepts hosts for a route. `port` is 0 if it is unknown.
 
     `excluded_hosts` belong to more specific listeners on the same port that the route is not attached to.
+    `confined_to` is the route's namespace if the Gateway or its selector is missing. Nobody has then admitted
+    the route, so it gets nothing of another namespace's services.
     """
 
     host_pattern: str
     excluded_hosts: tuple[str, ...] = ()
     port: int = 0
+    confined_to: str = ""
+
+    def reaches(self, service: ServiceKey | None) -> bool:
+        """Return whether the route may take a service's public clients. None means an unowned host."""
+        return service is None or self.confined_to in {"", service.namespace}
 
     def admits(self, host: str) -> bool:
         """Return whether the listener accepts a host or wildcard."""
@@ -178,21 +186,48 @@ class HostIndex(TrackedTables):
             and bool(self.attached_listeners(document))
         )
 
+    def public_owner(self, host: str) -> ServiceKey | None:
+        """Return the service that owns a public host, by name or through its most specific wildcard."""
+        labels = host.split(".")
+        for name in (host, *(".".join(["*", *labels[start:]]) for start in range(1, len(labels)))):
+            key = self.service_by_host.get(name)
+            if key is not None and "." not in key.name:  # a ServiceEntry's service is named after its host
+                return key
+        return None
+
+    def admits(self, listeners: Iterable[AttachedListener], host: str) -> bool:
+        """Return whether a route that is attached to `listeners` gets a public host."""
+        return any(
+            listener.admits(host) and (not listener.confined_to or listener.reaches(self.public_owner(host)))
+            for listener in listeners
+        )
+
     def attached_listeners(self, document: IstioOrGatewayApiRoute) -> list[AttachedListener]:
-        """Return the Gateway listeners that a resource attaches to. A missing Gateway accepts every host."""
+        """Return the Gateway listeners that a resource attaches to."""
+        return self._attach(document, _listeners_of(document))
+
+    def listeners_of_gateways(self, document: VirtualService, names: Iterable[str]) -> list[AttachedListener]:
+        """Return the listeners that a VirtualService attaches to through one of its `gateways` lists."""
+        return self._attach(document, _istio_listeners(document, names))
+
+    def _attach(
+        self, document: IstioOrGatewayApiRoute, references: Iterable[tuple[str, "_ListenerSelector"]]
+    ) -> list[AttachedListener]:
+        namespace = document.metadata.namespace or ""
         parents: dict[str, list[_ListenerSelector]] = {}
-        for name, selector in _listeners_of(document):
+        for name, selector in references:
             parents.setdefault(name, []).append(selector)
         attached: dict[AttachedListener, None] = {}
         for name, selectors in parents.items():
             if name not in self.listeners_by_gateway:
-                attached[AttachedListener(ANY_HOST)] = None
+                attached[AttachedListener(ANY_HOST, confined_to=namespace)] = None
                 continue
             listeners = self.listeners_by_gateway[name]
             selected = dict.fromkeys(
                 listener
                 for listener in listeners
-                if listener.route_namespace in {"", document.metadata.namespace}
+                if listener.route_namespace in {"", namespace}
+                and (listener.selected_namespaces is None or namespace in listener.selected_namespaces)
                 and _allows_kind(listener, document)
                 and any(selector.selects(listener) for selector in selectors)
             )
@@ -204,7 +239,8 @@ class HostIndex(TrackedTables):
                     if candidate.port == listener.port
                     and host_breadth(candidate.host) < host_breadth(listener.host)
                 )
-                attached[AttachedListener(listener.host, tuple(narrower), listener.port)] = None
+                confined_to = namespace if listener.selected_namespaces is None else ""
+                attached[AttachedListener(listener.host, tuple(narrower), listener.port, confined_to)] = None
         return list(attached)
 
     def gateway_selectors_of(self, document: IstioOrGatewayApiRoute) -> frozenset[str]:
@@ -407,7 +443,7 @@ def _unclaimed_hosts(document: IstioOrGatewayApiRoute, host_index: HostIndex) ->
                 overlap = listener.host_pattern
             else:
                 continue
-            if overlap and not _is_claimed(overlap, host_index) and listener.admits(overlap):
+            if overlap and not _is_claimed(overlap, host_index) and host_index.admits([listener], overlap):
                 yield overlap
 
 
@@ -445,16 +481,29 @@ def _listeners_of(document: IstioOrGatewayApiRoute) -> Iterator[tuple[str, _List
     namespace = document.metadata.namespace or ""
     if isinstance(document, VirtualService):
         matches = [match.gateways for route in document.spec.http for match in route.match]
-        for name in dict.fromkeys(
-            gateway for gateways in (document.spec.gateways, *matches) for gateway in gateways
-        ):
-            if name != MESH:
-                yield (name if "/" in name else f"{namespace}/{name}"), _ListenerSelector()
+        yield from _istio_listeners(document, chain(document.spec.gateways, *matches))
         return
     for parent in document.spec.parent_refs:
         if parent.kind == "Gateway":
             listener = _ListenerSelector(parent.section_name or "", parent.port or 0)
             yield f"{parent.namespace or namespace}/{parent.name}", listener
+
+
+def _istio_listeners(
+    document: VirtualService, names: Iterable[str]
+) -> Iterator[tuple[str, _ListenerSelector]]:
+    for name in dict.fromkeys(names):
+        if name != MESH:
+            yield (name if "/" in name else f"{document.metadata.namespace}/{name}"), _ListenerSelector()
+
+
+def gateway_names_of(document: IstioOrGatewayApiRoute) -> list[str]:
+    """Return the `namespace/name` of each Gateway that a resource names, for requests or connections."""
+    references = [*_listeners_of(document)]
+    if isinstance(document, VirtualService):
+        for route in (*(document.spec.tcp or ()), *(document.spec.tls or ())):
+            references += _istio_listeners(document, chain(*(match.gateways for match in route.match)))
+    return list(dict.fromkeys(name for name, _ in references))
 
 
 def host_covers(pattern: str, host: str) -> bool:

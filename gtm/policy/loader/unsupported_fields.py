@@ -86,7 +86,6 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
         **{(*_SERVER, "tls", name): _AGENT_CERTIFICATE for name in _ISTIO_TLS_FIELDS},
         (*_LISTENER, "tls", "certificateRefs"): "only agents with `certificates` read it, from Kubernetes",
         (*_LISTENER, "tls", "options"): _AGENT_CERTIFICATE,
-        (*_LISTENER, "allowedRoutes", "namespaces", "selector"): "routes from all namespaces are allowed",
         **{("spec", name): "gtm doesn't provision gateways" for name in ("addresses", "infrastructure")},
         ("spec", "allowedListeners"): "other resources can't add listeners",
         ("spec", "defaultScope"): "routes must name their Gateway",

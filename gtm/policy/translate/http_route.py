@@ -163,7 +163,7 @@ def route_attachments(
     for name in hosts_of(document):
         for key, hosts in host_index.match_hosts(document, name).items():
             for host in sorted(hosts):
-                if any(listener.admits(host) for listener in listeners):
+                if host_index.admits(listeners, host):
                     yield (
                         key,
                         host,

@@ -45,7 +45,7 @@ def _rules(
     uses_sni = isinstance(document, TLSRoute)
     names = document.spec.hostnames if isinstance(document, TLSRoute) else ()
     internal = _internal_ports(document, services)
-    public = _public_ports(document, host_index, services)
+    public = public_ports(document, host_index, services)
     for key, port in dict.fromkeys([*internal, *public]):
         service_port = next(candidate for candidate in services[key].spec.ports if candidate.port == port)
         yield (
@@ -77,7 +77,7 @@ def _internal_ports(document: TcpOrTlsRoute, services: Services) -> list[Service
     return ports
 
 
-def _public_ports(document: TcpOrTlsRoute, host_index: HostIndex, services: Services) -> list[ServicePortKey]:
+def public_ports(document: TcpOrTlsRoute, host_index: HostIndex, services: Services) -> list[ServicePortKey]:
     """Return the service ports that a route's Gateways expose, matched by port number or host name."""
     listeners = host_index.attached_listeners(document)
     ports: list[ServicePortKey] = []
@@ -86,28 +86,30 @@ def _public_ports(document: TcpOrTlsRoute, host_index: HostIndex, services: Serv
             return ports
         for name in document.spec.hostnames or (ANY_HOST,):
             for key, hosts in host_index.match_hosts(document, name).items():
-                if any(listener.admits(host) for listener in listeners for host in hosts):
+                reaching = [listener for listener in listeners if listener.reaches(key)]
+                if any(host_index.admits(reaching, host) for host in hosts):
                     ports += [(key, port.port) for port in services[key].spec.ports if port.protocol == "TLS"]
         return ports
-    listener_ports = {listener.port for listener in listeners}
+    all_ports = {listener.port for listener in listeners}
     backends = host_index.backends_of(document)
     # A missing Gateway has no known port, so use the port of the first backend.
-    assumed_backends = backends[:1] if 0 in listener_ports else []
+    assumed_backends = backends[:1] if 0 in all_ports else []
     guessed = {port.dedicated_gateway_port for key in assumed_backends for port in services[key].spec.ports}
     candidates = {
         candidate
-        for number in listener_ports | guessed
+        for number in all_ports | guessed
         for candidate in host_index.ranked_services_by_gateway_port.get(number, ())
     }
     for _, key in sorted(candidates):
         # Without this check, anyone who can create a Gateway could capture any service's connections.
         if key.namespace != document.metadata.namespace and key not in backends:
             continue
+        listener_ports = {listener.port for listener in listeners if listener.reaches(key)}
+        is_assumed = 0 in listener_ports and key in assumed_backends
         ports += [
             (key, port.port)
             for port in services[key].spec.ports
-            if port.dedicated_gateway_port
-            and (port.dedicated_gateway_port in listener_ports or key in assumed_backends)
+            if port.dedicated_gateway_port and (port.dedicated_gateway_port in listener_ports or is_assumed)
         ]
     return ports
 

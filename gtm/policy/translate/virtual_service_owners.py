@@ -196,6 +196,11 @@ def _host_claims(document: VirtualService, host_index: HostIndex) -> dict[str, _
         )
         for names in host_index.match_hosts(document, host).values():
             for name in names:
-                admitted = listeners and any(listener.admits(name) for listener in listeners)
-                claims.setdefault(name, claim._replace(for_public_clients=True) if admitted else claim)
+                if host_index.admits(listeners, name):
+                    claims.setdefault(name, claim._replace(for_public_clients=True))
+                elif any(listener.admits(name) for listener in listeners):
+                    # The host is another namespace's. A route without gateways must not bring in the others.
+                    claims.setdefault(name, claim._replace(names_no_gateway=False))
+                else:
+                    claims.setdefault(name, claim)
     return claims

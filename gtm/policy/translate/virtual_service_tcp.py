@@ -36,7 +36,9 @@ def connection_rules(
 ) -> dict[ServicePortKey, tuple[ConnectionRule, ...]]:
     """Return the ordered rules for each service port."""
     return {
-        port_key: sort_by_sni_specificity(_translate_connection_routes(document, port, host_index, services))
+        port_key: sort_by_sni_specificity(
+            _translate_connection_routes(document, port_key[0], port, host_index, services)
+        )
         for port_key, (document, port) in _owners(documents_oldest_first, host_index, services).items()
     }
 
@@ -61,9 +63,46 @@ def _owners(
             continue
         for key in matched_services(document, host_index):
             for port in services[key].spec.ports:
-                if _tcp_or_tls_routes(document, port):
+                if any(
+                    MESH in gateways or not _is_withheld(document, gateways, key, host_index)
+                    for gateways in _gateway_lists(document, port)
+                ):
                     owners.setdefault((key, port.port), (document, port))
     return owners
+
+
+def services_withheld_by_gateways(
+    document: VirtualService, host_index: HostIndex, services: Services
+) -> Iterator[ServiceKey]:
+    """Yield the services whose connections a route does not get, because no Gateway admits it."""
+    if not document.spec.tcp and not document.spec.tls:
+        return
+    for key in matched_services(document, host_index):
+        if any(
+            _is_withheld(document, gateways, key, host_index)
+            and (MESH not in gateways or (port.protocol == "TLS" and services[key].spec.hosts))
+            for port in services[key].spec.ports
+            for gateways in _gateway_lists(document, port)
+        ):
+            yield key
+
+
+def _gateway_lists(document: VirtualService, port: ServicePortPart) -> Iterator[tuple[str, ...]]:
+    for route in _tcp_or_tls_routes(document, port):
+        for match in route.match or (ConnectionMatchPart(),):
+            yield match.gateways or document.spec.gateways
+
+
+def _is_withheld(
+    document: VirtualService, gateways: Sequence[str], service: ServiceKey, host_index: HostIndex
+) -> bool:
+    """Return whether a service is in another namespace, and none of the named Gateways admits the route."""
+    is_external = "." in service.name
+    if service.namespace == document.metadata.namespace or is_external or set(gateways) <= {MESH}:
+        return False
+    return not any(
+        listener.reaches(service) for listener in host_index.listeners_of_gateways(document, gateways)
+    )
 
 
 def _tcp_or_tls_routes(document: VirtualService, port: ServicePortPart) -> Sequence[TcpRoutePart]:
@@ -72,7 +111,11 @@ def _tcp_or_tls_routes(document: VirtualService, port: ServicePortPart) -> Seque
 
 
 def _translate_connection_routes(
-    document: VirtualService, port: ServicePortPart, host_index: HostIndex, services: Services
+    document: VirtualService,
+    key: ServiceKey,
+    port: ServicePortPart,
+    host_index: HostIndex,
+    services: Services,
 ) -> Iterator[ConnectionRule]:
     for route in _tcp_or_tls_routes(document, port):
         destinations = tuple(
@@ -81,15 +124,16 @@ def _translate_connection_routes(
             if target.weight or len(route.route) == 1
         )
         for match in route.match or (ConnectionMatchPart(),):
-            if _can_match(match, port):
-                gateways = match.gateways or document.spec.gateways
+            gateways = match.gateways or document.spec.gateways
+            is_withheld = _is_withheld(document, gateways, key, host_index)
+            if _can_match(match, port) and (MESH in gateways or not is_withheld):
                 yield ConnectionRule(
                     destinations=destinations,
                     server_names=match.sni_hosts if isinstance(match, TlsMatchPart) else (),
                     destination_cidrs=match.destination_subnets,
                     source_cidr=match.source_subnet or "",
                     on_egress_listener=not gateways or MESH in gateways,
-                    on_public_listener=not gateways or any(name != MESH for name in gateways),
+                    on_public_listener=set(gateways) != {MESH} and not is_withheld,
                 )
 
 
@@ -182,7 +226,7 @@ def check_connection_routes(
             for port in ports:
                 if (
                     _tcp_or_tls_routes(document, port)
-                    and (owner := owners[key, port.port][0]) is not document
+                    and (owner := owners.get((key, port.port), (document, port))[0]) is not document
                 ):
                     message = f"the older {owner.key} already routes the connections of {key}"
                     path = f"spec.{_ROUTE_FIELDS[port.protocol]}"

@@ -156,6 +156,43 @@ async def test_a_route_without_hostnames_is_for_all_hosts_of_its_listener(
     assert await served(mesh, session, own, *requests) == ["web", "web", 404, "web", "canary"]
 
 
+TAKER = """apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {{namespace: shop, name: front}}
+spec:
+  listeners:
+  - name: http
+    port: 80
+    protocol: HTTP
+    allowedRoutes:
+      namespaces: {{from: Selector, selector: {{matchLabels: {{kubernetes.io/metadata.name: {selected}}}}}}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {{namespace: blog, name: taker}}
+spec:
+  parentRefs: [{{namespace: shop, name: {gateway}}}]
+  hostnames: [web.example.com, unowned.test]
+  rules:
+  - matches: [{{path: {{value: /login}}}}]
+    backendRefs: [{{name: undefined, port: 80}}]
+"""
+
+
+@pytest.mark.parametrize(
+    ("selected", "gateway", "expected"),
+    [("blog", "front", [500, 500]), ("shop", "front", ["web", 404]), ("blog", "missing", ["web", 500])],
+)
+async def test_a_route_gets_another_namespaces_host_only_from_a_gateway_that_admits_it(
+    mesh: Mesh, session: aiohttp.ClientSession, selected: str, gateway: str, expected: list[object]
+) -> None:
+    """The route has no backend, so the requests that it takes get a 500."""
+    requests = [(host, "/login") for host in ("web.example.com", "unowned.test")]
+    assert (
+        await served(mesh, session, TAKER.format(selected=selected, gateway=gateway), *requests) == expected
+    )
+
+
 STRAY = """apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {namespace: shop, name: moved}
