@@ -199,6 +199,17 @@ class Fleet:
         await self.gtm(self.old, "switchover", f"data/{name}", "--to", "eu", "--yes")
         return gateway_port
 
+    async def undo_a_synced_change(self) -> None:
+        """Have the managers watch an edit of a synced zone, and roll it back. The watch takes two minutes."""
+        for address, flags in (("192.0.2.1", ()), ("192.0.2.2", ("--undo-if-broken",))):
+            zone = json.loads(zone_manifest(address, "synced"))
+            zone["metadata"]["annotations"] = {"gtm.internal/source": "eu"}
+            apply = ("apply", "-f", "-", "--force", "--reason", "sync a zone", *flags)
+            await self.gtm(self.old, *apply, stdin=json.dumps(zone), codes=(0, 8, 9))
+        records = (await self.gtm(self.old, "audit", "-o", "json")).json()
+        edit = max(each["record"] for each in records if each["why"] == "sync a zone")
+        await self.gtm(self.old, "rollback", edit, "--force", "--reason", "undo the edit")
+
     async def _start_rollout_and_seed_demand(self) -> None:
         resources, csv = HERE / "resources-0.2.0.yaml", self.directory / "demand.csv"
         await self.gtm(self.old, "apply", "-f", resources, "--reason", "add a rollout")

@@ -99,6 +99,8 @@ async def large_change(fleet: Fleet) -> dict[str, str]:
 
 async def copy_fleet(fleet: Fleet, target: Path) -> dict:
     """Write the fixtures of a fleet, and return the release's own output for them."""
+    if fleet.old.is_at_least("0.8.0"):
+        await fleet.undo_a_synced_change()
     async with Load(fleet).running():
         expected, _ = await asyncio.gather(copy_keys(fleet, target), fleet.write_history())
         await fleet.settle(ramps=True)

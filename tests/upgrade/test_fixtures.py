@@ -19,6 +19,7 @@ from gtm.control.demand.history_file import TOTAL, HistoryFile
 from gtm.control.demand.seeds import copy_seeds
 from gtm.control.timeline import storage as timeline
 from gtm.control.writes.audit_log import check_chain
+from gtm.control.writes.undone_versions import check_undone_versions
 from gtm.dns.answer import answer
 from gtm.dns.ipc.state_dir import load_cookie_secrets, load_table
 from gtm.dns.publish.lease import lease_name, observe_lease
@@ -29,8 +30,10 @@ from gtm.installer.certificates.inventory import ClusterSecretRef, managed_trust
 from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.manager.planning.world_cache import WorldFile
+from gtm.model.world import World
 from gtm.notify.message import Notification
 from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, NotificationCheckpoint
+from gtm.policy.load import load_documents
 from gtm.store import codec
 from gtm.store.bulk.stored_format import read_previous, undo_prefix
 from gtm.store.memory import MemoryStore
@@ -38,11 +41,14 @@ from gtm.store.protocol import Put
 from gtm.store.sqlite_file import SqliteFile
 from gtm.store.state_file import records_of
 from gtm_agent.gateways.assignment_cache import AssignmentCache
+from gtm_agent.reporting.site_nodes import SiteNodes
+from gtm_agent.settings import AgentSettings
 from tests.integration.manager.stage import Stage, running
 from tests.support.command import Command
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.pki import CONTROL, make_pki
 from tests.support.ports import free_port
+from tests.upgrade.fleet import zone_manifest
 from tests.upgrade.release import COMMITS, CURRENT, FIXTURES, SCRIPTS, saved_records
 from tests.upgrade.standalone import gtm_up
 
@@ -66,7 +72,12 @@ def assert_contains(found, wanted, path=""):
 
 
 def assert_whole(key: str, record, stored: str):
-    assert_contains(json.loads(codec.encode(record)), json.loads(stored), key)
+    assert_contains(json.loads(codec.encode(record)), json.loads(stored, object_hook=_without_unused), key)
+
+
+def _without_unused(stored: dict) -> dict:
+    """Release 0.8.0 wrote this field of an impairment, but never filled or read it."""
+    return {name: value for name, value in stored.items() if (name, value) != ("missing_receivers", [])}
 
 
 @pytest.fixture(params=COMMITS)
@@ -131,10 +142,33 @@ async def fill_etcd(stage: Stage, records: dict[str, str], redirect) -> None:
 
 
 def test_every_etcd_record_decodes_whole(records):
-    history = ("audit/", "demand/", "drills/", "notifications/", "timeline/")  # other tests open these
+    # Other tests open these.
+    history = ("audit/", "demand/", "drills/", "notifications/", "timeline/", "undo/")
     for key, stored in records.items():
         if not key.startswith(history) and not key.endswith("/drills"):
             assert_whole(key, codec.decode(key, stored.encode()), stored)
+
+
+async def test_the_version_that_0_8_0_rolled_back_stays_rejected():
+    records = json.loads((FIXTURES / "0.8.0" / "etcd.json").read_text())
+    store = MemoryStore()
+    await store.commit([], [Put(key, value.encode()) for key, value in records.items() if "undo/" in key])
+
+    async def rejections(address):
+        zone = json.loads(zone_manifest(address, "synced"))
+        zone["metadata"]["annotations"] = {"gtm.internal/source": "eu"}
+        return await check_undone_versions(store, World(), load_documents(json.dumps(zone))[0])
+
+    (rejection,) = await rejections("192.0.2.2")
+    assert "this version was rolled back (audit record 3)" in rejection
+    assert await rejections("192.0.2.3") == []
+
+
+def test_an_agent_remembers_the_site_nodes_that_0_8_0_saved():
+    directory = FIXTURES / "0.8.0" / "state" / "agent-eu"
+    settings = AgentSettings.model_construct(cluster="eu", state_dir=directory)
+    saved = json.loads((directory / "site-nodes.json").read_text())
+    assert SiteNodes(settings).addresses == set(saved) != set()
 
 
 def test_the_ingress_votes_and_revocations_of_0_7_0_decode_whole():

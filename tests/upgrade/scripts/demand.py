@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints the rates in a `demand.db` as JSON, as whichever release runs this script reads them.
 
-The imports must keep the names of release 0.2.0. The arguments are the file and the current Unix time.
+The arguments are the file and the current Unix time.
 """
 
 import json
@@ -9,7 +9,6 @@ import math
 import sys
 from pathlib import Path
 
-# Release 0.2.0 also runs this script, so it uses that release's paths.
 from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.steps import step_at
 
@@ -18,7 +17,7 @@ if __name__ == "__main__":
     rates = {
         f"{service} {source or 'total'}": {
             step: rate
-            for step, rate in enumerate(series.values.tolist(), series.first)
+            for step, rate in enumerate(series.values.tolist(), series.first_step)
             if not math.isnan(rate)
         }
         for service in {service for service, _ in file.series()}
