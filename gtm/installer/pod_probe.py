@@ -6,6 +6,7 @@ run another version of gtm.
 """
 
 import json
+import os
 import socket
 import ssl
 import sys
@@ -18,6 +19,8 @@ OUTSIDE_VALIDITY = "outside its validity period"
 _TIMEOUT_S = 10
 _DATE_ERRORS = (9, 10)
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes.fromhex("000000040000000000")
+"""A client's first bytes, with an empty SETTINGS frame (RFC 9113, 3.4)."""
 
 
 def _request_gateway(probe: dict[str, Any]) -> str:
@@ -67,8 +70,29 @@ def _read_certificate(host: str, port: int, roots_pem: str) -> str:
         raise
 
 
+def _connect_to_etcd(probe: dict[str, Any]) -> None:
+    """Wait for the server's first byte, because TLS 1.3 rejects a client only after the handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=probe["etcd_roots"])
+    context.set_alpn_protocols(["h2"])
+    with os.fdopen(os.memfd_create("identity"), "w") as identity:  # The key never reaches a disk.
+        identity.write(probe["client_identity"])
+        identity.flush()
+        context.load_cert_chain(f"/proc/self/fd/{identity.fileno()}")
+    with (
+        socket.create_connection((probe["host"], probe["port"]), _TIMEOUT_S) as connection,
+        context.wrap_socket(connection, server_hostname=probe["host"]) as stream,
+    ):
+        stream.sendall(_HTTP2_PREFACE)
+        if not stream.recv(1):
+            raise ConnectionError("the server closed the connection")
+
+
 def _run_probe(probe: dict[str, Any]) -> dict[str, str]:
     try:
+        if "etcd_roots" in probe:
+            _connect_to_etcd(probe)
+            return {"response": ""}
         if "certificate_roots" in probe:
             return {"response": _read_certificate(probe["host"], probe["port"], probe["certificate_roots"])}
         if "member" in probe:

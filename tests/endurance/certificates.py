@@ -119,6 +119,9 @@ class LabConsumers:
         except GtmError as error:
             return str(error)
 
+    async def try_on_etcd(self, _next_ca):
+        """The rotation restarts this etcd itself."""
+
     async def restart_etcd(self, _ca):
         async with self.etcd_in_use:
             for member in self.world.etcd.members:

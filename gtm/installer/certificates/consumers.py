@@ -11,6 +11,7 @@ from functools import partial
 from gtm.api.client import ApiClient
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.svid import chains_to_anchor, load_certificate, load_pem_chain
+from gtm.installer.certificates.existing_etcd import require_etcd_accepts
 from gtm.installer.certificates.injected_pods import SidecarRoots, list_fixed_bundles, update_injected_pods
 from gtm.installer.certificates.inventory import ClusterSecretRef, clusters_with_sidecars
 from gtm.installer.certificates.sidecar_trust import publish_sidecar_bundles
@@ -87,6 +88,10 @@ class KubernetesConsumers:
         return await update_injected_pods(
             cluster, roots, self._verified_pods_by_bundles.setdefault(roots.bundles, set())
         )
+
+    async def try_on_etcd(self, next_ca: CaSecret) -> None:
+        if self.fleet.etcd:
+            await require_etcd_accepts(self.fleet.etcd, self.clusters, next_ca)
 
     async def restart_etcd(self, ca: CaSecret) -> None:
         members = [cluster for cluster in self.clusters if cluster.spec in self.fleet.etcd_clusters]

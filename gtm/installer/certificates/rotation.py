@@ -45,6 +45,9 @@ class CertificateConsumers(Protocol):
     async def find_outdated(self, expected_ca_by_secret: Mapping[ClusterSecretRef, CaSecret]) -> str:
         """Describe a process without its CA's bundle or a certificate from its first root, or return ''."""
 
+    async def try_on_etcd(self, next_ca: CaSecret) -> None:
+        """Raise InstallError if the processes could not reach an existing etcd with `next_ca`."""
+
     async def restart_etcd(self, ca: CaSecret) -> None:
         """Restart the etcd members that started with another bundle, one at a time."""
 
@@ -105,6 +108,8 @@ async def _run_stage(
     progress: Progress,
     timeout_s: float,
 ) -> None:
+    if next_ca := _next_control_ca(domains, target_version, await secrets.read()):
+        await consumers.try_on_etcd(next_ca)
     write_secrets = partial(secrets.update, partial(_secrets_at_version, domains, target_version))
     await write_secrets()
     stored = await secrets.read()
@@ -122,6 +127,18 @@ async def _run_stage(
     if CONTROL in cas:
         await consumers.restart_etcd(cas[CONTROL])
         await wait_until_clear(find_obstacle, timeout_s, progress, _FIX)
+
+
+def _next_control_ca(
+    domains: Sequence[ManagedTrustDomain], target_version: CaVersion, stored_secrets: FleetSecrets
+) -> CaSecret | None:
+    """Return the control plane's CA at a stage that has not begun, unless that stage only adds a root."""
+    for domain in domains:
+        current = _require_ca(domain, stored_secrets)
+        is_pending = current.version < target_version and current.ca.stage is not RotationStage.STABLE
+        if domain.cluster_or_control == CONTROL and is_pending:
+            return current.ca.next_stage(datetime.now(UTC))
+    return None
 
 
 def _secrets_at_version(

@@ -218,6 +218,9 @@ class SlowFleet(MemorySecrets):
             assert data["ca.crt"] == ca.bundle_pem
         return self.obstacle
 
+    async def try_on_etcd(self, _next_ca):
+        """The rotation restarts this etcd itself."""
+
     async def restart_etcd(self, _ca):
         self.etcd_at_startup = self.data[ETCD]
 
