@@ -25,17 +25,15 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
-from gtm.model.document import Witness
 from gtm.model.errors import NotSaved
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.world import World
-from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone import ports
 from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from gtm.standalone.drain_check._drills import DrillNameServerCheck
 from gtm.standalone.drain_check.monitor import DrainMonitor
-from gtm.standalone.file_sync import FileSync
+from gtm.standalone.file_sync import FileSync, own_witness
 from gtm.standalone.peer_answers import PeerAnswers
 from gtm.standalone.peers._monitor import NodeMonitor, node_label
 from gtm.standalone.peers.forwarding import Forwarder
@@ -264,11 +262,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
 
 
 async def _register_witness(store: Store, witness_name: str) -> None:
-    """Make this process the only witness. The resource is implicit, so that backups leave it out."""
-    metadata = {"name": witness_name, "annotations": {IMPLIED_BY_ANNOTATION: "gtm up"}}
-    witness = Witness.model_validate(
-        {"metadata": metadata, "spec": {"site": witness_name, "region": witness_name}}
-    )
+    """Make this process the only witness."""
+    witness = own_witness(witness_name)
     key = keys.document(witness.key)
     stored = (await store.list(key.removesuffix(witness_name))).entries
     if [entry.key for entry in stored] != [key]:

@@ -24,10 +24,12 @@ from gtm.incidents.wording import FILE_REJECTED
 from gtm.model.document import Document, Witness
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey
+from gtm.model.persistent_map import Map
 from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.load import LoadedManifest, ValidatedResources, load_manifest_text
+from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.retry import Backoff
 from gtm.standalone.resource_file import read_resource_file
 from gtm.store.protocol import Put, Store
@@ -56,6 +58,12 @@ class ResourceFileSyncPlan:
     documents_to_write: Sequence[Document]
     keys_to_delete: Sequence[DocumentKey]
     warnings: Sequence[str]
+
+
+def own_witness(name: str) -> Witness:
+    """Return the Witness of `gtm up`. It is implicit, so that backups leave it out."""
+    metadata = {"name": name, "annotations": {IMPLIED_BY_ANNOTATION: "gtm up"}}
+    return Witness.model_validate({"metadata": metadata, "spec": {"site": name, "region": name}})
 
 
 def plan_resource_sync(
@@ -127,7 +135,9 @@ class FileSync:
                 if self._applied.file:  # resources from `gtm apply` may complete this file
                     _parse(text, self._validated)
                 else:
-                    plan_resource_sync(World(), (), text, self._validated)
+                    witness = own_witness("local")
+                    empty_node = World(documents=Map({witness.key: witness}))
+                    plan_resource_sync(empty_node, (), text, self._validated)
             except ConfigError as error:
                 raise ConfigError([f"{self._path}: {message}" for message in error.faults]) from error
 

@@ -174,7 +174,7 @@ def plan_restore(world: World, backup: Backup, now_s: float) -> RestorePlan:
         for domain, text in bundle_by_domain.items()
         if domain not in world.trust
     ]
-    prepared = prepare(world, changed_documents, keys_to_delete)
+    prepared = prepare(world, changed_documents, keys_to_delete, is_restore=True)
     failed_checks = [*prepared.failed_checks, *failed_checks]
     return RestorePlan(
         resource_change=prepared,

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from gtm.control.writes.active_records import plan_active_records
+from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.findings import findings_of
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
@@ -88,6 +89,7 @@ def prepare(
     keys_to_delete: Collection[DocumentKey] = (),
     *,
     load_findings: Sequence[Finding] = (),
+    is_restore: bool = False,
 ) -> ResourceChangePreview:
     """Plan writing `documents` and deleting `keys_to_delete`.
 
@@ -111,6 +113,7 @@ def prepare(
     active = plan_active_records(world, documents, keys_to_delete)
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
     new_findings += check_running_processes(world, documents)
+    new_findings += check_secret_owners(world, documents, is_restore=is_restore)
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [
         (

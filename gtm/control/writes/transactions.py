@@ -19,6 +19,7 @@ from gtm.control.writes.active_records import (
 )
 from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write_bulk
 from gtm.control.writes.change_records import content_digest, describe_reach
+from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.encoding import encode_change
 from gtm.control.writes.undone_versions import check_undone_versions
 from gtm.control.writes.version_gate import check_running_processes
@@ -29,6 +30,7 @@ from gtm.model.override import Override
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.sync_record import deleted_copy
 from gtm.model.world import World
+from gtm.policy.finding import Severity
 from gtm.policy.multicluster.implicit_services import is_implied
 from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
@@ -311,10 +313,11 @@ def _active_records(
     world: World, documents: Sequence[Document], keys_to_delete: Sequence[DocumentKey], audit_action: str
 ) -> ActiveRecordChanges:
     """Return the records of single-active services that the change needs. Raises ConfigError."""
-    changes = plan_active_records(
-        world, documents, keys_to_delete, uuid.uuid4().hex, is_restore=audit_action == "restore"
-    )
-    if errors := [*check_running_processes(world, documents), *changes.errors]:
+    is_restore = audit_action == "restore"
+    changes = plan_active_records(world, documents, keys_to_delete, uuid.uuid4().hex, is_restore=is_restore)
+    secrets = check_secret_owners(world, documents, is_restore=is_restore)
+    secret_errors = (finding for finding in secrets if finding.severity is Severity.ERROR)
+    if errors := [*check_running_processes(world, documents), *secret_errors, *changes.errors]:
         raise ConfigError(list(map(str, errors)))
     return changes
 

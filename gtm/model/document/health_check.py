@@ -154,7 +154,8 @@ class HealthCheckHeader(Part):
     value: HeaderValue | None = None
     """Header value. Everybody who can read the resource can see it."""
     value_file: SecretFile | None = None
-    """File that holds the value, relative to `checks.secrets_dir` of the process that runs the check."""
+    """File that holds the value, relative to `checks.secrets_dir` of the process that runs the check. In a
+    fleet, a resource or annotation names it as `NAMESPACE/FILE`, with its own namespace."""
     prefix: HeaderValue = ""
     """Text to put before the file's content, such as `"Bearer "`."""
 

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Rejects a change that would give a namespace a health check secret of another. Pure.
+
+Witnesses run every stored check, so no failover stops because of this rule.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from gtm.model.check_secrets import ForeignSecret, foreign_secrets
+from gtm.model.document import Document, GlobalService, Witness
+from gtm.model.ids import DocumentKey
+from gtm.model.world import World
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.multicluster.implicit_services import is_implied
+
+_PATH = "spec.healthCheck.headers"
+
+
+def check_secret_owners(
+    world: World, documents: Iterable[Document], *, is_restore: bool = False
+) -> Iterator[Finding]:
+    """Yield an error for each new use of a foreign secret, even if it is forced.
+
+    A use that is stored, or that an admin restores from a backup, gets a warning instead.
+    """
+    wanted = list(_foreign_secrets_of(documents))
+    if not wanted or _has_one_owner(world):
+        return
+    stored = {secret for _, secret in _foreign_secrets_of(world.global_services().values())}
+    for service, secret in wanted:
+        if is_restore or secret in stored:
+            message = f"{secret.problem}, which keeps it only while a stored check names it"
+            yield finding_on(Severity.WARNING, service, _PATH, message, secret.fix)
+        else:
+            yield finding_on(Severity.ERROR, service, _PATH, secret.problem, secret.fix)
+
+
+def _foreign_secrets_of(documents: Iterable[Document]) -> Iterator[tuple[GlobalService, ForeignSecret]]:
+    for document in documents:
+        if isinstance(document, GlobalService):
+            for secret in foreign_secrets(document.service.namespace, document.spec.health_check):
+                yield document, secret
+
+
+def _has_one_owner(world: World) -> bool:
+    """Return whether this is the state of `gtm up`, which alone has an implicit Witness."""
+    witnesses = (world.documents[DocumentKey(Witness.__name__, "", name)] for name in world.planners())
+    return any(map(is_implied, witnesses))
