@@ -215,7 +215,7 @@ spec:
                           maxLength: 8192
                         valueFile:
                           description: File that holds the value, relative to `checks.secrets_dir` of the process that runs
-                            the check.
+                            the check. In a fleet, a resource or annotation names it as `NAMESPACE/FILE`, with its own namespace.
                           type: string
                           maxLength: 255
                         prefix:
