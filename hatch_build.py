@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The wheel's build hook. It adds the bundled files, and the C libraries if they compile."""
+"""The wheel's build hook. It adds the bundled files, and the C library if it compiles."""
 
 import sys
 import tempfile
@@ -12,7 +12,7 @@ from packaging.tags import platform_tags
 sys.path.insert(0, str(Path(__file__).parent))
 
 from gtm import bundled
-from gtm.native.build import DNS_LOOP, FLOW, PACKAGE, NotBuilt
+from gtm.native.build import DNS_LOOP, PACKAGE, NotBuilt
 
 
 class WheelHook(BuildHookInterface):
@@ -26,18 +26,17 @@ class WheelHook(BuildHookInterface):
         for source in (bundled.AGENT, bundled.CHARTS, bundled.CRDS, *bundled.EXAMPLES.values()):
             if Path(self.root, source).exists():  # the images are built without them
                 build_data["force_include"][source] = f"gtm/{bundled.DIRECTORY}/{source}"
-        for library in (DNS_LOOP, FLOW):
-            compiled = Path(self._output.name, library.name)
-            try:
-                library.compile(compiled)
-            except NotBuilt as error:
-                self.app.display_warning(f"building without the C library {library.name}: {error}")
-                continue
-            build_data["force_include"][str(compiled)] = str(library.path().relative_to(PACKAGE.parent))
-            # ctypes loads the libraries, so they depend on the platform but not on the Python version.
-            # `make release` checks them with auditwheel, which then sets a manylinux tag.
-            platform = next(tag for tag in platform_tags() if not tag.startswith(("manylinux", "musllinux")))
-            build_data.update(tag=f"py3-none-{platform}", pure_python=False)
+        compiled = Path(self._output.name, DNS_LOOP.name)
+        try:
+            DNS_LOOP.compile(compiled)
+        except NotBuilt as error:
+            self.app.display_warning(f"building without the C library {DNS_LOOP.name}: {error}")
+            return
+        build_data["force_include"][str(compiled)] = str(DNS_LOOP.path().relative_to(PACKAGE.parent))
+        # ctypes loads the library, so it depends on the platform but not on the Python version.
+        # `make release` checks it with auditwheel, which then sets a manylinux tag.
+        platform = next(tag for tag in platform_tags() if not tag.startswith(("manylinux", "musllinux")))
+        build_data.update(tag=f"py3-none-{platform}", pure_python=False)
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         """Remove the compiler's output."""

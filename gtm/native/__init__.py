@@ -1,5 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lists and builds the optional C libraries that speed up gtm.
-
-Each library lives next to the code that it speeds up, and has a Python fallback with the same results.
-"""
+"""Builds the optional C library of the DNS loop. Its sources are in `gtm.dns.native`, not here."""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the C libraries: `python -m gtm.native.build`. Idempotent; needs a GNU C11 compiler.
+"""Builds the DNS loop: `python -m gtm.native.build`. Idempotent; needs a GNU C11 compiler.
 
-Each library is written next to its sources and named after their hash, so a process never loads a stale
+The library is written next to its sources and named after their hash, so a process never loads a stale
 build. Nothing is downloaded or installed.
 """
 
@@ -82,7 +82,6 @@ class NativeLibrary:
 
 
 DNS_LOOP = NativeLibrary(PACKAGE / "dns" / "native", "loop")
-FLOW = NativeLibrary(PACKAGE / "routing" / "native", "flow")
 
 
 def find_compiler() -> str:
@@ -95,12 +94,11 @@ def find_compiler() -> str:
 
 
 def main() -> int:
-    """Run the command. Returns 0 even without a compiler, because the libraries are optional."""
+    """Run the command. Returns 0 even without a compiler, because the library is optional."""
     try:
-        built = [library.name for library in (DNS_LOOP, FLOW) if library.build()]
-        text = f"built the C libraries: {', '.join(built)}" if built else "the C libraries are up to date"
+        text = "built the C library" if DNS_LOOP.build() else "the C library is up to date"
     except NotBuilt as error:
-        text = f"the C libraries were not built: {error}"
+        text = f"the C library was not built: {error}"
     sys.stdout.write(text + "\n")
     return 0
 

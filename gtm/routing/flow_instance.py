@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Defines the convex min-cost flow problem from sources to clusters, and the cost of a solution.
 
-All values are integers, so an instance gives the same flows everywhere, with or without the native library.
+All values are integers, so an instance gives the same flows everywhere.
 It is always feasible: load beyond the clusters' last steps goes unserved. This is a transportation problem
 with convex costs (Ahuja, Magnanti, Orlin: Network Flows, section 14.3).
 """

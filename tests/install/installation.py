@@ -21,8 +21,7 @@ from tests.support.waiting import until_answered
 
 _LOAD_LIBRARIES = """
 from gtm.dns.native.loop import load_library
-from gtm.routing.native import library
-assert load_library() and library()
+assert load_library()
 """
 _IMPORT_ALL = """
 import importlib, pkgutil, sys

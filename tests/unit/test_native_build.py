@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gtm.native.build import DNS_LOOP, FLOW, NativeLibrary, NotBuilt, find_compiler
+from gtm.native.build import DNS_LOOP, NotBuilt, find_compiler
 
 
 @pytest.fixture
@@ -16,8 +16,8 @@ def compiler() -> str:
         pytest.skip(str(reason))
 
 
-@pytest.mark.parametrize("library", [DNS_LOOP, FLOW], ids=lambda library: library.name)
-def test_it_is_built_once(compiler: str, library: NativeLibrary) -> None:
+def test_it_is_built_once(compiler: str) -> None:
+    library = DNS_LOOP
     assert compiler
     library.build()
     assert library.path().exists()

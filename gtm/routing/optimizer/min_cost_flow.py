@@ -6,17 +6,19 @@ cheapest path to a step with room; each cluster on the path passes on some sourc
 shortest path, so the result is optimal (Ahuja, Magnanti, Orlin: Network Flows, section 9.7). This is fast
 because few clusters are usually full, and paths visit only clusters, however many sources there are.
 
-All arithmetic is integer. `gtm/routing/native/flow.c` takes the same steps and gives the same flows, so
-change both together.
+All arithmetic is integer, and every tie has a rule, so all replicas get the same flows.
 """
+
+from itertools import pairwise, starmap
+from typing import TypeAlias
 
 from gtm.arrays import np
 from gtm.costs.cost_matrix import IntMatrix
-from gtm.routing import native
 from gtm.routing.flow_instance import FlowSolverInput
 
 INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""
+_Indices: TypeAlias = "IntMatrix | int"
 
 
 class _Arcs:
@@ -48,7 +50,7 @@ class _Arcs:
             self.next_unit_cost, self.last_unit_cost = self._base_costs.copy(), self._base_costs.copy()
             self._refresh(*np.indices(self.flow.shape).reshape(2, -1))
 
-    def residual_capacity(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> IntMatrix:
+    def residual_capacity(self, source_rows: _Indices, cluster_columns: _Indices) -> IntMatrix:
         """Return how many units these arcs can gain before their unit cost rises."""
         if self.is_linear:
             return np.array([INFINITE])
@@ -59,24 +61,23 @@ class _Arcs:
         )
         return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
 
-    def removable(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> IntMatrix:
-        """Return how many units these arcs can lose before their unit saving falls."""
+    def movable(self, source: int, from_column: int, to_column: int) -> int:
+        """Return how many units a source can move between two clusters before the move's unit cost rises."""
+        flow: int = self.flow.item(source, from_column)
         if self.is_linear:
-            return self.flow[source_rows, cluster_columns]
-        flow, settled, soft_cap = (
-            self.flow[source_rows, cluster_columns],
-            self._settled_flows[source_rows, cluster_columns],
-            self._soft_caps[source_rows, cluster_columns],
-        )
-        return np.where(flow <= settled, flow, np.where(flow <= soft_cap, flow - settled, flow - soft_cap))
+            return flow
+        settled: int = self._settled_flows.item(source, from_column)
+        soft_cap: int = self._soft_caps.item(source, from_column)
+        removable = flow if flow <= settled else flow - settled if flow <= soft_cap else flow - soft_cap
+        return min(removable, int(self.residual_capacity(source, to_column)))
 
-    def add(self, source_rows: IntMatrix, cluster_columns: IntMatrix, flow_units: IntMatrix | int) -> None:
+    def add(self, source_rows: _Indices, cluster_columns: _Indices, flow_units: IntMatrix | int) -> None:
         """Add flow to these arcs, which must be distinct."""
         self.flow[source_rows, cluster_columns] += flow_units
         if not self.is_linear:
             self._refresh(source_rows, cluster_columns)
 
-    def _refresh(self, source_rows: IntMatrix, cluster_columns: IntMatrix) -> None:
+    def _refresh(self, source_rows: _Indices, cluster_columns: _Indices) -> None:
         flow = self.flow[source_rows, cluster_columns]
         settled = self._settled_flows[source_rows, cluster_columns]
         soft_cap = self._soft_caps[source_rows, cluster_columns]
@@ -92,15 +93,6 @@ class _Arcs:
 
 def solve_flow(solver_input: FlowSolverInput) -> IntMatrix:
     """Return the cheapest flow from each source to each cluster. Supply missing from a row is unserved."""
-    library = native.library()
-    return (
-        native.solve_flow_natively(library, solver_input)
-        if library is not None
-        else solve_flow_in_python(solver_input)
-    )
-
-
-def solve_flow_in_python(solver_input: FlowSolverInput) -> IntMatrix:
     arcs = _Arcs(solver_input)
     _fill_cheapest_arcs(arcs, solver_input.supply_by_source)
     _ResidualGraph(solver_input, arcs).run()
@@ -123,8 +115,7 @@ class _ResidualGraph:
     """The residual graph over clusters.
 
     `excess` is load not yet assigned to a step. `room` and `price` describe each cluster's current step.
-    `move_cost[a, b]` is the lowest cost of moving a unit from cluster a to b, and `move_source[a, b]` is the
-    source that moves it.
+    `move_cost[a, b]` is the lowest cost of moving a unit from cluster a to b.
     """
 
     def __init__(self, solver_input: FlowSolverInput, arcs: _Arcs) -> None:
@@ -140,7 +131,8 @@ class _ResidualGraph:
         self.price = np.zeros(count, dtype=np.int64)
         self.excess: list[int] = arcs.flow.sum(axis=0).tolist()
         self.move_cost = np.full((count, count), INFINITE)
-        self.move_source = np.zeros_like(self.move_cost)
+        self._moves: dict[int, tuple[IntMatrix, IntMatrix]] = {}
+        """For each cluster, its sources and what each pays for a move to each other cluster."""
 
     def run(self) -> None:
         """Assign all excess load to steps."""
@@ -164,60 +156,56 @@ class _ResidualGraph:
                 self.room[to_column] = self._step_capacities[to_column][self._step_by_cluster[to_column]]
 
     def _refresh(self, from_column: int) -> None:
-        """Recompute the cheapest moves from `from_column`, over all its sources. The first wins a tie."""
-        sources = np.flatnonzero(self._arcs.flow[:, from_column])
-        if len(sources):
-            costs = (
-                self._arcs.next_unit_cost[sources] - self._arcs.last_unit_cost[sources, from_column][:, None]
-            )
-            first = costs.argmin(axis=0)
-            self.move_cost[from_column], self.move_source[from_column] = (
-                costs[first, np.arange(len(self.excess))],
-                sources[first],
-            )
-        else:
-            self.move_cost[from_column] = INFINITE
+        """Recompute the cheapest moves from `from_column`, over all its sources."""
+        (sources,) = self._arcs.flow[:, from_column].nonzero()
+        costs = self._arcs.next_unit_cost.take(sources, axis=0)
+        costs -= self._arcs.last_unit_cost[:, from_column].take(sources)[:, None]
+        self._moves[from_column] = sources, costs
+        self.move_cost[from_column] = np.minimum.reduce(costs) if len(sources) else INFINITE
+
+    def _cheapest_source(self, from_column: int, to_column: int) -> int:
+        """The first source wins a tie."""
+        sources, costs = self._moves[from_column]
+        return int(sources[costs[:, to_column].argmin()])
 
     def _augment(self, from_column: int) -> None:
         """Move as much excess of `from_column` as one shortest path can carry to a step with room."""
-        costs, predecessor = self._shortest_paths(from_column)
-        last = cluster = int((costs + self.price).argmin())
-        hops = []
-        while cluster != from_column:
-            hops.append((int(predecessor[cluster]), cluster))
-            cluster = int(predecessor[cluster])
-        units = min(self.excess[from_column], self.room[last])
-        if hops:
-            from_clusters, to_clusters = np.array(hops).T
-            source_rows = self.move_source[from_clusters, to_clusters]
-            units = min(
-                units,
-                int(self._arcs.removable(source_rows, from_clusters).min()),
-                int(self._arcs.residual_capacity(source_rows, to_clusters).min()),
-            )
-            self._arcs.add(source_rows, from_clusters, -units)
-            self._arcs.add(source_rows, to_clusters, units)
-            touched = {last, *from_clusters.tolist()}
+        path = self._shortest_path(from_column)
+        hops = [(self._cheapest_source(start, end), start, end) for start, end in pairwise(path)]
+        units = min(self.excess[from_column], self.room[path[-1]], *starmap(self._arcs.movable, hops))
+        changed = set()
+        for source, start, end in hops:
+            self._arcs.add(source, start, -units)
+            self._arcs.add(source, end, units)
+        for source, start, end in hops:
+            # With linear costs, a cluster's moves change only if it gains or loses a source.
+            if not self._arcs.flow.item(source, start):
+                changed.add(start)
+            if self._arcs.flow.item(source, end) == units:
+                changed.add(end)
             if not self._arcs.is_linear:
-                touched |= set(np.nonzero(self._arcs.flow[source_rows])[1].tolist())
-            for cluster in touched:
-                self._refresh(cluster)
-        self._place(from_column, last, units)
+                changed.update(self._arcs.flow[source].nonzero()[0].tolist())
+        for cluster in changed:
+            self._refresh(cluster)
+        self._place(from_column, path[-1], units)
 
-    def _shortest_paths(self, from_column: int) -> tuple[IntMatrix, IntMatrix]:
-        """Return the cost and predecessor of the cheapest path to each cluster. Fewer hops win a tie.
+    def _shortest_path(self, from_column: int) -> list[int]:
+        """Return the clusters on the cheapest path to a step with room. Fewer hops win a tie.
 
         This is Bellman-Ford, where each round uses only the costs of the previous round.
         """
         costs = np.full(len(self.excess), INFINITE)
-        predecessor = np.full(len(self.excess), from_column)
         costs[from_column] = 0
-        improved = np.array([from_column])
+        improved, rounds = np.array([from_column]), []
         while len(improved):
-            path_costs = self.move_cost[improved] + costs[improved][:, None]
-            first = path_costs.argmin(axis=0)
-            best_costs = path_costs[first, np.arange(len(costs))]
-            better = np.flatnonzero(best_costs < costs)
-            costs[better], predecessor[better] = best_costs[better], improved[first[better]]
-            improved = better
-        return costs, predecessor
+            path_costs = self.move_cost.take(improved, axis=0)
+            path_costs += costs.take(improved)[:, None]
+            best_costs = np.minimum.reduce(path_costs)
+            rounds.append((improved, path_costs, best_costs))
+            (improved,) = (best_costs < costs).nonzero()
+            np.minimum(costs, best_costs, out=costs)
+        path = [int((costs + self.price).argmin())]
+        while (last := path[-1]) != from_column:
+            starts, path_costs, _ = next(each for each in rounds if each[2][last] == costs[last])
+            path.append(int(starts[path_costs[:, last].argmin()]))
+        return path[::-1]

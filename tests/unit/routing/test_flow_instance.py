@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Min-cost flow against an independent solver (scipy's HiGHS), and on small instances."""
 
+import hashlib
 import random
 from dataclasses import replace
 
@@ -8,10 +9,8 @@ import numpy as np
 import pytest
 from scipy.optimize import linprog
 
-from gtm.native.build import FLOW, NotBuilt
-from gtm.routing import native
 from gtm.routing.flow_instance import UNLIMITED, FlowSolverInput, total_cost
-from gtm.routing.optimizer.min_cost_flow import solve_flow, solve_flow_in_python
+from gtm.routing.optimizer.min_cost_flow import solve_flow
 
 OVER = 10_000
 
@@ -110,25 +109,21 @@ def test_flows_are_optimal(load: float) -> None:
     rng = random.Random(load)
     for _ in range(25):
         found = instance(rng, load)
-        flows = solve_flow_in_python(found)
+        flows = solve_flow(found)
         assert (flows >= 0).all()
         assert (flows.sum(axis=1) <= found.supply_by_source).all()
         assert (flows[found.arc_costs < 0] == 0).all()
         assert total_cost(found, flows) == pytest.approx(optimum(found), rel=1e-9)
 
 
-def test_the_c_solver_gives_the_same_flows_as_the_python_solver() -> None:
-    try:
-        FLOW.build()
-    except NotBuilt as reason:
-        pytest.skip(str(reason))
-    native.library.cache_clear()
-    library = native.library()
-    assert library is not None
-    rng = random.Random(7)
-    for _ in range(300):
+def test_ties_are_broken_as_in_the_previous_release():
+    """Managers of both releases plan side by side during an upgrade. The digest is that release's."""
+    rng, digest = random.Random(7), hashlib.sha256()
+    for _ in range(100):
         found = instance(rng, rng.uniform(0.1, 2.0))
-        assert native.solve_flow_natively(library, found).tolist() == solve_flow_in_python(found).tolist()
+        found.arc_costs[found.arc_costs > 0] //= 500
+        digest.update(str(solve_flow(found).tolist()).encode())
+    assert digest.hexdigest()[:16] == "f209cb7116b6c501"
 
 
 def test_no_load_spills_below_the_limits() -> None:
