@@ -18,7 +18,6 @@ from gtm.model.ids import DocumentKey
 from gtm.policy.analysis._tcp_identity import check_identity_routes, check_protected_ports
 from gtm.policy.analysis._unused_sites import sites_without_clients
 from gtm.policy.analysis.authorization import check_policy_bypasses
-from gtm.policy.analysis.authorization_paths import check_path_bypasses
 from gtm.policy.analysis.authorization_wildcards import check_wildcard_denies
 from gtm.policy.analysis.capacity import demand_unmeasured
 from gtm.policy.analysis.destination_rule import check_traffic_policies
@@ -362,12 +361,6 @@ def security_unfit(resources: DocumentSet) -> Iterator[Finding]:
         yield finding_on(Severity.WARNING, *finding)
 
 
-def slashes_unmerged(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports path restrictions that doubled or escaped slashes bypass unless an EnvoyFilter handles them."""
-    for finding in check_path_bypasses(resources.policies, resources.envoy_filters):
-        yield finding_on(Severity.INFO, *finding)
-
-
 def quotas_retired(resources: DocumentSet) -> Iterator[Finding]:
     """Reports deprecated Mixer quota resources, their replacements, and the parts that have no effect."""
     for finding in check_mixer_quotas(resources.proxied, resources.mixer):
@@ -476,7 +469,6 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     wildcard_destinations,
     scoping,
     security_unfit,
-    slashes_unmerged,
     open_access,
     quotas_retired,
     telemetry_unfit,

@@ -50,13 +50,13 @@ from gtm.policy.translate.authorization_matchers import (
     match_host,
     match_method,
     match_namespace,
-    match_path,
     match_principal,
     match_request_principal,
     match_service_account,
     match_string,
     match_trust_domain,
 )
+from gtm.policy.translate.authorization_paths import PATH_HEADER, match_path_header, match_paths
 from gtm.settings.validation_errors import suggest_name
 
 _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
@@ -203,18 +203,19 @@ def _jwt_issuer(provider_name: str, rule: TokenRulePart) -> JwtIssuer:
 def _access_policy(policy: AuthorizationPolicy, service: GlobalService) -> AccessPolicy:
     namespace = policy.metadata.namespace or ""
     port = service.spec.ports[0].port
-    when = any_of_conditions(_rule_condition(rule, namespace, port) for rule in policy.spec.rules)
+    when = any_of_conditions(_rule_condition(policy, rule, port) for rule in policy.spec.rules)
     return AccessPolicy(f"{namespace}/{policy.metadata.name}", when)
 
 
-def _rule_condition(rule: AccessRulePart, policy_namespace: str, service_port: int) -> AccessCondition:
+def _rule_condition(policy: AuthorizationPolicy, rule: AccessRulePart, service_port: int) -> AccessCondition:
+    policy_namespace, admits = policy.metadata.namespace or "", policy.action == "ALLOW"
     sources = [_source_condition(entry.source, policy_namespace) for entry in rule.source]
-    operations = [_operation_condition(entry.operation, service_port) for entry in rule.to]
+    operations = [_operation_condition(entry.operation, service_port, admits=admits) for entry in rule.to]
     return all_of_conditions(
         [
             any_of_conditions(sources) if sources else ALWAYS,
             any_of_conditions(operations) if operations else ALWAYS,
-            *(_when_condition(entry, policy_namespace, service_port) for entry in rule.when),
+            *(_when_condition(entry, policy_namespace, service_port, admits=admits) for entry in rule.when),
         ]
     )
 
@@ -254,7 +255,7 @@ def _source_condition(source: SourcePart, policy_namespace: str) -> AccessCondit
     )
 
 
-def _operation_condition(operation: OperationPart, service_port: int) -> AccessCondition:
+def _operation_condition(operation: OperationPart, service_port: int, *, admits: bool) -> AccessCondition:
     return all_of_conditions(
         [
             *_include_exclude(operation.hosts, operation.not_hosts, match_host),
@@ -264,12 +265,28 @@ def _operation_condition(operation: OperationPart, service_port: int) -> AccessC
                 lambda text: ALWAYS if text == str(service_port) else NEVER,
             ),
             *_include_exclude(operation.methods, operation.not_methods, match_method),
-            *_include_exclude(operation.paths, operation.not_paths, match_path),
+            *_path_conditions(operation.paths, operation.not_paths, match_paths, admits=admits),
         ]
     )
 
 
-def _when_condition(when: WhenPart, policy_namespace: str, service_port: int) -> AccessCondition:
+def _path_conditions(
+    paths: Sequence[str], not_paths: Sequence[str], match: Callable[..., AccessCondition], *, admits: bool
+) -> Iterator[AccessCondition]:
+    """Like `_include_exclude`. An excluded path has the opposite effect on the caller."""
+    if paths:
+        yield match(paths, admits=admits)
+    if not_paths:
+        yield negate_condition(match(not_paths, admits=not admits))
+
+
+def _when_condition(
+    when: WhenPart, policy_namespace: str, service_port: int, *, admits: bool
+) -> AccessCondition:
+    if when.key.lower() == f"request.headers[{PATH_HEADER}]":
+        return all_of_conditions(
+            _path_conditions(when.values, when.not_values, match_path_header, admits=admits)
+        )
     return all_of_conditions(
         _include_exclude(
             when.values, when.not_values, _condition_builder(when.key, policy_namespace, service_port)
@@ -434,7 +451,7 @@ def _check_unmatchable_rules(
     verifies_jwt = any(document.spec.jwt_rules for document in request_authentications)
     for index, rule in enumerate(policy.spec.rules):
         ports = [port.port for port in service.spec.ports]
-        if all(_rule_condition(rule, policy.metadata.namespace or "", port) == NEVER for port in ports):
+        if all(_rule_condition(policy, rule, port) == NEVER for port in ports):
             message = f"never matches for {service.service}, which has port {', '.join(map(str, ports))}"
             yield policy, f"spec.rules[{index}]", message, ""
         needs_jwt = any(entry.source.request_principals for entry in rule.source) or any(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Translates one value in an AuthorizationPolicy, such as a path or a principal, into a condition. Pure."""
+"""Translates one value in an AuthorizationPolicy, such as a host or a principal, into a condition. Pure."""
 
 import re
 
@@ -107,14 +107,4 @@ def match_host(value_pattern: str) -> AccessCondition:
         "regex",
         f"(?i:{_glob_to_regex(value_pattern, '[^:]*')})(?::[0-9]+)?",
         (":authority",),
-    )
-
-
-def match_path(value_pattern: str) -> AccessCondition:
-    if "{" not in value_pattern:
-        return match_string(RequestAttribute.PATH, value_pattern, ())
-    parts = re.split(r"(\{\*\*\}|\{\*\})", value_pattern)
-    patterns = {"{*}": "[^/?#]+", "{**}": "[^?#]*"}
-    return AttributeMatch(
-        RequestAttribute.PATH, "regex", "".join(patterns.get(piece) or re.escape(piece) for piece in parts)
     )

@@ -379,7 +379,7 @@ def _single_predicate(attribute_match: AttributeMatch) -> bytes:
             )
         _set_extension_config(single.custom_match, "identity", value)
     elif attribute_match.attribute is RequestAttribute.PATH:
-        _set_string_matcher(single.value_match, "regex", f"(?:{_path_regex(attribute_match)})(?:[?#].*)?")
+        _set_string_matcher(single.value_match, "regex", _path_regex(attribute_match))
     else:
         _set_string_matcher(single.value_match, attribute_match.match_type, attribute_match.match_value)
     return bytes(predicate.SerializeToString())
@@ -427,7 +427,7 @@ def _metadata_input(filter_name: str, *path: str) -> network_inputs_pb2.DynamicM
 
 
 def _path_regex(attribute_match: AttributeMatch) -> str:
-    """Return a regular expression that matches the path without its query string."""
+    """Return a regular expression that matches the path, followed by any query string."""
     any_rest = "[^?#]*"
     text = (
         attribute_match.match_value
@@ -435,7 +435,9 @@ def _path_regex(attribute_match: AttributeMatch) -> str:
         else re.escape(attribute_match.match_value)
     )
     before = any_rest if attribute_match.match_type in {"suffix", "present"} else ""
-    return before + text + (any_rest if attribute_match.match_type == "prefix" else "")
+    after = any_rest if attribute_match.match_type == "prefix" else ""
+    # `.` would not match a byte that is invalid in UTF-8, so such a query would bypass the rule.
+    return rf"(?:{before}{text}{after})(?:[?#]\C*)?"
 
 
 def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:

@@ -120,7 +120,7 @@ class RequestRewrite:
 
     def _translate_match(self, check: AttributeMatch) -> AccessCondition:
         if check.attribute is RequestAttribute.PATH and self.constant_path is not None:
-            return _evaluate_check(check, self.constant_path)
+            return _evaluate_check(check, self.constant_path.partition("?")[0])
         if check.attribute is RequestAttribute.PATH and self.path_regex_rewrite is not None:
             return replace(check, attribute=RequestAttribute.NEW_PATH)
         if (

@@ -49,9 +49,9 @@ def test_a_path_is_judged_as_it_will_be(instead: str, fold: bool) -> None:
     route.match.case_sensitive.value = not fold
     route.route.prefix_rewrite = instead
     change = request_rewrite_of(route, route)
-    assert condition(change.for_original_request(security)) == AttributeMatch(
-        RequestAttribute.NEW_PATH, "exact", "/new/a"
-    )
+    path_check, no_dot_segment = condition(change.for_original_request(security)).conditions
+    assert path_check == AttributeMatch(RequestAttribute.NEW_PATH, "regex", "/new/a")
+    assert no_dot_segment.condition.attribute is RequestAttribute.NEW_PATH
     assert change.path_regex_rewrite is not None
     pattern, substitution = change.path_regex_rewrite
     flags = re.IGNORECASE if pattern.startswith("^(?i)") else re.NOFLAG
