@@ -53,16 +53,28 @@ RouteConfiguration:
                               safe_regex:
                                 google_re2: {}
                                 regex: (?i:POST)
-                        - single_predicate:
-                            input:
-                              name: path
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
-                                header_name: :path
-                            value_match:
-                              safe_regex:
-                                google_re2: {}
-                                regex: (?:/admin/[^?#]*)(?:[?#].*)?
+                        - or_matcher:
+                            predicate:
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:(?:[/\\]|%2[fF]|%5[cC])+(?:a|(?i:%61))(?:d|(?i:%64))(?:m|(?i:%6d))(?:i|(?i:%69))(?:n|(?i:%6e))(?:[/\\]|%2[fF]|%5[cC])+[^?#]*)(?:[?#]\C*)?
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:[^?#]*(?:[/\\]|%2[fF]|%5[cC])(?:\.|%2[eE]){1,2}(?:(?:(?:[/\\]|%2[fF]|%5[cC])|;)[^?#]*)?)(?:[?#]\C*)?
                 on_no_match:
                   action:
                     name: nothing-fits
@@ -114,16 +126,28 @@ RouteConfiguration:
                               safe_regex:
                                 google_re2: {}
                                 regex: (?i:POST)
-                        - single_predicate:
-                            input:
-                              name: path
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
-                                header_name: :path
-                            value_match:
-                              safe_regex:
-                                google_re2: {}
-                                regex: (?:/admin/[^?#]*)(?:[?#].*)?
+                        - or_matcher:
+                            predicate:
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:(?:[/\\]|%2[fF]|%5[cC])+(?:a|(?i:%61))(?:d|(?i:%64))(?:m|(?i:%6d))(?:i|(?i:%69))(?:n|(?i:%6e))(?:[/\\]|%2[fF]|%5[cC])+[^?#]*)(?:[?#]\C*)?
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:[^?#]*(?:[/\\]|%2[fF]|%5[cC])(?:\.|%2[eE]){1,2}(?:(?:(?:[/\\]|%2[fF]|%5[cC])|;)[^?#]*)?)(?:[?#]\C*)?
                 on_no_match:
                   action:
                     name: nothing-fits
@@ -160,16 +184,28 @@ RouteConfiguration:
                               safe_regex:
                                 google_re2: {}
                                 regex: (?i:POST)
-                        - single_predicate:
-                            input:
-                              name: path
-                              typed_config:
-                                '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
-                                header_name: :path
-                            value_match:
-                              safe_regex:
-                                google_re2: {}
-                                regex: (?:/admin/[^?#]*)(?:[?#].*)?
+                        - or_matcher:
+                            predicate:
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:(?:[/\\]|%2[fF]|%5[cC])+(?:a|(?i:%61))(?:d|(?i:%64))(?:m|(?i:%6d))(?:i|(?i:%69))(?:n|(?i:%6e))(?:[/\\]|%2[fF]|%5[cC])+[^?#]*)(?:[?#]\C*)?
+                            - single_predicate:
+                                input:
+                                  name: path
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :path
+                                value_match:
+                                  safe_regex:
+                                    google_re2: {}
+                                    regex: (?:[^?#]*(?:[/\\]|%2[fF]|%5[cC])(?:\.|%2[eE]){1,2}(?:(?:(?:[/\\]|%2[fF]|%5[cC])|;)[^?#]*)?)(?:[?#]\C*)?
                 on_no_match:
                   action:
                     name: nothing-fits
