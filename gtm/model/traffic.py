@@ -8,7 +8,7 @@ gtm.xds.resources.route.route_actions renders it.
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
-from gtm.model.ids import HeaderName, ServiceKey
+from gtm.model.ids import DocumentKey, HeaderName, ServiceKey
 
 MILLION = 1_000_000
 """The denominator of fractions, which are in parts per million."""
@@ -211,6 +211,14 @@ class Session:
     max_age_s: int = 0
 
 
+class MeshRoute(NamedTuple):
+    """Marks a rule that names no Gateway, and that therefore publishes nothing."""
+
+    resource: DocumentKey
+    canaries: frozenset[ServiceKey] = frozenset()
+    """The services of one namespace between which the rule, or the release that it belongs to, splits."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HttpRoutingRule:
     """The action for requests that match any of `matches`: destinations, a redirect or a direct response.
@@ -233,6 +241,7 @@ class HttpRoutingRule:
     cors: Cors | None = None
     missing_destination_status: int = 503
     session: Session | None = None
+    mesh_route: MeshRoute | None = None
 
     def for_caller_port(self, called_service_port: int) -> "HttpRoutingRule":
         """Return the rule as it applies to callers of an additional port."""
@@ -264,6 +273,7 @@ class ConnectionRule:
     source_cidr: str = ""
     on_egress_listener: bool = True
     on_public_listener: bool = True
+    mesh_route: MeshRoute | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,11 +16,16 @@ from gtm.model.document import (
     Federation,
     Gateway,
     GlobalService,
+    GRPCRoute,
+    HTTPRoute,
     PeerAuthentication,
     ReferenceGrant,
     RequestAuthentication,
     ServiceEntry,
+    TCPRoute,
     Telemetry,
+    TLSRoute,
+    VirtualService,
 )
 from gtm.model.document.external_service import ExternalHostService
 from gtm.model.document.index import Index, Rank, TrackedTables, sort_by_rank
@@ -49,8 +54,10 @@ from gtm.policy.translate.authorization import (
     selects_ingress_gateway,
 )
 from gtm.policy.translate.authorization_tcp import connection_security
+from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
 from gtm.policy.translate.mixer_quota import MixerResources, quota_limits, read_mixer
 from gtm.policy.translate.peer_authentication import is_strict, plaintext_ports
+from gtm.policy.translate.public_routes import restrict_connection_rules, restrict_http_rules
 from gtm.policy.translate.rate_limit import translate_rate_limits
 from gtm.policy.translate.service_entry import (
     first_labels,
@@ -58,12 +65,12 @@ from gtm.policy.translate.service_entry import (
     service_if_related,
     translate_service_entries,
 )
+from gtm.policy.translate.service_routes import TranslatedRoutes, translate_routes
 from gtm.policy.translate.telemetry import Providers, read_providers, telemetry_of
 from gtm.xds.ir.port import BackendSettings, PortProxyMode, Security, ServicePortConfig, ServiceTimeouts
 from gtm.xds.ir.service import CallerIdentification, Service, ServiceHostNames
 from gtm.xds.resources.route_destinations import add_destination_settings
 from gtm.xds.resources.session_policies import add_session_persistence
-from gtm.xds.service_routes import TranslatedRoutes, translate_routes
 
 _NO_SECURITY = ServiceSecurity()
 PORT_PROTOCOLS: Mapping[str, PortProxyMode] = {"TCP": "tcp", "TLS": "tls"}
@@ -147,7 +154,14 @@ def translate_services(
         by_kind.of(ReferenceGrant),
     )
     host_index = index_service_hosts(documents, public_hosts, subsets, gateways, grants, memo)
-    routes = translate_routes(by_kind, documents, host_index, memo)
+    routes = translate_routes(
+        memo.map_items(remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(gateways)),
+        by_kind.by_age(HTTPRoute, GRPCRoute),
+        by_kind.of(TCPRoute, TLSRoute),
+        documents,
+        host_index,
+        memo,
+    )
     services = memo.map_items(
         _build_service, documents, resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
     )
@@ -302,17 +316,25 @@ def _build_service(
 
     def build_port(single_port_service: GlobalService) -> ServicePortConfig:
         spec = single_port_service.spec.ports[0]
+        is_additional = spec is not document.spec.ports[0]
+        http_routes = routes.http_routes.get(key, ())
+        if public or attached:
+            port_id = spec.port if is_additional else 0
+            http_routes = restrict_http_rules(http_routes, key, port_id, routes.public_ports)
         return ServicePortConfig(
             number=spec.port,
             protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
-            is_additional=spec is not document.spec.ports[0],
+            is_additional=is_additional,
+            is_public=spec.port in routes.public_ports.get(key, ()),
             gateway_port=0
             if spec.dedicated_gateway_port in lost_gateway_ports.get(key, ())
             else spec.dedicated_gateway_port,
             listeners_without_sni=listeners_with_shadowed_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
-            http_routes=routes.http_routes.get(key, ()),
-            tcp_routes=routes.tcp_routes.get((key, spec.port), ()),
+            http_routes=http_routes,
+            tcp_routes=restrict_connection_rules(
+                routes.tcp_routes.get((key, spec.port), ()), key, spec, routes.public_ports
+            ),
             timeouts=build_timeouts(document),
             backend=_build_backend(single_port_service, resources),
             security=_build_security(

@@ -187,7 +187,8 @@ def _outcome(fleet: Reachability, key: ServiceKey, port_number: int, host: str) 
         views.append((service, entries, True))
     for view, callers, is_public in views:
         port = next(each for each in view.ports if each.number == port_number)
-        for rule in _rules(view, port, host, is_public=is_public) if callers else ():
+        is_open = port.is_public or not is_public or host in service.hosts.attached
+        for rule in _rules(view, port, host, is_public=is_public) if callers and is_open else ():
             _add_rule(outcome, rule, fleet, callers, is_public=is_public)
     return outcome
 

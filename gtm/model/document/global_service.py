@@ -3,7 +3,7 @@
 
 from typing import Annotated, Literal, Self
 
-from pydantic import Field, model_validator
+from pydantic import Field, ValidationInfo, model_validator
 
 from gtm.model.document.binding_rules import binding_errors
 from gtm.model.document.dns.ttl import TtlPart
@@ -29,6 +29,7 @@ from gtm.model.document.service_routing import (
 from gtm.model.document.single_active_rules import single_active_errors
 from gtm.model.document.target import MAX_TARGETS, ServiceTargetPart, target_errors
 from gtm.model.document_base import (
+    APPLY_CONTEXT,
     HOST_OR_WILDCARD,
     NOT_BOOLEAN,
     Label,
@@ -43,6 +44,7 @@ from gtm.model.syntax.quantity import Duration
 
 __all__ = [
     "DEFAULT_TRY_S",
+    "PUBLIC_PORTS",
     "AffinityPart",
     "AllDownFallback",
     "CapacityPart",
@@ -67,6 +69,9 @@ __all__ = [
 ]
 
 HostOrWildcard = Annotated[str, Field(pattern=HOST_OR_WILDCARD, max_length=253)]
+
+PUBLIC_PORTS = "gtm.internal/public-ports"
+"""The annotation that lists a service's further public ports, separated by commas."""
 
 DEFAULT_TRY_S = 1.0
 """The default of `timeouts.perTry` in release 0.1.0. Setting this value restores that release's hedging."""
@@ -199,7 +204,8 @@ class GlobalServiceSpec(Part):
     name keeps it, unless another namespace lists it with `gtm apply`. Within a namespace, the oldest service
     that lists it wins."""
     ports: tuple[ServicePortPart, ...] = ()
-    """Ports of the service. A service with `targets` needs none, and then exists only in DNS."""
+    """Ports of the service. A service with `targets` needs none, and then exists only in DNS. With `hosts`,
+    the first port is public. The annotation `gtm.internal/public-ports` lists further public ports."""
     targets: tuple[ServiceTargetPart, ...] | None = Field(default=None, min_length=1, max_length=MAX_TARGETS)
     """Addresses, host names and CNAMEs that serve the service without an agent. In DNS answers, a cluster's
     targets replace its gateways."""
@@ -296,6 +302,27 @@ class GlobalService(OwnDocumentBase, NamespacedBase):
 
     kind: Literal["GlobalService"] = "GlobalService"
     spec: GlobalServiceSpec
+
+    @model_validator(mode="after")
+    def _check_public_ports(self, info: ValidationInfo) -> Self:
+        text = self.metadata.annotations.get(PUBLIC_PORTS)
+        if info.context == APPLY_CONTEXT and text is not None and self.marked_public_ports is None:
+            numbers = ",".join(str(port.port) for port in self.spec.ports)
+            raise ValueError(
+                f"metadata.annotations: {PUBLIC_PORTS} must list numbers from spec.ports, separated by "
+                f'commas, as in "{numbers}"'
+            )
+        return self
+
+    @property
+    def marked_public_ports(self) -> frozenset[int] | None:
+        """The ports that the annotation lists, or None if it is missing or invalid."""
+        text = self.metadata.annotations.get(PUBLIC_PORTS)
+        if text is None:
+            return None
+        items = {item.strip() for item in text.split(",")} if text.strip() else set()
+        is_valid = items <= {str(port.port) for port in self.spec.ports}
+        return frozenset(map(int, items)) if is_valid else None
 
     def by_port(self) -> tuple[Self, ...]:
         """Return one copy of the resource per port, each with only that port."""

@@ -13,15 +13,9 @@ from gtm.policy.translate.peer_authentication import is_strict
 
 
 def open_access(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports extra public ports, passthrough, open zones, and DENY policies that anonymous callers avoid."""
+    """Reports passthrough, open zones, and DENY policies that anonymous callers avoid."""
     for service in resources.proxied:
-        spec = service.spec
-        if spec.hosts and len(spec.ports) > 1:
-            ports = ", ".join(str(port.port) for port in spec.ports)
-            message = f"the service has public hosts, so all of its ports are public: {ports}"
-            hint = "omit internal ports, or deny them with an AuthorizationPolicy"
-            yield finding_on(Severity.INFO, service, "spec.ports", message, hint)
-        if spec.passthrough:
+        if service.spec.passthrough:
             message = "gateways do not authenticate the connections that they pass through"
             hint = "the endpoints must require client certificates"
             yield finding_on(Severity.INFO, service, "spec.passthrough", message, hint)

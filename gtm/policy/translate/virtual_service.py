@@ -7,6 +7,7 @@ never fails: the loader rejects invalid fields, and a rule with an undefined des
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import groupby
 
 from gtm.model.document import VirtualService
 from gtm.model.document.index import Rank, Ranked, key_by_rank, sort_by_rank
@@ -42,6 +43,7 @@ from gtm.model.traffic import (
     HttpRoutingRule,
     JwtClaimMatch,
     Match,
+    MeshRoute,
     Mirror,
     Redirect,
     Retry,
@@ -51,6 +53,7 @@ from gtm.model.traffic import (
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import MESH, SCHEME_PORTS, HostIndex
+from gtm.policy.translate.canaries import http_canaries
 from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners, assign_host_owners
 
 _PREFIX = "%PREFIX()%"
@@ -191,13 +194,25 @@ def translate_virtual_service(
     """Translate a VirtualService's routes for one of its services. Skip routes that can never match."""
     namespace = document.metadata.namespace or ""
     rules = []
+    canaries = http_canaries(document.spec.http, namespace, host_index)
     for index, route in enumerate(document.spec.http):
+        name = f"{document.metadata.name}/{route.name or index}"
         translated = matches_of(route, document.spec.gateways, host_index.ports[service][0])
-        matches = tuple(match for match in translated if match is not None)
-        if matches:
-            name = f"{document.metadata.name}/{route.name or index}"
-            rules.append(_rule(name, route, matches, namespace, host_index))
+        has_gateway = [
+            bool(match.gateways or document.spec.gateways) for match in route.match or (HttpMatchPart(),)
+        ]
+        # Each match can list its own gateways. With `mesh` alone, it never sees an external client.
+        for is_scoped, group in groupby(zip(has_gateway, translated, strict=True), key=lambda pair: pair[0]):
+            if matches := tuple(match for _, match in group if match is not None):
+                rule = _rule(name, route, matches, namespace, host_index)
+                mesh_route = None if is_scoped else MeshRoute(document.key, canaries[index])
+                rules.append(replace(rule, mesh_route=mesh_route))
     return tuple(rules)
+
+
+def names_gateway(gateways: Iterable[str]) -> bool:
+    """Return whether a `gateways` list has an entry other than `mesh`."""
+    return any(name != MESH for name in gateways)
 
 
 def matches_of(
@@ -285,7 +300,7 @@ def _match(match: HttpMatchPart, default_gateway_names: tuple[str, ...], first_s
             JwtClaimMatch(path, text, invert) for name, text, invert in headers if (path := claim_path(name))
         ),
         on_egress_listener=not effective_gateways or MESH in effective_gateways,
-        on_public_listener=not effective_gateways or any(name != MESH for name in effective_gateways),
+        on_public_listener=not effective_gateways or names_gateway(effective_gateways),
     )
 
 

@@ -111,6 +111,8 @@ class ServicePortConfig:
     """Gateways route `http` by authority, `tls` by SNI and `tcp` by `gateway_port`."""
     is_additional: bool = False
     """This is not the service's first port."""
+    is_public: bool = False
+    """External clients may reach the port."""
     gateway_port: int = 0
     """The port of a dedicated listener on the gateways, or 0 if there is none."""
     listeners_without_sni: frozenset[RateLimitListener] = frozenset()

@@ -26,7 +26,6 @@ def route_matches(
         rule
         for rule in port.tcp_routes
         if (rule.on_public_listener if is_public_listener else rule.on_egress_listener)
-        or _shares_port(service, port)
     ]
     for cidr in dict.fromkeys([*(cidr for rule in listener_rules for cidr in rule.destination_cidrs), ""]):
         seen: set[tuple[str, str]] = set()
@@ -40,11 +39,6 @@ def route_matches(
             seen |= {(name, rule.source_cidr) for name in new_names}
             if new_names:
                 yield _filter_chain_match([name for name in new_names if name], cidr, rule.source_cidr), rule
-
-
-def _shares_port(service: Service, port: ServicePortConfig) -> bool:
-    """Return whether local callers and public clients share a port and so cannot be distinguished."""
-    return port.protocol == "tcp" and bool(service.hosts.public)
 
 
 def _is_within(inner_cidr: str, outer_cidr: str) -> bool:

@@ -92,7 +92,7 @@ def build_tcp_listeners(
     egress_chains, public_chains = [], []
     if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
         egress_chains = _routing_chains(service, port, service.hosts.domains, is_public_listener=False)
-    if port.protocol == "tls" and "public" not in port.listeners_without_sni:
+    if port.protocol == "tls" and port.is_public and "public" not in port.listeners_without_sni:
         public_chains = _routing_chains(service, port, service.hosts.public, is_public_listener=True)
     return TcpListenerParts(
         dedicated_listener=_port_listener(service, port) if port.gateway_port else None,
@@ -123,15 +123,14 @@ def _serialise_chains(*chains: FilterChain) -> bytes:
 
 def _port_listener(service: Service, port: ServicePortConfig) -> Resource:
     """Build a service's dedicated listener. The IP address is a placeholder, but the port is real."""
-    public = bool(service.hosts.public)
     name = names.port_listener(port.gateway_port)
     listener = listener_pb2.Listener(
         name=name,
         address=socket_address("0.0.0.0", port.gateway_port),  # noqa: S104  # the agent binds it
-        filter_chains=_routing_chains(service, port, ("",), is_public_listener=public),
+        filter_chains=_routing_chains(service, port, ("",), is_public_listener=port.is_public),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         # Tells the agent whether the port is public or only for local callers.
-        traffic_direction=base_pb2.INBOUND if public else base_pb2.OUTBOUND,
+        traffic_direction=base_pb2.INBOUND if port.is_public else base_pb2.OUTBOUND,
         drain_type=listener_pb2.Listener.MODIFY_ONLY,
     )
     return make_resource(LISTENER, name, listener)

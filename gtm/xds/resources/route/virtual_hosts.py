@@ -98,7 +98,10 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
     for port in reversed(additional_ports):
         by_authority = route_actions.authority_matcher(f"[^:]+:{port.number}")
         by_header = multi_port.port_header_matcher(port.number, accepts_plaintext=service.accepts_plaintext)
-        for listener, port_host in _hosts_for_port(service, port).items():
+        port_hosts = _hosts_for_port(service, port)
+        if not port.is_public:
+            port_hosts[ListenerName.PUBLIC] = _private_port_host()
+        for listener, port_host in port_hosts.items():
             matcher = by_header if listener is ListenerName.INGRESS else by_authority
             multi_port.prepend_port_routes(
                 hosts[listener], port_host, matcher, is_first_port_non_http=first_port.protocol != "http"
@@ -114,6 +117,13 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
         ingress_route_config_fragment=serialise_host(hosts[ListenerName.INGRESS]),
         attached_route_config_fragment=b"".join(map(serialise_host, attached)),
     )
+
+
+def _private_port_host() -> route_components_pb2.VirtualHost:
+    """Reject external clients of a private port, who would otherwise get the first port's response."""
+    rejection = _direct_response("private-port", _NOT_FOUND, "no route matches this request\n")
+    rejection.match.prefix = "/"
+    return route_components_pb2.VirtualHost(routes=[rejection])
 
 
 def _attached_domains(service: Service) -> list[str]:

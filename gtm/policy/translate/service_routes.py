@@ -1,14 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Combines VirtualServices and Gateway API routes into the rules of each service. Performs no I/O."""
+"""Combines VirtualServices and Gateway API routes into the rules of each service. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.model.document import (
-    Gateway,
     GlobalService,
-    GRPCRoute,
-    HTTPRoute,
     TCPRoute,
     TLSRoute,
     VirtualService,
@@ -17,10 +14,9 @@ from gtm.model.document.index import Rank, TrackedTables, sort_by_rank
 from gtm.model.ids import PortNumber, ServiceKey
 from gtm.model.traffic import ConnectionRule, HostRules
 from gtm.policy.incremental.memo import Memo
-from gtm.policy.index.by_kind import DocumentsByKind
-from gtm.policy.index.hosts import HostIndex, add_unowned_hosts
-from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
+from gtm.policy.index.hosts import HostIndex, IstioOrGatewayApiRoute, add_unowned_hosts
 from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_rules
+from gtm.policy.translate.public_ports import PublicPorts, find_public_ports
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
 from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
@@ -39,31 +35,40 @@ class TranslatedRoutes(TrackedTables):
     lacks_backend_by_attached_host: Mapping[ServiceKey, Mapping[str, bool]]
     tcp_routes: Mapping[tuple[ServiceKey, PortNumber], tuple[ConnectionRule, ...]]
     longest_route_timeout_s: Mapping[ServiceKey, float]
+    public_ports: PublicPorts
 
 
 def translate_routes(
-    by_kind: DocumentsByKind, services: Mapping[ServiceKey, GlobalService], host_index: HostIndex, memo: Memo
+    declared: Mapping[Rank, VirtualService],
+    route_documents: Mapping[Rank, HttpOrGrpcRoute],
+    connection_routes: Sequence[TCPRoute | TLSRoute],
+    services: Mapping[ServiceKey, GlobalService],
+    host_index: HostIndex,
+    memo: Memo,
 ) -> TranslatedRoutes:
-    """Translate all VirtualServices and Gateway API routes into rules for each service."""
-    declared = memo.map_items(
-        remove_egress_hop, by_kind.by_age(VirtualService), egress_gateway_names(by_kind.of(Gateway))
-    )
+    """Translate all routes, which are ordered by age. `declared` must have no hop to an egress gateway."""
     virtual_services = memo.map_items(
         _merged_root_virtual_service,
         declared,
         index_delegates(memo.map_items(_if_delegate, declared).values()),
     )
-    route_documents: Mapping[Rank, HttpOrGrpcRoute] = by_kind.by_age(HTTPRoute, GRPCRoute)
     host_index = add_unowned_hosts(host_index, [virtual_services, route_documents], memo)
     http_routes = _translate_http_routes(virtual_services, route_documents, host_index, memo)
-    tcp_routes = translate_connection_routes(by_kind.of(TCPRoute, TLSRoute), host_index, services)
+    tcp_routes = translate_connection_routes(connection_routes, host_index, services)
     tcp_routes |= connection_rules(
         sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
     )
     attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
     for host, service_key in sorted(host_index.backend_by_unowned_host.items()):
         attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
-    return TranslatedRoutes(http_routes, attached_hosts, tcp_routes, longest_timeouts(http_routes, memo))
+    routes: list[IstioOrGatewayApiRoute] = [
+        *virtual_services.values(),
+        *route_documents.values(),
+        *connection_routes,
+    ]
+    public_ports = find_public_ports(services, routes, host_index, memo)
+    timeouts = longest_timeouts(http_routes, memo)
+    return TranslatedRoutes(http_routes, attached_hosts, tcp_routes, timeouts, public_ports)
 
 
 def _merged_root_virtual_service(

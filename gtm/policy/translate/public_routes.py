@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keeps a route that names no Gateway from taking external clients to anything private. Pure.
+
+Gateways skip such a rule for external clients if one of its destinations or mirrors is not a public port.
+A canary may reach services without public hosts in the called service's own namespace.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from gtm.model.document.global_service import ServicePortPart
+from gtm.model.ids import PortNumber, ServiceKey
+from gtm.model.traffic import ConnectionRule, Destination, HostRules, HttpRoutingRule, Mirror
+from gtm.policy.translate.public_ports import PublicPorts
+
+
+def private_targets(
+    rule: HttpRoutingRule | ConnectionRule,
+    called_service: ServiceKey,
+    called_port_id: int,
+    public_ports: PublicPorts,
+) -> Iterator[tuple[ServiceKey, PortNumber]]:
+    """Yield each service and port for which external clients skip a rule. The first port has the ID 0."""
+    if rule.mesh_route is None or not rule.destinations:
+        return
+    mirrors = rule.mirrors if isinstance(rule, HttpRoutingRule) else ()
+    targets: Iterable[Destination | Mirror] = (*rule.destinations, *mirrors)
+    for target in targets:
+        if (key := target.service) is None:
+            continue
+        number = target.port.for_caller_port(called_port_id).number
+        if (ports := public_ports.get(key)) is not None:
+            is_allowed = not number or number in ports
+        else:
+            is_allowed = key in rule.mesh_route.canaries and key.namespace == called_service.namespace
+        if not is_allowed:
+            yield key, number
+
+
+def restrict_http_rules(
+    groups: tuple[HostRules, ...], service: ServiceKey, port_id: int, public_ports: PublicPorts
+) -> tuple[HostRules, ...]:
+    """Return a port's rules, with those that have private targets taken off the public listener."""
+
+    def restrict(rule: HttpRoutingRule) -> HttpRoutingRule:
+        if not any(private_targets(rule, service, port_id, public_ports)):
+            return rule
+        return replace(rule, matches=tuple(replace(each, on_public_listener=False) for each in rule.matches))
+
+    restricted = tuple(replace(group, rules=tuple(map(restrict, group.rules))) for group in groups)
+    return groups if restricted == groups else restricted
+
+
+def restrict_connection_rules(
+    rules: Iterable[ConnectionRule], service: ServiceKey, port: ServicePortPart, public_ports: PublicPorts
+) -> tuple[ConnectionRule, ...]:
+    """Return a port's rules, with those that have private targets taken off the public listener.
+
+    Internal callers and external clients share a public TCP port, so its rules cannot select either group.
+    """
+    if port.port not in public_ports.get(service, ()):
+        return tuple(rules)
+    is_shared = port.protocol == "TCP"
+    return tuple(
+        replace(
+            rule,
+            on_egress_listener=is_shared or rule.on_egress_listener,
+            on_public_listener=(is_shared or rule.on_public_listener)
+            and not any(private_targets(rule, service, 0, public_ports)),
+        )
+        for rule in rules
+    )
