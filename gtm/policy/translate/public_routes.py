@@ -54,19 +54,17 @@ def restrict_http_rules(
 def restrict_connection_rules(
     rules: Iterable[ConnectionRule], service: ServiceKey, port: ServicePortPart, public_ports: PublicPorts
 ) -> tuple[ConnectionRule, ...]:
-    """Return a port's rules, with those that have private targets taken off the public listener.
-
-    Internal callers and external clients share a public TCP port, so its rules cannot select either group.
-    """
+    """Return a port's rules, with those that have private targets taken off the public listener."""
     if port.port not in public_ports.get(service, ()):
         return tuple(rules)
-    is_shared = port.protocol == "TCP"
     return tuple(
-        replace(
-            rule,
-            on_egress_listener=is_shared or rule.on_egress_listener,
-            on_public_listener=(is_shared or rule.on_public_listener)
-            and not any(private_targets(rule, service, 0, public_ports)),
-        )
-        for rule in rules
+        replace(rule, on_public_listener=False) if any(private_targets(rule, service, 0, public_ports)) else rule
+        for rule in share_public_port(rules, port)
     )
+
+
+def share_public_port(rules: Iterable[ConnectionRule], port: ServicePortPart) -> Iterable[ConnectionRule]:
+    """Return the rules of a public port. All callers share a TCP port, so its rules cannot select any."""
+    if port.protocol != "TCP":
+        return rules
+    return [replace(rule, on_egress_listener=True, on_public_listener=True) for rule in rules]
