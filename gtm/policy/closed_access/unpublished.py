@@ -29,20 +29,25 @@ def find_private_ports(resources: DocumentSet) -> Iterator[ClosedAccess]:
     for service in services:
         public = public_ports.get(service.service)
         private = [
-            str(port.port)
+            port
             for port in service.spec.ports
             if public and port.port not in public
             if port.protocol != "TLS" or "public" not in listeners_with_shadowed_sni(service, port)
         ]
         if private:
+            numbers = [str(port.port) for port in private]
+            message = (
+                f"external clients cannot reach {'ports' if numbers[1:] else 'port'} {', '.join(numbers)}, "
+                "because only a service's first port is public by default"
+            )
+            if any(port.protocol == "TCP" for port in private):
+                message += ". A load balancer that forwards a private TCP port still exposes it"
             yield ClosedAccess(
                 cause="private-port",
                 resource=service,
                 field_path="spec.ports",
-                message=f"external clients cannot reach {'ports' if private[1:] else 'port'} "
-                f"{', '.join(private)}, because only a service's first port is public by default",
-                fix=f'list the public ports in the annotation {PUBLIC_PORTS}: "{",".join(private)}", '
-                'or set it to "" to keep them private',
+                message=message,
+                fix=f'list the public ports in an annotation, as in {PUBLIC_PORTS}: "{",".join(numbers)}"',
                 services=(service.service,),
             )
 
@@ -59,7 +64,9 @@ def find_private_routes(resources: DocumentSet) -> Iterator[ClosedAccess]:
             for key, number in private_targets(rule, service.service, port_id, routes.public_ports):
                 assert rule.mesh_route is not None
                 name = f"rule {rule.name}" if isinstance(rule, HttpRoutingRule) else "a rule"
-                called, targets = skipped.setdefault((rule.mesh_route.resource, name, is_shared), (set(), set()))
+                called, targets = skipped.setdefault(
+                    (rule.mesh_route.resource, name, is_shared), (set(), set())
+                )
                 called.add(service.service)
                 targets.add(f"port {number} of {key}" if key in routes.public_ports else str(key))
     for (resource, name, is_shared), (called, targets) in skipped.items():
@@ -69,11 +76,13 @@ def find_private_routes(resources: DocumentSet) -> Iterator[ClosedAccess]:
             cause="private-route",
             resource=documents[resource],
             field_path="spec.gateways" if is_istio else "spec.parentRefs",
-            message=f"external clients of {', '.join(map(str, sorted(called)))} skip {name}, because it names "
-            f"no Gateway and routes to a private destination: {', '.join(sorted(targets))}"
+            message=f"external clients of {', '.join(map(str, sorted(called)))} skip {name}, because it "
+            f"names no Gateway and routes to a private destination: {', '.join(sorted(targets))}"
             + (". Internal callers that share the public TCP port skip it too" if is_shared else ""),
             fix=f"to publish the route, {publish}; to keep it private, "
-            + ("remove the rule and call its destination directly" if is_shared else "set `gateways: [mesh]`"),
+            + (
+                "remove the rule and call its destination directly" if is_shared else "set `gateways: [mesh]`"
+            ),
             services=tuple(sorted(called)),
         )
 

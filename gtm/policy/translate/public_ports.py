@@ -8,12 +8,13 @@ Gateway's route names. A service without public hosts publishes none.
 from collections.abc import Iterable, Iterator, Mapping
 
 from gtm.model.document import GlobalService, GRPCRoute, HTTPRoute, TCPRoute, TLSRoute, VirtualService
-from gtm.model.document.istio.http_route import DestinationPart
+from gtm.model.document.istio.http_route import DestinationPart, HttpMatchPart
+from gtm.model.document.istio.tcp_route import ConnectionMatchPart
 from gtm.model.ids import DocumentKey, PortNumber, ServiceKey
 from gtm.policy.incremental.memo import Memo
-from gtm.policy.index.hosts import HostIndex, IstioOrGatewayApiRoute
+from gtm.policy.index.hosts import HostIndex, IstioOrGatewayApiRoute, gateway_names_of
 from gtm.policy.translate.http_route import route_attachments
-from gtm.policy.translate.tcp_route import translate_connection_routes
+from gtm.policy.translate.tcp_route import public_ports
 from gtm.policy.translate.virtual_service import destination_port, matched_services, names_gateway
 from gtm.policy.translate.virtual_service_tcp import Services
 
@@ -28,10 +29,10 @@ def find_public_ports(
 ) -> PublicPorts:
     """Return the public ports. Delegates must already be merged into their root in `routes`."""
     named = memo.map_grouped(_named_ports, {route.key: route for route in routes}, host_index, services)
-    return memo.map_items(_public_ports, services, host_index, named)
+    return memo.map_items(_public_ports_of, services, host_index, named)
 
 
-def _public_ports(
+def _public_ports_of(
     service: GlobalService,
     host_index: HostIndex,
     named_by_route: Mapping[ServiceKey, Mapping[DocumentKey, set[int]]],
@@ -48,8 +49,10 @@ def _named_ports(
     route: IstioOrGatewayApiRoute, host_index: HostIndex, services: Services
 ) -> dict[ServiceKey, set[int]]:
     """Return the ports that a resource's Gateway routes name, in a destination or as the port to match."""
+    listeners = host_index.attached_listeners(route)
     if isinstance(route, VirtualService):
         named = [*_istio_http_ports(route, host_index), *_istio_connection_ports(route, host_index, services)]
+        listeners = host_index.listeners_of_gateways(route, gateway_names_of(route))
     elif isinstance(route, HTTPRoute | GRPCRoute):
         is_public = any(scope.for_public_clients for _, _, scope in route_attachments(route, host_index))
         named = list(_backend_ports(route, host_index)) if is_public else []
@@ -57,7 +60,9 @@ def _named_ports(
         named = list(_gateway_api_connection_ports(route, host_index, services))
     ports: dict[ServiceKey, set[int]] = {}
     for key, number in named:
-        if key is not None and number is not None:
+        if key is None or number is None:
+            continue
+        if key.namespace == route.metadata.namespace or any(each.reaches(key) for each in listeners):
             ports.setdefault(key, set()).add(number)
     return ports
 
@@ -67,13 +72,10 @@ def _istio_http_ports(document: VirtualService, host_index: HostIndex) -> _Named
     served = [
         key
         for key, hosts in (matched_services(document, host_index) if listeners else {}).items()
-        for host in hosts - host_index.internal_hosts[key]
-        if any(listener.admits(host) for listener in listeners)
+        if any(host_index.admits(listeners, host) for host in hosts - host_index.internal_hosts[key])
     ]
     for route in document.spec.http if served else ():
-        scopes = [(match.gateways, match.port) for match in route.match] or [((), None)]
-        numbers = [port for gateways, port in scopes if names_gateway(gateways or document.spec.gateways)]
-        if numbers:
+        if numbers := _matched_ports(document, route.match):
             destinations = [target.destination for target in route.route]
             yield from _destination_ports(document, destinations, host_index)
             # A match often names the Gateway's own port, which the route then sends to another port.
@@ -86,15 +88,21 @@ def _istio_connection_ports(
 ) -> _NamedPorts:
     for protocol, routes in (("TCP", document.spec.tcp), ("TLS", document.spec.tls)):
         for route in routes or ():
-            scopes = [(match.gateways, match.port) for match in route.match] or [((), None)]
-            numbers = {port for gateways, port in scopes if names_gateway(gateways or document.spec.gateways)}
-            if not numbers:
+            if not (numbers := _matched_ports(document, route.match)):
                 continue
             yield from _destination_ports(document, (each.destination for each in route.route), host_index)
             for key in matched_services(document, host_index):
                 for port in services[key].spec.ports:
                     if port.protocol == protocol and numbers & {port.port, port.dedicated_gateway_port}:
                         yield key, port.port
+
+
+def _matched_ports(
+    document: VirtualService, matches: Iterable[HttpMatchPart | ConnectionMatchPart]
+) -> set[int | None]:
+    """Return the port of each of a route's matches that applies at a Gateway. None stands for any port."""
+    scopes = [(match.gateways, match.port) for match in matches] or [((), None)]
+    return {port for gateways, port in scopes if names_gateway(gateways or document.spec.gateways)}
 
 
 def _destination_ports(
@@ -109,9 +117,7 @@ def _gateway_api_connection_ports(
     document: TCPRoute | TLSRoute, host_index: HostIndex, services: Services
 ) -> _NamedPorts:
     listener_ports = {listener.port for listener in host_index.attached_listeners(document)}
-    for key, number in (
-        translate_connection_routes([document], host_index, services) if listener_ports else ()
-    ):
+    for key, number in public_ports(document, host_index, services):
         yield from _backend_ports(document, host_index)
         for port in services[key].spec.ports:
             if port.port == number and (port.dedicated_gateway_port or number) in listener_ports:

@@ -58,7 +58,9 @@ def restrict_connection_rules(
     if port.port not in public_ports.get(service, ()):
         return tuple(rules)
     return tuple(
-        replace(rule, on_public_listener=False) if any(private_targets(rule, service, 0, public_ports)) else rule
+        replace(rule, on_public_listener=False)
+        if any(private_targets(rule, service, 0, public_ports))
+        else rule
         for rule in share_public_port(rules, port)
     )
 

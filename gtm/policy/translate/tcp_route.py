@@ -10,9 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from gtm.model.document import GlobalService, TCPRoute, TLSRoute
 from gtm.model.document.global_service import ServicePortPart
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
+from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, HostIndex
+from gtm.policy.translate.canaries import split_services
 from gtm.policy.translate.virtual_service_tcp import (
     ServicePortKey,
     Services,
@@ -46,6 +47,8 @@ def _rules(
     names = document.spec.hostnames if isinstance(document, TLSRoute) else ()
     internal = _internal_ports(document, services)
     public = public_ports(document, host_index, services)
+    backends = [host_index.resolve_backend(document, each) for each in document.spec.rules[0].backend_refs]
+    mesh_route = MeshRoute(document.key, split_services(backends))
     for key, port in dict.fromkeys([*internal, *public]):
         service_port = next(candidate for candidate in services[key].spec.ports if candidate.port == port)
         yield (
@@ -55,6 +58,7 @@ def _rules(
                 server_names=names,
                 on_egress_listener=not uses_sni or (key, port) in internal,
                 on_public_listener=not uses_sni or (key, port) in public,
+                mesh_route=None if (key, port) in public else mesh_route,
             ),
         )
 

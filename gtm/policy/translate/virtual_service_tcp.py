@@ -18,11 +18,17 @@ from gtm.model.document.istio.tcp_route import (
     TlsMatchPart,
 )
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import ConnectionRule, Destination, DestinationPort
+from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
 from gtm.policy.finding import Finding, Severity, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, MESH, HostIndex, host_breadth
 from gtm.policy.index.visibility import conflict_advice
-from gtm.policy.translate.virtual_service import destination_port, matched_services, resolve_destination
+from gtm.policy.translate.canaries import split_services
+from gtm.policy.translate.virtual_service import (
+    destination_port,
+    matched_services,
+    names_gateway,
+    resolve_destination,
+)
 from gtm.policy.translate.virtual_service_delegate import VirtualServiceFinding
 
 Services = Mapping[ServiceKey, GlobalService]
@@ -117,7 +123,9 @@ def _translate_connection_routes(
     host_index: HostIndex,
     services: Services,
 ) -> Iterator[ConnectionRule]:
+    namespace = document.metadata.namespace or ""
     for route in _tcp_or_tls_routes(document, port):
+        canaries = split_services([host_index.find(each.destination.host, namespace) for each in route.route])
         destinations = tuple(
             _destination(target, document, port, host_index, services, is_only_target=len(route.route) == 1)
             for target in route.route
@@ -126,6 +134,7 @@ def _translate_connection_routes(
         for match in route.match or (ConnectionMatchPart(),):
             gateways = match.gateways or document.spec.gateways
             is_withheld = _is_withheld(document, gateways, key, host_index)
+            has_gateway = names_gateway(gateways) and not is_withheld
             if _can_match(match, port) and (MESH in gateways or not is_withheld):
                 yield ConnectionRule(
                     destinations=destinations,
@@ -134,6 +143,7 @@ def _translate_connection_routes(
                     source_cidr=match.source_subnet or "",
                     on_egress_listener=not gateways or MESH in gateways,
                     on_public_listener=set(gateways) != {MESH} and not is_withheld,
+                    mesh_route=None if has_gateway else MeshRoute(document.key, canaries),
                 )
 
 

@@ -10,7 +10,9 @@ import grpc
 import pytest
 import pytest_asyncio
 
-from gtm.model.document import Document
+from gtm.model.document import Document, GlobalService
+from gtm.model.document.global_service import PUBLIC_PORTS
+from gtm.model.plan import Route
 from gtm.policy.load import load_documents
 from tests.integration.gateways import mesh as gateways
 from tests.integration.gateways.mesh import Mesh, Site, running_mesh
@@ -36,10 +38,16 @@ HOME = (route("eu", {"eu": 100}, ["us"]), route("us", {"us": 100}, ["eu"]))
 AWAY = (route("eu", {"us": 100}, ["eu"]), route("us", {"us": 100}, ["eu"]))
 
 
+def web_service(public_ports: str) -> GlobalService:
+    service = service_document(WEB, ["web.example.com", "*.web.test"], request=None, spec={"ports": PORTS})
+    metadata = service.metadata.model_copy(update={"annotations": {PUBLIC_PORTS: public_ports}})
+    return service.model_copy(update={"metadata": metadata})
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def running(tmp_path_factory: pytest.TempPathFactory, pki: LabPki) -> AsyncIterator[Mesh]:
     """eu and us with two endpoints each, the second one of subset v2; each port is a server by itself."""
-    services = (service_document(WEB, ["web.example.com"], request=None, spec={"ports": PORTS}),)
+    services = (web_service(f"9090,8081,{SQL}"),)
     folder, others = tmp_path_factory.mktemp("ports"), []
     async with running_mesh(folder, pki, ["eu", "us"], services, {WEB: HOME}) as found:
         for site in found.sites.values():
@@ -60,7 +68,7 @@ async def running(tmp_path_factory: pytest.TempPathFactory, pki: LabPki) -> Asyn
 @pytest_asyncio.fixture(loop_scope="module")
 async def mesh(running: Mesh) -> Mesh:
     """The mesh, reset to its initial state."""
-    running.publish(routes={WEB: HOME}, policies=())
+    running.publish(routes={WEB: HOME}, policies=(), services=(web_service(f"9090,8081,{SQL}"),))
     await running.settle()
     return running
 
@@ -130,6 +138,44 @@ async def test_each_service_port_reaches_its_own_backend_port_locally_and_across
     assert eu.envoy is not None
     counted = await eu.envoy.counters("upstream_rq_completed")
     assert counted["cluster.shop/web@9090|egress.upstream_rq_completed"] >= 4
+
+
+TO_ADMIN = """
+apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {namespace: shop, name: web}
+spec:
+  hosts: [web]
+  gateways: GATEWAYS
+  http:
+  - {match: [{uri: {prefix: /admin}}], route: [{destination: {host: web, port: {number: 8081}}}]}
+  - route: [{destination: {host: web}}]
+"""
+
+
+@pytest.mark.parametrize(("routes", "cluster"), [(HOME, "eu"), (AWAY, "us")])
+async def test_external_clients_reach_only_published_ports(
+    mesh: Mesh, routes: tuple[Route, ...], cluster: str
+) -> None:
+    eu = mesh.sites["eu"]
+    unnamed, named = (documents(TO_ADMIN.replace("GATEWAYS", each)) for each in ("[]", "[front]"))
+    mesh.publish(services=(web_service("9090"),), routes={WEB: routes}, policies=unnamed)
+    await mesh.settle()
+    assert await who(eu) == all_from(cluster)
+    assert (await web(eu, 80, path="/admin")).endswith(":admin")
+    assert (await call(eu, "public")).endswith(":rpc")
+    assert [await web(eu, port, "public") for port in (8081, SQL)] == ["404", "404"]
+    async with aiohttp.ClientSession() as session:
+        assert (await gateways.ask(session, eu, side="public", host="a.web.test:8081"))[0] == 404
+        _, _, body = await gateways.ask(session, eu, side="public", host="web.example.com:08081")
+        assert ":" not in str(body["backend"])
+    backend = await web(eu, 80, "public", "/admin", {"x-gtm-subset": "8081/"})
+    assert backend in {f"{cluster}/{WEB}/{number}" for number in (0, 1)}
+
+    mesh.publish(policies=named)
+    await mesh.settle()
+    assert (await web(eu, 80, "public", "/admin")).endswith(":admin")
+    assert (await web(eu, 8081, "public")).endswith(":admin")
 
 
 async def test_all_ports_fail_over_together_when_endpoints_are_unhealthy(mesh: Mesh) -> None:

@@ -195,6 +195,7 @@ kind: VirtualService
 metadata: {namespace: shop, name: web}
 spec:
   hosts: [web]
+  gateways: [mesh, front]
   http:
   - {match: [{uri: {prefix: /cart}}], route: [{destination: {host: cart}}]}
   - {match: [{uri: {prefix: /v1}}], route: [{destination: {host: cart, subset: v1}}]}

@@ -1,7 +1,7 @@
-# One service with HTTP, gRPC and TCP ports.
+# One service with HTTP, gRPC and TCP ports. The gRPC port is private.
 apiVersion: gtm.internal/v1alpha1
 kind: GlobalService
-metadata: {namespace: shop, name: web}
+metadata: {namespace: shop, name: web, annotations: {gtm.internal/public-ports: "5432"}}
 spec:
   hosts: [web.example.com]
   ports:

@@ -10,6 +10,7 @@ kind: VirtualService
 metadata: {namespace: shop, name: web}
 spec:
   hosts: [web]
+  gateways: [mesh, front]
   http:
   - match: [{uri: {prefix: /cart}}]
     route: [{destination: {host: cart}}]
