@@ -12,4 +12,5 @@ shop/web:
     - web.example.com
   key: shop/web
   ports:
-  - number: 80
+  - is_public: true
+    number: 80

@@ -1357,105 +1357,14 @@ RouteConfiguration:
     virtual_hosts:
       shop/web:
         routes:
-          '[0]':
-            direct_response:
-              body:
-                inline_string: 'routing loop detected after 4 hops
-
-                  '
-              status: 508
-            match:
-              headers:
-              - name: x-gtm-hops
-                string_match:
-                  contains: xxxx
-              prefix: /
-            name: loop
-          '[1]':
-            match:
-              headers:
-              - name: :method
-                string_match:
-                  safe_regex:
-                    regex: GET|HEAD|OPTIONS
-              - name: :authority
-                string_match:
-                  safe_regex:
-                    regex: '[^:]+:9090'
-              prefix: /
-            name: idempotent
-            request_headers_to_add:
-            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
-              header:
-                key: x-gtm-subset
-                value: 9090/
-            request_headers_to_remove:
-            - x-gtm-service
-            route:
-              cluster: shop/web@9090|egress
-              idle_timeout: 300s
-              retry_policy:
-                host_selection_retry_max_attempts: '5'
-                num_retries: 3
-                retriable_headers:
-                - name: x-gtm-unserved
-                  present_match: true
-                - name: x-gtm-reset
-                  present_match: true
-                retry_back_off:
-                  base_interval: 0.025s
-                  max_interval: 0.250s
-                retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
-                retry_on: connect-failure,refused-stream,reset-before-request,reset,retriable-headers
-                retry_priority:
-                  name: envoy.retry_priorities.previous_priorities
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                    update_frequency: 1
-              timeout: 0s
-          '[2]':
-            match:
-              headers:
-              - name: :authority
-                string_match:
-                  safe_regex:
-                    regex: '[^:]+:9090'
-              prefix: /
-            name: other
-            request_headers_to_add:
-            - append_action: OVERWRITE_IF_EXISTS_OR_ADD
-              header:
-                key: x-gtm-subset
-                value: 9090/
-            request_headers_to_remove:
-            - x-gtm-service
-            route:
-              cluster: shop/web@9090|egress
-              idle_timeout: 300s
-              retry_policy:
-                host_selection_retry_max_attempts: '5'
-                num_retries: 3
-                retriable_headers:
-                - name: x-gtm-unserved
-                  present_match: true
-                retry_back_off:
-                  base_interval: 0.025s
-                  max_interval: 0.250s
-                retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
-                retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
-                retry_priority:
-                  name: envoy.retry_priorities.previous_priorities
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                    update_frequency: 1
-              timeout: 0s
-          '[3]':
+          (order):
+          - loop
+          - private-port
+          - elsewhere
+          - needed
+          - idempotent
+          - other
+          elsewhere:
             direct_response:
               body:
                 inline_string: 'shop/web is not an HTTP service; connect to gateway port 5432
@@ -1470,7 +1379,7 @@ RouteConfiguration:
                     regex: '[^:]+:5432'
               prefix: /
             name: elsewhere
-          '[4]':
+          needed:
             match:
               headers:
               - name: :authority
@@ -1481,76 +1390,21 @@ RouteConfiguration:
             name: needed
             route:
               cluster: shop/web@5432|egress
-          '[5]':
+          private-port:
+            direct_response:
+              body:
+                inline_string: 'no route matches this request
+
+                  '
+              status: 404
             match:
               headers:
-              - name: :method
+              - name: :authority
                 string_match:
                   safe_regex:
-                    regex: GET|HEAD|OPTIONS
+                    regex: '[^:]+:9090'
               prefix: /
-            name: idempotent
-            request_headers_to_remove:
-            - x-gtm-service
-            - x-gtm-subset
-            route:
-              cluster: shop/web|egress
-              idle_timeout: 300s
-              retry_policy:
-                host_selection_retry_max_attempts: '5'
-                num_retries: 3
-                retriable_headers:
-                - name: x-gtm-unserved
-                  present_match: true
-                - name: x-gtm-reset
-                  present_match: true
-                retry_back_off:
-                  base_interval: 0.025s
-                  max_interval: 0.250s
-                retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
-                retry_on: connect-failure,refused-stream,reset-before-request,reset,retriable-headers
-                retry_priority:
-                  name: envoy.retry_priorities.previous_priorities
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                    update_frequency: 1
-              timeout: 0s
-          '[6]':
-            match:
-              prefix: /
-            name: other
-            request_headers_to_remove:
-            - x-gtm-service
-            - x-gtm-subset
-            route:
-              cluster: shop/web|egress
-              idle_timeout: 300s
-              retry_policy:
-                host_selection_retry_max_attempts: '5'
-                num_retries: 3
-                retriable_headers:
-                - name: x-gtm-unserved
-                  present_match: true
-                retry_back_off:
-                  base_interval: 0.025s
-                  max_interval: 0.250s
-                retry_host_predicate:
-                - name: envoy.retry_host_predicates.previous_hosts
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
-                retry_on: connect-failure,refused-stream,reset-before-request,retriable-headers
-                retry_priority:
-                  name: envoy.retry_priorities.previous_priorities
-                  typed_config:
-                    '@type': type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig
-                    update_frequency: 1
-              timeout: 0s
-          idempotent: (removed)
-          loop: (removed)
-          other: (removed)
+            name: private-port
 TypedExtensionConfig:
   gtm.tcp/ingress/5432._.web.shop.tcp.gtm.internal/831bcc621a58/access:
     name: gtm.tcp/ingress/5432._.web.shop.tcp.gtm.internal/831bcc621a58/access

@@ -11,6 +11,7 @@ shop/web:
     '[2]':
       gateway_port: 5432
       is_additional: true
+      is_public: true
       listeners_without_sni:
       - public
       number: 5432

@@ -31,9 +31,19 @@ shop/web:
               value_match:
                 kind: exact
                 value: 'yes'
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/testers
         - destinations:
           - service: shop/web
             subset: v1
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/everyone
           timeout_s: 3.0

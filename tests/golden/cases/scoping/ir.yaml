@@ -28,5 +28,10 @@ pay/api:
       rules:
       - direct_response:
           status: 418
+        mesh_route:
+          resource:
+            kind: VirtualService
+            name: api
+            namespace: pay
         name: api/0
     number: 80

@@ -22,4 +22,11 @@ shop/web:
           - service: shop/web
             subset: v2
             weight: 10
+          mesh_route:
+            canaries:
+            - shop/web
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/0

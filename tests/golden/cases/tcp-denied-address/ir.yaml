@@ -13,6 +13,7 @@ shop/db:
   key: shop/db
   ports:
   - gateway_port: 5432
+    is_public: true
     number: 5432
     protocol: tcp
     security:
@@ -48,6 +49,7 @@ shop/old:
   key: shop/old
   ports:
   - gateway_port: 5433
+    is_public: true
     number: 5433
     protocol: tcp
     tcp_routes:
@@ -56,3 +58,11 @@ shop/old:
         weight: 50
       - service: shop/old
         weight: 50
+      mesh_route:
+        canaries:
+        - shop/db
+        - shop/old
+        resource:
+          kind: VirtualService
+          name: old
+          namespace: shop

@@ -18,4 +18,9 @@ shop/web:
           fault:
             abort_per_million: 50000
             abort_status: 503
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/0

@@ -11,6 +11,11 @@ shop/web:
           - path:
               kind: prefix
               value: /old
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/0
           redirect:
             path: /new
@@ -26,6 +31,11 @@ shop/web:
             path:
               kind: prefix
               value: /api
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/1
           request_headers:
             set:
@@ -35,4 +45,9 @@ shop/web:
             prefix: /v2
         - destinations:
           - service: shop/web
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/2

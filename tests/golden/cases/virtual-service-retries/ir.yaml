@@ -10,6 +10,11 @@ shop/web:
         rules:
         - destinations:
           - service: shop/web
+          mesh_route:
+            resource:
+              kind: VirtualService
+              name: web
+              namespace: shop
           name: web/0
           retry:
             conditions:
