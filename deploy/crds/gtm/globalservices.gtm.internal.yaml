@@ -84,7 +84,8 @@ spec:
                   pattern: ^(\*\.)?([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)+[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                   maxLength: 253
               ports:
-                description: Ports of the service. A service with `targets` needs none, and then exists only in DNS.
+                description: Ports of the service. A service with `targets` needs none, and then exists only in DNS. With
+                  `hosts`, the first port is public. The annotation `gtm.internal/public-ports` lists further public ports.
                 type: array
                 items:
                   description: A port of the service as callers see it.

@@ -289,7 +289,7 @@ def _check_route(
         ]
         if public_tcp_services and (match.gateways or document.spec.gateways):
             message = (
-                f"applies to both internal callers and public clients, "
-                f"who share the port of {public_tcp_services[0]}"
+                "cannot tell internal callers from external clients on a public TCP port of "
+                f"{public_tcp_services[0]}"
             )
             yield Severity.INFO, document, field_path, message, ""

@@ -20,7 +20,8 @@ class VirtualServiceSpec(Part):
     VirtualServices name one host, the oldest wins; for external clients it is merged with those of the same
     Gateway. A VirtualService without hosts is a delegate."""
     gateways: tuple[str, ...] = ()
-    """`mesh` selects the egress listener, and any other name the public listener. The default is both."""
+    """`mesh` selects the egress listener, and any other name the public listener. The default is both,
+    but external clients then skip a route to a private service or port, unless it is a canary."""
     http: tuple[HttpRoutePart, ...] = Field(default=(), max_length=10_000)
     """HTTP routes, in order. A request that matches none gets a 404."""
     tcp: tuple[TcpRoutePart, ...] | None = Field(default=None, max_length=100)
