@@ -3,7 +3,7 @@
 
 etcd 3.4 to 3.7 exit before they open any data if the directory has a file named `proxy`. That needs no shell
 and no change to the StatefulSet, so it works with every release's chart and under a GitOps controller.
-This source runs with `python -c` in the images of older releases, so it imports only released names.
+This source runs with `python -c` in the image of any release, so it may import only `sync_to_disk` from gtm.
 """
 
 import signal

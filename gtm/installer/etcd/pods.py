@@ -5,12 +5,14 @@ Only these pods ever get `--force-new-cluster`. The StatefulSet and the Helm val
 upgrade or rollback can repeat a takeover.
 """
 
+import inspect
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from importlib.resources import files
 from pathlib import Path
 from typing import Self
 
+from gtm.files.atomic import sync_to_disk
 from gtm.installer.cluster import MANAGED_BY_LABEL, Manifest
 from gtm.installer.etcd.marker import unmarked_dir
 from gtm.installer.etcd_members import PEER_PORT
@@ -113,13 +115,10 @@ class MemberTemplate:
         }
 
     def data_command(self, action: str, *arguments: str) -> list[str]:
-        """Return a call of gtm.recovery.data_dir that includes its source, which an older image lacks."""
-        source = files("gtm.recovery").joinpath("data_dir.py").read_text(encoding="utf-8")
-        return ["python", "-c", source, action, self.flags["--data-dir"], *arguments]
+        return [*_python_command("gtm.recovery", "data_dir.py"), action, self.flags["--data-dir"], *arguments]
 
     def marker_command(self, action: str) -> list[str]:
-        source = files("gtm.installer.etcd").joinpath("marker.py").read_text(encoding="utf-8")
-        return ["python", "-c", source, action, self.flags["--data-dir"]]
+        return [*_python_command("gtm.installer.etcd", "marker.py"), action, self.flags["--data-dir"]]
 
     def owned_metadata(self, name: str) -> Manifest:
         """Return the metadata of an object that Kubernetes deletes when gtm is uninstalled."""
@@ -187,3 +186,10 @@ def _same_node_as(stateful_set: Manifest, weight: int) -> Manifest:
 
 def _container(stateful_set: Manifest) -> Manifest:
     return dict(stateful_set["spec"]["template"]["spec"]["containers"][0])
+
+
+def _python_command(package: str, file_name: str) -> list[str]:
+    """Include the source and its helper, because the pod's image can be of another release."""
+    source = files(package).joinpath(file_name).read_text(encoding="utf-8")
+    helper = f"import os\n{inspect.getsource(sync_to_disk)}"
+    return ["python", "-c", source.replace(f"from {sync_to_disk.__module__} import sync_to_disk\n", helper)]
