@@ -64,6 +64,7 @@ from gtm.policy.analysis.virtual_service import (
 from gtm.policy.analysis.wasm_plugins import wasm_plugin_targets
 from gtm.policy.analysis.wildcard_hosts import wildcard_destinations
 from gtm.policy.analysis.workload_identity import check_workload_identity
+from gtm.policy.closed_access.report import closed_access
 from gtm.policy.finding import Finding, Severity, finding_on, rule_id, sort_by_severity
 from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.loader.locality_rules import find_unused_rules
@@ -470,6 +471,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     scoping,
     security_unfit,
     open_access,
+    closed_access,
     quotas_retired,
     telemetry_unfit,
     wasm_plugin_targets,
