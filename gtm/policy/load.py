@@ -12,10 +12,11 @@ from typing import get_args
 
 from pydantic import ValidationError
 
-from gtm.model.document import KINDS, DestinationRule, Document, EnvoyFilter
+from gtm.model.document import KINDS, DestinationRule, Document, EnvoyFilter, Gateway
 from gtm.model.document_base import API_VERSION, APPLY_CONTEXT, OwnDocumentBase
 from gtm.policy.envoy_filter.validate import find_ineffective_patches, validate_envoy_filter
 from gtm.policy.finding import Finding, Severity
+from gtm.policy.loader.gateway_restrictions import record_restrictions
 from gtm.policy.loader.generated_manifests import (
     with_lowercase_memquota,
     without_nulls,
@@ -214,12 +215,13 @@ def _load_document(
         return None, [_to_finding(kind_error, name, yaml_document)]
     model = KINDS[str(value["kind"])]
     value = without_server_fields(value)
-    warnings: list[Finding] = []
+    removed: list[FieldError] = []
     if model is DestinationRule:
-        value, ignored = strip_unsupported_rule_fields(value)
-        warnings = [_to_finding(error, name, yaml_document, Severity.WARNING) for error in ignored]
+        value, removed = strip_unsupported_rule_fields(value)
+    elif model is Gateway:
+        value, removed = record_restrictions(value)
     supported, ignored, rejections = strip_unsupported_fields(value, model.__name__)
-    warnings += [_to_finding(error, name, yaml_document, Severity.WARNING) for error in ignored]
+    warnings = [_to_finding(error, name, yaml_document, Severity.WARNING) for error in (*removed, *ignored)]
     errors = [_to_finding(error, name, yaml_document) for error in rejections]
     document, invalid = _validate(model, supported)
     errors += [_to_finding(error, name, yaml_document) for error in invalid]

@@ -11,6 +11,7 @@ from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.findings import findings_of
+from gtm.control.writes.restrictions import check_restrictions
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
 from gtm.control.writes.version_gate import check_running_processes
 from gtm.dns.zones.size_limits import check_zone_sizes
@@ -113,6 +114,7 @@ def prepare(
     active = plan_active_records(world, documents, keys_to_delete)
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
     new_findings += check_running_processes(world, documents)
+    new_findings += check_restrictions(world, new_world)
     new_findings += check_secret_owners(world, documents, is_restore=is_restore)
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [

@@ -35,36 +35,19 @@ def check_traffic_policies(
 ) -> Iterator[DestinationRuleFinding]:
     """Report DestinationRule settings that have no effect or have harmful side effects."""
     for rule, matched in index_rules_by_host(rules).subjects_by_item(services):
-        for path, policy in traffic_policies(rule):
+        for path, policy in rule.traffic_policies:
             yield from (
                 (rule, f"{path}.{subpath}", message, hint) for subpath, message, hint in _check_policy(policy)
             )
-            if (
-                policy.tls is not None
-                and policy.tls.mode == "ISTIO_MUTUAL"
-                and not (has_workload_identity and matched)
-            ):
+            is_istio_mutual = policy.tls is not None and policy.tls.mode == "ISTIO_MUTUAL"
+            if is_istio_mutual and matched and not has_workload_identity:
                 message = "gateways trust no workload CA for this host, so they connect to it in plaintext"
-                hint = "for a GlobalService, add a WorkloadIdentity resource; otherwise use MUTUAL"
-                yield rule, f"{path}.tls.mode", message, hint
+                yield rule, f"{path}.tls.mode", message, "add a WorkloadIdentity resource, or use MUTUAL"
         yield from _check_ports(rule, matched)
         yield from _check_protocols(rule, matched)
         yield from _check_http2_keepalive(rule, matched)
     yield from _check_duplicate_host_rules(rules, services)
     yield from _check_overridden_subsets(rules, services)
-
-
-def traffic_policies(rule: DestinationRule) -> Iterator[tuple[str, EndpointPolicyPart]]:
-    """Yield every traffic policy of a rule, including those of subsets and ports, with its field path."""
-    general = rule.spec.traffic_policy
-    policies = [("spec.trafficPolicy", general)]
-    for index, subset in enumerate(rule.spec.subsets or ()):
-        if subset.traffic_policy is not None:
-            policies.append((f"spec.subsets[{index}].trafficPolicy", subset.traffic_policy))
-    for path, policy in policies:
-        yield path, policy
-        for index, port_policy in enumerate(policy.port_level_settings or ()):
-            yield f"{path}.portLevelSettings[{index}]", port_policy
 
 
 def _check_policy(policy: EndpointPolicyPart) -> Iterator[tuple[str, str, str]]:
@@ -129,7 +112,7 @@ def _check_ports(
     ports = {port.port for service in matched_services for port in service.spec.ports}
     if not ports:
         return
-    for path, policy in traffic_policies(rule):
+    for path, policy in rule.traffic_policies:
         for index, port_policy in enumerate(getattr(policy, "port_level_settings", None) or ()):
             if port_policy.port.number not in ports:
                 message = (
@@ -145,7 +128,7 @@ def _check_protocols(
     for service in matched_services:
         protocol = service.spec.ports[0].protocol
         protocols = {port.protocol for port in service.spec.ports}
-        for path, policy in traffic_policies(rule):
+        for path, policy in rule.traffic_policies:
             tls = policy.tls
             pool = policy.connection_pool
             consistent_hash = policy.load_balancer.consistent_hash
@@ -174,7 +157,7 @@ def _check_http2_keepalive(
     rule: DestinationRule, matched_services: Sequence[GlobalService]
 ) -> Iterator[DestinationRuleFinding]:
     """Report HTTP/2 keepalive settings that apply only to HTTP/1 ports."""
-    for path, policy in traffic_policies(rule):
+    for path, policy in rule.traffic_policies:
         http = policy.connection_pool.http if policy.connection_pool is not None else None
         if http is None or http.http2_keep_alive is None or http.h2_upgrade_policy == "UPGRADE":
             continue

@@ -8,7 +8,6 @@ from gtm.model.document import Document, GlobalService, HTTPRoute, VirtualServic
 from gtm.model.document.istio.destination_rule import index_rules_by_host
 from gtm.model.document.istio.traffic_policy import RetryBudgetPart
 from gtm.model.document.resilience import SAFE_METHODS, AdaptiveConcurrency, ServiceRetryBudget
-from gtm.policy.analysis.destination_rule import traffic_policies
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import DocumentSet
 
@@ -39,7 +38,7 @@ def load_amplification(resources: DocumentSet) -> Iterator[Finding]:
     if not retry_findings:
         return
     for rule in resources.destination_rules:
-        for path, policy in traffic_policies(rule):
+        for path, policy in rule.traffic_policies:
             yield from _check_budget(rule, f"{path}.retryBudget", policy.retry_budget)
             http = policy.connection_pool.http if policy.connection_pool is not None else None
             if policy.retry_budget is None and http and (http.max_retries or 0) > _HIGH_MAX_RETRIES:
@@ -75,7 +74,7 @@ def _check_load_shedding(resources: DocumentSet) -> Iterator[Finding]:
     for rule, services in index_rules_by_host(resources.destination_rules).subjects_by_item(limited):
         if not services:
             continue
-        for path, policy in traffic_policies(rule):
+        for path, policy in rule.traffic_policies:
             outlier = policy.outlier_detection
             if (
                 outlier is not None

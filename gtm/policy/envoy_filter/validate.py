@@ -4,6 +4,7 @@
 gtm.xds.patches applies the patches and limits what they may change.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,8 @@ PATCH_MESSAGE_TYPES: Mapping[str, str] = {
 """The message type of a patch's value, by `applyTo`."""
 _FILTERS = frozenset({"LISTENER_FILTER", "NETWORK_FILTER", "HTTP_FILTER"})
 _TYPED_CONFIG_HINT = "Envoy doesn't look up filters by name; add typed_config with an @type"
+_ACCESS_FILTER = re.compile(r"\.(rbac|ext_authz|jwt_authn|oauth2|basic_auth|api_key_auth)\.v\d")
+"""Matches the type URLs of the filters that deny callers."""
 _MERGES = frozenset({"MERGE", "MERGE_AND_REPLACE_LIST"})
 _ADDS = frozenset({"ADD", "INSERT_BEFORE", "INSERT_AFTER", "INSERT_FIRST"})
 _ALL = _MERGES | _ADDS | {"REMOVE", "REPLACE"}
@@ -127,7 +130,29 @@ def validate_envoy_filter(document: EnvoyFilter) -> list[FieldError]:
                     field_path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=fix_hint
                 )
             )
-    return errors
+    return [*errors, *_find_skipped_access_filters(document)]
+
+
+def _find_skipped_access_filters(document: EnvoyFilter) -> Iterator[FieldError]:
+    """Report the filters that deny callers, and that some or all requests would not pass."""
+    patches = {
+        index: patch
+        for index, patch in enumerate(document.spec.config_patches)
+        if _ACCESS_FILTER.search(str(patch.patch.value))
+    }
+    contexts = {patch.match.context for patch in patches.values()}
+    covers_local_requests = "ANY" in contexts or {"GATEWAY", "SIDECAR_OUTBOUND"} <= contexts
+    for index, patch in patches.items():
+        path: Path = ("spec", "configPatches", index, "match")
+        proxy = patch.match.proxy
+        if proxy is not None and (proxy.proxy_version or proxy.metadata):
+            reason = "gateways aren't Istio proxies, so they would skip this access control"
+            yield FieldError(field_path=(*path, "proxy"), reason=reason, fix_hint="remove it")
+        is_inbound_filter = patch.apply_to == "HTTP_FILTER" and patch.match.context == "SIDECAR_INBOUND"
+        if is_inbound_filter and is_add_patch(patch) and not covers_local_requests:
+            reason = "local requests skip the ingress listener, so they would avoid this access control"
+            fix_hint = "add the same patch for GATEWAY and SIDECAR_OUTBOUND"
+            yield FieldError(field_path=(*path, "context"), reason=reason, fix_hint=fix_hint)
 
 
 def find_ineffective_patches(document: EnvoyFilter) -> Iterator[FieldError]:

@@ -204,7 +204,7 @@ class HostIndex(TrackedTables):
 
     def attached_listeners(self, document: IstioOrGatewayApiRoute) -> list[AttachedListener]:
         """Return the Gateway listeners that a resource attaches to."""
-        return self._attach(document, _listeners_of(document))
+        return self._attach(document, named_listeners(document))
 
     def listeners_of_gateways(self, document: VirtualService, names: Iterable[str]) -> list[AttachedListener]:
         """Return the listeners that a VirtualService attaches to through one of its `gateways` lists."""
@@ -245,7 +245,7 @@ class HostIndex(TrackedTables):
 
     def gateway_selectors_of(self, document: IstioOrGatewayApiRoute) -> frozenset[str]:
         """Return the proxies that the resource's Gateways select."""
-        return frozenset(self.selector_by_gateway.get(name, name) for name, _ in _listeners_of(document))
+        return frozenset(self.selector_by_gateway.get(name, name) for name, _ in named_listeners(document))
 
     def custom_listener_ports(self, document: IstioOrGatewayApiRoute) -> tuple[int, ...]:
         """Return the ports of the listeners that a resource attaches to, except 80 and 443."""
@@ -476,7 +476,7 @@ def _allows_kind(listener: AcceptedHost, document: IstioOrGatewayApiRoute) -> bo
     return f"{GATEWAY_GROUP}/{document.kind}" in listener.route_kinds
 
 
-def _listeners_of(document: IstioOrGatewayApiRoute) -> Iterator[tuple[str, _ListenerSelector]]:
+def named_listeners(document: IstioOrGatewayApiRoute) -> Iterator[tuple[str, _ListenerSelector]]:
     """Yield the `namespace/name` and listener selector of each Gateway that a resource names."""
     namespace = document.metadata.namespace or ""
     if isinstance(document, VirtualService):
@@ -499,7 +499,7 @@ def _istio_listeners(
 
 def gateway_names_of(document: IstioOrGatewayApiRoute) -> list[str]:
     """Return the `namespace/name` of each Gateway that a resource names, for requests or connections."""
-    references = [*_listeners_of(document)]
+    references = [*named_listeners(document)]
     if isinstance(document, VirtualService):
         for route in (*(document.spec.tcp or ()), *(document.spec.tls or ())):
             references += _istio_listeners(document, chain(*(match.gateways for match in route.match)))

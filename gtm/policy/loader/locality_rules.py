@@ -30,7 +30,6 @@ UNSUPPORTED_RULE_FIELDS: Mapping[Path, tuple[str, ...]] = {
     for subpath, fields in (
         ((), ("proxyProtocol", "tunnel")),
         (("connectionPool", "http"), ("useClientProtocol",)),
-        (("tls",), ("caCertCredentialName", "caCrl", "credentialName")),
         (("loadBalancer",), ("backendUtilization", "zoneAwareLbSetting")),
         (("retryBudget",), ("budgetInterval",)),
     )
@@ -41,8 +40,6 @@ _HINTS = {
         "endpoints in a locality get requests round robin; the plan uses each cluster's load"
     ),
     "budgetInterval": "the budget is based on the requests in flight",
-    "caCertCredentialName": "use caCertificates, a file on the gateway",
-    "credentialName": "use clientCertificate, privateKey and caCertificates, files on the gateway",
     "zoneAwareLbSetting": "use localityLbSetting, or strategy zone in the GlobalService",
 }
 

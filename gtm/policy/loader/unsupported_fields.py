@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lists the Istio and Gateway API fields that gateways don't support, and reports each use of one. Pure.
 
-A misspelled field is not in these tables, so schema validation still rejects it.
+A field may be ignored only if that admits no further caller and sends no plaintext. A misspelled field is
+not in these tables, so schema validation still rejects it.
 """
 
 from collections.abc import Mapping
 
-from pydantic import TypeAdapter, ValidationError
-
-from gtm.model.document.export_to import ExportTo
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path, Raw
 
@@ -33,9 +31,12 @@ _PROVIDER: Path = ("spec", "extensionProviders", _ANY_ITEM)
 _NO_PROVIDER = "gateways don't support this provider type; an OTLP collector can forward to most backends"
 _USE_CONNECTION_POOL = "use a DestinationRule's connectionPool"
 _NO_AUTHORIZER = "external authorization providers aren't supported"
-_EXPORT_TO = TypeAdapter[tuple[str, ...] | None](ExportTo | None)
-_ISTIO_EXPORT_KINDS = frozenset({"VirtualService", "DestinationRule", "ServiceEntry"})
-"""Release 0.1.0 accepted any `exportTo` in these kinds, so an invalid one is only a warning."""
+_POLICIES: tuple[Path, ...] = tuple(
+    (*parent, "trafficPolicy", *port)
+    for parent in (("spec",), ("spec", "subsets", _ANY_ITEM))
+    for port in ((), ("portLevelSettings", _ANY_ITEM))
+)
+_SIDECAR_BIND: Path = ("spec", "ingress", _ANY_ITEM, "bind")
 
 IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
     "VirtualService": {
@@ -46,7 +47,6 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
     },
     "ServiceEntry": {
         ("spec", "addresses"): "callers connect to the gateway and use the host name",
-        ("spec", "subjectAltNames"): "set them in the DestinationRule's tls",
         **{
             ("spec", "endpoints", _ANY_ITEM, name): "gateways balance by weight only"
             for name in ("locality", "network", "serviceAccount")
@@ -56,7 +56,6 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
         ("spec", "outboundTrafficPolicy"): "gateways reach only known hosts, as with REGISTRY_ONLY",
         ("spec", "inboundConnectionPool"): _USE_CONNECTION_POOL,
         ("spec", "ingress", _ANY_ITEM, "connectionPool"): _USE_CONNECTION_POOL,
-        ("spec", "ingress", _ANY_ITEM, "tls"): "a sidecar terminates mutual TLS with its own certificate",
         ("spec", "ingress", _ANY_ITEM, "port", "targetPort"): "use defaultEndpoint",
         ("spec", "egress", _ANY_ITEM, "port"): "all ports of the hosts are imported",
         **{
@@ -82,7 +81,7 @@ IGNORED_FIELDS: Mapping[str, Mapping[Path, str]] = {
         (*_SERVER, "bind"): _ONE_PORT,
         (*_SERVER, "defaultEndpoint"): "route requests with a VirtualService",
         (*_SERVER, "port", "targetPort"): _ONE_PORT,
-        (*_SERVER, "tls", "httpsRedirect"): f"{_ONE_PORT}, for either TLS or plaintext",
+        (*_SERVER, "tls", "httpsRedirect"): "false is the default",
         **{(*_SERVER, "tls", name): _AGENT_CERTIFICATE for name in _ISTIO_TLS_FIELDS},
         (*_LISTENER, "tls", "certificateRefs"): "only agents with `certificates` read it, from Kubernetes",
         (*_LISTENER, "tls", "options"): _AGENT_CERTIFICATE,
@@ -134,7 +133,24 @@ REJECTED_FIELDS: Mapping[str, Mapping[Path, str]] = {
         (*_ROUTE, "fault", "abort", "http2Error"): "use httpStatus or grpcStatus",
         (*_ROUTE, "fault", "delay", "exponentialDelay"): "use fixedDelay",
     },
-    "ServiceEntry": {("spec", "workloadSelector"): "use a GlobalService; agents report its endpoints"},
+    "DestinationRule": {
+        (*policy, "tls", name): hint
+        for policy in _POLICIES
+        for name, hint in (
+            ("credentialName", "use clientCertificate, privateKey and caCertificates, files on the gateway"),
+            ("caCertCredentialName", "use caCertificates, a file on the gateway"),
+            ("caCrl", "remove it, and append the CRL to the caCertificates file, which Envoy then checks"),
+        )
+    },
+    "ServiceEntry": {
+        ("spec", "workloadSelector"): "use a GlobalService; agents report its endpoints",
+        ("spec", "subjectAltNames"): "move them to tls.subjectAltNames in the host's DestinationRule",
+    },
+    "Sidecar": {
+        ("spec", "ingress", _ANY_ITEM, "tls"): (
+            "remove it, and require the sidecar's own mutual TLS with a STRICT PeerAuthentication"
+        )
+    },
     "WasmPlugin": {
         ("spec", "verificationKey"): "pin the module with sha256",
         ("spec", "match", _ANY_ITEM, "ports"): "a plugin runs on all HTTP ports of a service",
@@ -167,14 +183,6 @@ def strip_unsupported_fields(
     return supported, warnings, errors
 
 
-def _is_valid_export_to(value: Raw) -> bool:
-    try:
-        _EXPORT_TO.validate_python(value)
-    except ValidationError:
-        return False
-    return True
-
-
 def _strip_fields(
     value: Raw,
     value_field_path: Path,
@@ -200,14 +208,13 @@ def _strip_fields(
         if item is None and (field_pattern in ignored or field_pattern in rejected):
             continue
         if (
-            field_pattern == ("spec", "exportTo")
-            and resource_kind in _ISTIO_EXPORT_KINDS
-            and not _is_valid_export_to(item)
+            resource_kind == "Sidecar"
+            and field_pattern == _SIDECAR_BIND
+            and item not in ("", "0.0.0.0", "::")
         ):
-            reason = "is not a list of namespaces, so it is ignored"
-            warnings.append(
-                FieldError(field_path=field_path, reason=reason, fix_hint='write it like [".", shop]')
-            )
+            reason = "isn't supported, and the port would accept callers at every address"
+            fix_hint = "remove it, and limit the callers with an AuthorizationPolicy"
+            errors.append(FieldError(field_path=field_path, reason=reason, fix_hint=fix_hint))
         elif field_pattern in ignored:
             warnings.append(
                 FieldError(
@@ -222,7 +229,7 @@ def _strip_fields(
             )
         else:
             if item and field_pattern in UNMATCHABLE_FIELDS.get(resource_kind, {}):
-                reason = "can't be evaluated, so this never matches"
+                reason = "can't be evaluated, so this never matches, unless its route denies requests"
                 warnings.append(
                     FieldError(
                         field_path=field_path,

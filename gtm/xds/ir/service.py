@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from functools import reduce
 
 from gtm.model.connection_access import ConnectionAccess, connection_access
+from gtm.model.document.gateway_restrictions import ClientRestriction
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ClusterName, DnsName, EnvoyClusterName, ServiceKey
 from gtm.model.rate_limit import ServiceRateLimits
@@ -34,6 +35,8 @@ class ServiceHostNames:
     """Hosts and wildcards that no service owns, and whose public rules are attached to this service."""
     without_backend: frozenset[DnsName] = frozenset()
     """The `attached` hosts whose own rules route to no service. This service's policies skip them."""
+    restrictions: tuple[tuple[DnsName, ClientRestriction], ...] = ()
+    """The `public` and `attached` hosts whose Gateways do not admit every client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

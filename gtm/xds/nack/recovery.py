@@ -3,7 +3,8 @@
 
 The state records what one gateway last ACKed, and which patches, JWT issuers, Wasm modules and virtual hosts
 it rejected. Those parts keep their last ACKed content until they change. Other services still get updates,
-and a restarted gateway gets the configuration that it had. NACKs with other causes are not handled here.
+and a restarted gateway gets the configuration that it had. A rejected Envoy cluster that turns TLS on fails
+closed. NACKs with other causes are not handled here.
 
 Envoy does not name the rejected part. If several parts changed, all are reverted and then bisected. If a
 running gateway's configuration is unknown, reverting a part makes its service fail closed. In that case as
@@ -36,10 +37,12 @@ from gtm.xds.nack.blame import (
     revert_trials,
     widely_applied_filters,
 )
+from gtm.xds.nack.close_plaintext import close_plaintext, needs_closing
 from gtm.xds.patches import footprints, scoped_filters
 from gtm.xds.phased_updates.route_tables import parse_route_config, with_current_policies, with_virtual_hosts
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import (
+    CLUSTER,
     EXTENSION_CONFIG,
     LISTENER,
     ROUTE,
@@ -194,6 +197,13 @@ def _record_nack(
             state, blamed_parts={(resource.type_url, resource.name, ""): blame, **state.blamed_parts}
         )
     nack_message = error_for_resource(resource, nack_message)
+    if resource.type_url == CLUSTER and needs_closing(
+        resource, last_acked, gateway_has_cluster=gateway_has_resource
+    ):
+        unit = (CLUSTER, resource.name, "")
+        blame = NackCause(rejected_content=resource.body, nack_message=nack_message, changed_documents=())
+        patched = blame_whole_resource(resource, last_acked, nack_message, {})
+        return replace(state, blamed_parts={unit: blame, **patched, **state.blamed_parts})
     if not new_blames and gateway_has_resource and last_acked is None:
         return _next_trial(state, resource, nack_message, published)
     new_blames = new_blames or bisect_suspects(unblamed(blame_parts(resource, last_acked, nack_message)))
@@ -303,6 +313,8 @@ def _is_list_config(resource: Resource) -> bool:
 def _revert_part(resource: Resource, part_name: str, last_acked: Resource | None) -> Resource:
     if is_session_config(resource):
         return without_log_files(resource)
+    if resource.type_url == CLUSTER:
+        return close_plaintext(resource, last_acked)
     if _is_list_config(resource):
         return (last_acked or resource).with_version(f"{resource.version}.reverted")
     if resource.type_url == EXTENSION_CONFIG and not part_name:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The Istio `DestinationRule` resource, and the lookup of the rules that apply to a service."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Annotated, Literal, Self, get_args
@@ -66,7 +66,8 @@ class DestinationRuleSpec(Part):
     subsets: tuple[SubsetPart, ...] | None = None
     """Named groups of endpoints, selected by label."""
     workload_selector: CallersPart | None = None
-    """Callers that the rule applies to. Gateways cannot identify callers, so such a rule has no effect."""
+    """Callers that the rule applies to. Gateways cannot identify callers, so they skip such a rule. If it
+    originates TLS, they do not connect in plaintext either."""
     export_to: ExportTo | None = None
     """Namespaces whose callers use the traffic policy: names, `.` (its own), `*` (all) or `~` (none).
     The default is all."""
@@ -98,6 +99,18 @@ class DestinationRule(NetworkingDocument):
     def locality_setting(self) -> LocalityLbSettingPart | None:
         """Its locality setting, if it has any."""
         return self.spec.traffic_policy.load_balancer.locality_lb_setting
+
+    @property
+    def traffic_policies(self) -> Iterator[tuple[str, EndpointPolicyPart]]:
+        """Every traffic policy, including those of subsets and ports, with its field path."""
+        policies = [("spec.trafficPolicy", self.spec.traffic_policy)]
+        for index, subset in enumerate(self.spec.subsets or ()):
+            if subset.traffic_policy is not None:
+                policies.append((f"spec.subsets[{index}].trafficPolicy", subset.traffic_policy))
+        for path, policy in policies:
+            yield path, policy
+            for index, port_policy in enumerate(policy.port_level_settings or ()):
+                yield f"{path}.portLevelSettings[{index}]", port_policy
 
 
 def apply_locality_rules(
@@ -233,13 +246,13 @@ def index_rules_by_host(
         return Index(
             rules,
             alternative_key_sets=lambda rule: [[rule.spec.host]],
-            subject_keys=_service_index_keys,
+            subject_keys=service_index_keys,
             is_match=_host_matches,
         )
     return Index(
         rules,
         alternative_key_sets=index_keys_by_rank or rule_index_keys,
-        subject_keys=_service_index_keys,
+        subject_keys=service_index_keys,
         is_match=_rule_applies,
     )
 
@@ -268,7 +281,7 @@ def _service_host_names(service: GlobalService) -> tuple[str, ...]:
     return short, f"{short}.svc", f"{short}.svc.cluster.local", *service.inner_hosts, *service.spec.hosts
 
 
-def _service_index_keys(service: GlobalService) -> IndexKeys:
+def service_index_keys(service: GlobalService) -> IndexKeys:
     names = (service.metadata.name, *_service_host_names(service))
     patterns = [pattern for name in names for pattern in _matching_wildcards(name.partition(".")[2])]
     return (service.metadata.namespace,), _ANY_HOST, *names, *patterns

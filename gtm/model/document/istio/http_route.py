@@ -83,9 +83,10 @@ class HttpMatchPart(Part):
     gateways: tuple[str, ...] = ()
     """Overrides the VirtualService's `gateways` for this match."""
     source_labels: dict[str, str] = Field(default={})
-    """Labels of the caller. Gateways cannot see them, so this condition never matches."""
+    """Labels of the caller. Gateways cannot see them, so this condition never matches. On a route that
+    denies requests, it always matches."""
     source_namespace: str = ""
-    """Namespace of the caller. Gateways cannot see it, so this condition never matches."""
+    """Namespace of the caller. Gateways cannot see it, so it acts like `sourceLabels`."""
 
 
 class HttpDestinationPart(Part):
@@ -154,6 +155,14 @@ class HttpRoutePart(Part):
     """CORS policy."""
     headers: HeadersPart = HeadersPart()
     """Header modifications."""
+
+    @property
+    def denies_requests(self) -> bool:
+        """Whether the route responds to every request with an error."""
+        if self.direct_response is not None:
+            return self.direct_response.status >= 400
+        abort = self.fault.abort if self.fault is not None and self.route else None
+        return abort is not None and abort.percentage is not None and abort.percentage.value == 100
 
     @model_validator(mode="after")
     def _one_action(self) -> Self:

@@ -262,7 +262,8 @@ class ClientTlsPart(Part):
 
     mode: Literal["DISABLE", "SIMPLE", "MUTUAL", "ISTIO_MUTUAL"] = "DISABLE"
     """DISABLE: plaintext. SIMPLE: TLS. MUTUAL: mutual TLS with `clientCertificate`. ISTIO_MUTUAL: mutual
-    TLS with the gateway's SPIFFE certificate; without a WorkloadIdentity resource, it acts as DISABLE."""
+    TLS with the gateway's SPIFFE certificate; without a WorkloadIdentity resource, it acts as DISABLE. It
+    is not allowed for an external host."""
     client_certificate: FilePathOnGateway | None = None
     """Path of the PEM client certificate on the gateway."""
     private_key: FilePathOnGateway | None = None

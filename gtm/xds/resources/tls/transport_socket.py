@@ -13,7 +13,9 @@ from envoy.extensions.transport_sockets.raw_buffer.v3 import raw_buffer_pb2
 from envoy.extensions.transport_sockets.tls.v3 import common_pb2, secret_pb2, tls_pb2
 from envoy.type.matcher.v3 import string_pb2
 
+from gtm.model.document.gateway_restrictions import CLIENT_CIPHERS
 from gtm.model.document.istio.traffic_policy import ClientTlsPart
+from gtm.model.document.istio.unmet_tls import UnmetTls
 from gtm.model.ids import ClusterName
 from gtm.xds.resources.names import (
     GATEWAY_CERTIFICATE,
@@ -53,6 +55,8 @@ def endpoint_upstream_socket(
     tls: ClientTlsPart | None, alpn_protocols: AlpnProtocols
 ) -> base_pb2.TransportSocket:
     """Build the socket for a service's endpoints: plaintext, or TLS if a DestinationRule requires it."""
+    if isinstance(tls, UnmetTls):
+        return rejecting_upstream_socket()
     if tls is None or tls.mode not in {"SIMPLE", "MUTUAL"}:
         return base_pb2.TransportSocket(
             name="envoy.transport_sockets.raw_buffer", typed_config=pack(raw_buffer_pb2.RawBuffer())
@@ -115,10 +119,7 @@ def _set_server_validation(context: common_pb2.CertificateValidationContext, tls
 
 
 def rejecting_upstream_socket() -> base_pb2.TransportSocket:
-    """Build a TLS socket that no certificate satisfies, for endpoints whose peer is not known yet.
-
-    Without it, Envoy would connect to such an endpoint in plaintext across clusters.
-    """
+    """Build a TLS socket that no certificate satisfies, for endpoints that must not get plaintext."""
     common = tls_pb2.CommonTlsContext(
         validation_context=common_pb2.CertificateValidationContext(verify_certificate_hash=["00" * 32])
     )
@@ -145,14 +146,6 @@ def tcp_ingress_downstream_socket() -> base_pb2.TransportSocket:
         ),
         require_client_certificate=True,
     )
-
-
-CLIENT_CIPHERS = tuple(
-    f"ECDHE-{key}-{cipher}"
-    for cipher in ("AES128-GCM-SHA256", "AES256-GCM-SHA384", "CHACHA20-POLY1305")
-    for key in ("ECDSA", "RSA")
-)
-"""For TLS 1.2: ephemeral keys and authenticated encryption only (RFC 9325 section 4.2)."""
 
 
 def public_downstream_socket() -> base_pb2.TransportSocket:

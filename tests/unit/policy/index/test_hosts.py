@@ -58,7 +58,7 @@ def directory(text: str) -> tuple[HostIndex, list[VirtualService]]:
             "warning",
             "credentialName: isn't supported and is ignored",
         ),
-        (f"{{servers: [{{{SERVER}, bind: 10.0.0.1}}]}}", "warning", "bind: isn't supported and is ignored"),
+        (f"{{servers: [{{{SERVER}, bind: 10.0.0.1}}]}}", "warning", "bind: can't be enforced"),
         ("{selector: {istio: ingressgateway}}", "error", "spec.servers: is missing"),
         (
             "{listeners: [{name: a, port: 80, protocol: HTTP}]}",

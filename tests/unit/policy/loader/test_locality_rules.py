@@ -25,7 +25,7 @@ spec:
         failoverPriority: [topology.istio.io/network, version=v1]
         distribute: [{from: region1/zone1/*, to: {region1/zone1/*: 80, region2/*: 20}}]
     outlierDetection: {consecutive5xxErrors: 1, interval: 1s, baseEjectionTime: 1m}
-  subsets: [{name: v1, labels: {version: v1}, trafficPolicy: {tls: {mode: SIMPLE, credentialName: a}}}]
+  subsets: [{name: v1, labels: {version: v1}, trafficPolicy: {proxyProtocol: {version: V1}}}]
 """
 SERVICE = """apiVersion: gtm.internal/v1alpha1
 kind: GlobalService
@@ -50,7 +50,7 @@ def test_the_locality_setting_is_kept_and_other_fields_are_reported() -> None:
     assert [(finding.path, finding.line) for finding in findings] == [
         ("spec.trafficPolicy.connectionPool.http.useClientProtocol", 7),
         ("spec.trafficPolicy.tunnel", 8),
-        ("spec.subsets[0].trafficPolicy.tls.credentialName", 17),
+        ("spec.subsets[0].trafficPolicy.proxyProtocol", 17),
     ]
     assert rule.spec.subsets is not None
     assert rule.spec.subsets[0].labels == {"version": "v1"}
