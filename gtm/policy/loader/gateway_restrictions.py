@@ -6,6 +6,7 @@ The loader cannot reject them, because another controller may be the only one th
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import deepcopy
+from ipaddress import ip_address
 
 from gtm.model.document.gateway_restrictions import (
     CLIENT_CIPHERS,
@@ -13,8 +14,14 @@ from gtm.model.document.gateway_restrictions import (
     HTTPS_REDIRECT,
     RESTRICTIONS,
 )
+from gtm.model.syntax.ip_prefix import is_address
 from gtm.settings.validation_errors import FieldError, render_path
 from gtm.settings.yaml_parser import Path, Raw
+
+
+def is_specific_address(bind: Raw) -> bool:
+    """Return whether a `bind` value names anything but all addresses."""
+    return bool(bind) and not (is_address(str(bind)) and ip_address(str(bind)).is_unspecified)
 
 
 def _omits_any(accepted: Sequence[str]) -> Callable[[Raw], bool]:
@@ -22,7 +29,7 @@ def _omits_any(accepted: Sequence[str]) -> Callable[[Raw], bool]:
 
 
 RESTRICTING_FIELDS: Mapping[tuple[str, ...], Callable[[Raw], bool]] = {
-    ("servers", "bind"): lambda address: address not in ("0.0.0.0", "::"),
+    ("servers", "bind"): is_specific_address,
     ("servers", "tls", HTTPS_REDIRECT): bool,
     ("servers", "tls", "minProtocolVersion"): lambda version: (
         version not in ("TLS_AUTO", "TLSV1_0", "TLSV1_1", "TLSV1_2")

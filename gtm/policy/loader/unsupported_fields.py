@@ -7,6 +7,7 @@ not in these tables, so schema validation still rejects it.
 
 from collections.abc import Mapping
 
+from gtm.policy.loader.gateway_restrictions import is_specific_address
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path, Raw
 
@@ -210,7 +211,7 @@ def _strip_fields(
         if (
             resource_kind == "Sidecar"
             and field_pattern == _SIDECAR_BIND
-            and item not in ("", "0.0.0.0", "::")
+            and is_specific_address(item)
         ):
             reason = "isn't supported, and the port would accept callers at every address"
             fix_hint = "remove it, and limit the callers with an AuthorizationPolicy"

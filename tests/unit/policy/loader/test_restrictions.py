@@ -40,7 +40,8 @@ WHY_SAFE = {
         Gateway.credentialName Gateway.credentialNames Gateway.serverCertificate Gateway.privateKey
         Gateway.tlsCertificates Gateway.certificateRefs""",
     "what would use it is rejected": """
-        TelemetryProviders.envoyExtAuthzHttp TelemetryProviders.envoyExtAuthzGrpc ServiceEntry.serviceAccount""",
+        TelemetryProviders.envoyExtAuthzHttp TelemetryProviders.envoyExtAuthzGrpc
+        ServiceEntry.serviceAccount""",
     "a value that restricts is enforced or rejected, and only the others are ignored": """
         Gateway.bind Gateway.httpsRedirect Gateway.minProtocolVersion Gateway.cipherSuites Gateway.ecdhCurves
         Gateway.options Sidecar.bind VirtualService.sourceLabels VirtualService.sourceNamespace""",
