@@ -31,10 +31,10 @@ from gtm.model.document.external_service import ExternalHostService
 from gtm.model.document.index import Index, Rank, TrackedTables, sort_by_rank
 from gtm.model.document.istio.destination_rule import (
     index_rules_by_host,
-    merge_traffic_policies,
     rule_index_keys,
 )
 from gtm.model.document.istio.mixer_quota import MixerDocument
+from gtm.model.document.istio.unmet_tls import if_sets_tls, index_tls_rules, traffic_policy_of
 from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rate_limit import RateLimitRule
@@ -93,6 +93,7 @@ def count_gateways(world: World) -> int:
 @dataclass(frozen=True, eq=False)
 class _PolicyIndexes(TrackedTables):
     destination_rules: Index[GlobalService, DestinationRule]
+    tls_rules: Index[GlobalService, DestinationRule]
     authorization_policies: Index[GlobalService, AuthorizationPolicy]
     request_authentications: Index[GlobalService, RequestAuthentication]
     peer_authentications: Index[GlobalService, PeerAuthentication]
@@ -102,6 +103,7 @@ class _PolicyIndexes(TrackedTables):
 
 class _AppliedIstioResources(NamedTuple):
     destination_rules: tuple[DestinationRule, ...]
+    tls_rules: tuple[DestinationRule, ...]
     authorization_policies: tuple[AuthorizationPolicy, ...]
     request_authentications: tuple[RequestAuthentication, ...]
     peer_authentications: tuple[PeerAuthentication, ...]
@@ -161,6 +163,7 @@ def translate_services(
         documents,
         host_index,
         memo,
+        gateways,
     )
     services = memo.map_items(
         _build_service, documents, resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
@@ -246,6 +249,7 @@ def _index_policies(
     rules = memo.call(
         "", index_rules_by_host, rule_documents, memo.map_items(rule_index_keys, rule_documents)
     )
+    tls_rules = memo.call("", index_tls_rules, memo.map_items(if_sets_tls, rule_documents))
     peer_authentications = memo.call("peers", by_target, by_kind.by_age(PeerAuthentication))
     telemetries = memo.call("telemetries", by_target, by_kind.by_age(Telemetry))
     mixer = memo.call("", read_mixer, by_kind.of(MixerDocument))
@@ -253,7 +257,9 @@ def _index_policies(
     gateway_count = count_gateways(world)
     workload_trust = read_workload_trust(world.workload_identity(), world.clusters().values())
     return (
-        _PolicyIndexes(rules, authorizations, authentications, peer_authentications, telemetries, mixer),
+        _PolicyIndexes(
+            rules, tls_rules, authorizations, authentications, peer_authentications, telemetries, mixer
+        ),
         _FleetSettings(
             client_localities,
             gateway_count,
@@ -283,6 +289,7 @@ def _if_for_ingress_gateway(policy: SelectingDocumentT) -> SelectingDocumentT | 
 def _select_resources(document: GlobalService, indexes: _PolicyIndexes) -> _AppliedIstioResources:
     return _AppliedIstioResources(
         destination_rules=indexes.destination_rules.of(document),
+        tls_rules=indexes.tls_rules.of(document),
         authorization_policies=indexes.authorization_policies.of(document),
         request_authentications=indexes.request_authentications.of(document),
         peer_authentications=indexes.peer_authentications.of(document),
@@ -349,6 +356,9 @@ def _build_service(
             public=public,
             attached=tuple(attached),
             without_backend=frozenset(filter(attached.get, attached)),
+            restrictions=tuple(
+                (host, found.restriction) for host, found in routes.restricted_hosts.get(key, {}).items()
+            ),
         ),
         ports=tuple(map(build_port, document.by_port())),
         callers=CallerIdentification(
@@ -382,7 +392,9 @@ def _build_backend(
     return BackendSettings(
         fail_open=spec.routing.all_down == "failOpen",
         use_http2=port.protocol in {"GRPC", "HTTP2"},
-        traffic_policy=merge_traffic_policies(single_port_service, applied_policies.destination_rules),
+        traffic_policy=traffic_policy_of(
+            single_port_service, applied_policies.destination_rules, applied_policies.tls_rules
+        ),
         retry_budget=spec.retry_budget,
         adaptive_concurrency=spec.adaptive_concurrency,
         stream_window_mib=spec.stream_window_mib,

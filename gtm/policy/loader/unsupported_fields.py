@@ -208,11 +208,7 @@ def _strip_fields(
         field_path, field_pattern = (*value_field_path, key), (*wildcard_path, key)
         if item is None and (field_pattern in ignored or field_pattern in rejected):
             continue
-        if (
-            resource_kind == "Sidecar"
-            and field_pattern == _SIDECAR_BIND
-            and is_specific_address(item)
-        ):
+        if resource_kind == "Sidecar" and field_pattern == _SIDECAR_BIND and is_specific_address(item):
             reason = "isn't supported, and the port would accept callers at every address"
             fix_hint = "remove it, and limit the callers with an AuthorizationPolicy"
             errors.append(FieldError(field_path=field_path, reason=reason, fix_hint=fix_hint))

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gtm.model.document import (
+    Gateway,
     GlobalService,
     TCPRoute,
     TLSRoute,
@@ -17,6 +18,7 @@ from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import HostIndex, IstioOrGatewayApiRoute, add_unowned_hosts
 from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_rules
 from gtm.policy.translate.public_ports import PublicPorts, find_public_ports
+from gtm.policy.translate.restricted_hosts import HostRestriction, HttpRouteResource, restricted_hosts
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
 from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
@@ -36,6 +38,7 @@ class TranslatedRoutes(TrackedTables):
     tcp_routes: Mapping[tuple[ServiceKey, PortNumber], tuple[ConnectionRule, ...]]
     longest_route_timeout_s: Mapping[ServiceKey, float]
     public_ports: PublicPorts
+    restricted_hosts: Mapping[ServiceKey, Mapping[str, HostRestriction]]
 
 
 def translate_routes(
@@ -45,6 +48,7 @@ def translate_routes(
     services: Mapping[ServiceKey, GlobalService],
     host_index: HostIndex,
     memo: Memo,
+    gateways: Sequence[Gateway] = (),
 ) -> TranslatedRoutes:
     """Translate all routes, which are ordered by age. `declared` must have no hop to an egress gateway."""
     virtual_services = memo.map_items(
@@ -68,7 +72,9 @@ def translate_routes(
     ]
     public_ports = find_public_ports(services, routes, host_index, memo)
     timeouts = longest_timeouts(http_routes, memo)
-    return TranslatedRoutes(http_routes, attached_hosts, tcp_routes, timeouts, public_ports)
+    http_documents: dict[Rank, HttpRouteResource] = {**virtual_services, **route_documents}
+    restricted = restricted_hosts(gateways, http_documents, host_index, memo)
+    return TranslatedRoutes(http_routes, attached_hosts, tcp_routes, timeouts, public_ports, restricted)
 
 
 def _merged_root_virtual_service(

@@ -218,13 +218,18 @@ def names_gateway(gateways: Iterable[str]) -> bool:
 def matches_of(
     route: HttpRoutePart, default_gateway_names: tuple[str, ...], first_service_port: int
 ) -> tuple[Match | None, ...]:
-    """Translate a route's matches. One on the caller's labels or namespace can't match and gives None."""
-    matches = [
-        None
-        if match.source_labels or match.source_namespace
-        else _match(match, default_gateway_names, first_service_port)
-        for match in route.match or (HttpMatchPart(),)
-    ]
+    """Translate a route's matches. One on the caller's labels or namespace can't match and gives None.
+
+    If the route denies requests, such a match covers every workload instead, so that none gets through.
+    """
+    matches: list[Match | None] = []
+    for match in route.match or (HttpMatchPart(),):
+        if not (match.source_labels or match.source_namespace):
+            matches.append(_match(match, default_gateway_names, first_service_port))
+        elif route.denies_requests:
+            matches.append(_match(match, default_gateway_names or (MESH,), first_service_port))
+        else:
+            matches.append(None)
     if route.redirect is None:
         return tuple(matches)
     redirect = _redirect(route.redirect)

@@ -14,15 +14,16 @@ def restrict_clients(host: VirtualHost, restrictions: Iterable[tuple[str, Client
     """Put the routes for the virtual host's restricted domains before all its other routes."""
     for domain, restriction in restrictions:
         if domain in host.domains:
-            for route in _routes(domain, restriction):
+            routes = _routes(domain, restriction) if len(host.domains) > 1 else [_route(restriction)]
+            for route in routes:
                 host.routes.insert(0, route)
 
 
 def _routes(domain: str, restriction: ClientRestriction) -> Iterator[Route]:
-    if "*" in domain:  # A wildcard has a virtual host of its own.
-        yield _route(restriction)
-        return
-    for kind, authority in (("exact", domain), ("prefix", f"{domain}:")):
+    """Yield the routes for a domain's authorities, without and with a port."""
+    name = domain.removeprefix("*")
+    kinds = ("exact", "prefix") if name == domain else ("suffix", "contains")
+    for kind, authority in zip(kinds, (name, f"{name}:"), strict=True):
         route = _route(restriction)
         route.match.headers.add(name=":authority", string_match={kind: authority, "ignore_case": True})
         yield route

@@ -45,6 +45,7 @@ from gtm.xds.resources.names import (
 from gtm.xds.resources.proto import as_field, boolean
 from gtm.xds.resources.route import loops, retry_policy, route_actions
 from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
+from gtm.xds.resources.route.restricted_hosts import restrict_clients
 
 _HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
 _NOT_FOUND = 404
@@ -109,6 +110,8 @@ def build_virtual_hosts(service: Service) -> VirtualHosts:
     for host in hosts.values():
         session_persistence.add_pinned_routes(host, service.session_persistence.clusters)
     attached = [_attached_virtual_host(service, domain) for domain in _attached_domains(service)]
+    for host in (hosts[ListenerName.PUBLIC], *attached):
+        restrict_clients(host, service.hosts.restrictions)
     return VirtualHosts(
         egress_route_config_fragment=serialise_host(hosts[ListenerName.EGRESS]),
         public_route_config_fragment=serialise_host(hosts[ListenerName.PUBLIC])
