@@ -9,7 +9,7 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gtm.api.auth.middleware import Authenticator, Sessions
+from gtm.api.auth.middleware import Authenticator
 from gtm.api.dashboard.pages import add_pages
 from gtm.api.handlers.analyze import AnalyzeHandler
 from gtm.api.handlers.backup import Backups, Restores
@@ -82,7 +82,6 @@ def api_application(
     _add_health(application, manager, registry)
     application.router.add_get("/.gtm/ready", _ok)
     handlers = [
-        Sessions(),
         FleetHandlers(manager, history),
         traffic,
         Events(manager, decisions),

@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from aiohttp import web
 
-from gtm.api.auth.middleware import Sessions
+from gtm.api.auth.middleware import show_session
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
 from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
@@ -201,9 +201,7 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("POST", _LOG, GatewayLogLevelHandlers.override, OPERATOR, GatewayLogLevels, NewLogLevels),
     ApiRoute("DELETE", _LOG, GatewayLogLevelHandlers.reset, OPERATOR, GatewayLogLevels, ReasonedRequest),
 
-    ApiRoute("GET", "session", Sessions.show, VIEWER, out.SessionState, needs_state=False),
-    ApiRoute("POST", "session", Sessions.open, VIEWER, out.SessionState, needs_state=False),
-    ApiRoute("DELETE", "session", Sessions.close, VIEWER, _Ack, needs_state=False),
+    ApiRoute("GET", "session", show_session, VIEWER, out.SessionState, needs_state=False),
 
     ApiRoute("GET", "drills", DrillReads.overview, VIEWER, out.Drills, query_parameters=_PAGE),
     ApiRoute("GET", "drills/{id}", DrillReads.one, VIEWER, out.DrillWhole),

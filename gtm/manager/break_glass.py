@@ -51,8 +51,8 @@ class FixedCallerAuthenticator(Authenticator):
         super().__init__("")
         self._fixed_caller = caller
 
-    async def _identify(self, _request: web.Request) -> tuple[Caller, str]:
-        return self._fixed_caller, ""
+    async def _identify(self, _request: web.Request) -> Caller:
+        return self._fixed_caller
 
 
 class BreakGlassBackend:

@@ -15,7 +15,7 @@ import structlog
 from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application, health_application
-from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator
+from gtm.api.auth.middleware import OwnerAuthenticator
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.peer_protocol import Peers
 from gtm.control.views.alerts import FleetMetrics
@@ -228,7 +228,6 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         token = load_token(settings.state_dir)
         authenticator = OwnerAuthenticator(token, self._user)
         api = api_application(self, self._registry, authenticator=authenticator, publisher=self._publications)
-        api[COOKIE_NAME] = f"{LOCAL_COOKIE}-{address.port}"
         await serve_http(stack, api, address, None)
         if settings.health:
             await serve_http(stack, health_application(self, self._registry), settings.health.listen, None)

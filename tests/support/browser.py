@@ -35,7 +35,8 @@ _FLAGS = (
 class Browser:
     """One tab. It records the console errors and the requested URLs."""
 
-    def __init__(self, socket: aiohttp.ClientWebSocketResponse) -> None:
+    def __init__(self, socket: aiohttp.ClientWebSocketResponse, address: str) -> None:
+        self._address = address
         self._socket = socket
         self._command_ids = itertools.count(1)
         self._pending_replies: dict[int, asyncio.Future[dict[str, Any]]] = {}
@@ -82,6 +83,26 @@ class Browser:
         """Navigate to a URL."""
         await self.ask("Page.navigate", url=url)
 
+    @asynccontextmanager
+    async def new_tab(self) -> AsyncIterator["Browser"]:
+        """Open another tab with the same cookies and local storage, but its own session storage."""
+        before = {target["targetId"] for target in (await self.ask("Target.getTargets"))["targetInfos"]}
+        script = "open('about:blank', '_blank', 'noopener')"
+        await self.ask("Runtime.evaluate", expression=script, userGesture=True)
+        opened: list[str] = []
+
+        async def is_open() -> bool:
+            targets = (await self.ask("Target.getTargets"))["targetInfos"]
+            opened[:] = {target["targetId"] for target in targets if target["type"] == "page"} - before
+            return bool(opened)
+
+        await until_answered(is_open)
+        try:
+            async with _control(f"{self._address.rpartition('/')[0]}/{opened[0]}") as tab:
+                yield tab
+        finally:
+            await self.ask("Target.closeTarget", targetId=opened[0])
+
     async def until(self, script: str) -> None:
         """Wait until an expression holds in the page."""
 
@@ -126,6 +147,20 @@ class Browser:
 
 
 @asynccontextmanager
+async def _control(address: str) -> AsyncIterator[Browser]:
+    """Connect to a tab's WebSocket URL."""
+    async with aiohttp.ClientSession() as session, session.ws_connect(address, max_msg_size=0) as socket:
+        browser = Browser(socket, address)
+        reading = asyncio.create_task(browser.read())
+        try:
+            for domain in ("Page", "Runtime", "Network", "Log"):
+                await browser.ask(f"{domain}.enable")
+            yield browser
+        finally:
+            reading.cancel()
+
+
+@asynccontextmanager
 async def open_browser(directory: Path) -> AsyncIterator[Browser]:
     """Run Chromium with an empty profile in `directory`."""
     assert CHROMIUM is not None
@@ -143,13 +178,8 @@ async def open_browser(directory: Path) -> AsyncIterator[Browser]:
     try:
         async with aiohttp.ClientSession() as session:
             tab = await _first_tab(session, directory / "profile" / "DevToolsActivePort")
-            async with session.ws_connect(tab, max_msg_size=0) as socket:
-                browser = Browser(socket)
-                reading = asyncio.create_task(browser.read())
-                for domain in ("Page", "Runtime", "Network", "Log"):
-                    await browser.ask(f"{domain}.enable")
-                yield browser
-                reading.cancel()
+        async with _control(tab) as browser:
+            yield browser
     finally:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, 15)

@@ -1,12 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Authentication, rate limiting and CSRF protection for every request except those for a few open paths.
 
-A caller authenticates with a control plane client certificate or with a bearer token. The token is in the
-`Authorization` header or, for browsers, in a same-site cookie. Nothing else in a request identifies the
-caller. `gtm.api.roles` defines what each role may do.
+A caller authenticates with a control plane client certificate or with a bearer token in the `Authorization`
+header. Nothing else in a request identifies the caller. `gtm.api.roles` defines what each role may do.
 """
 
-import hashlib
 import hmac
 import time
 from collections import OrderedDict
@@ -32,12 +30,6 @@ OPEN_PATHS = frozenset({"/healthz", "/readyz", "/.gtm/ready"})
 """Paths that need no authentication beyond the TLS handshake."""
 DASHBOARD_PREFIX = "/dashboard/"
 """The dashboard's files are open too. They contain no data and call the API like any other client."""
-COOKIE = "__Host-gtm"
-LOCAL_COOKIE = "gtm-local"
-"""The cookie's name for `api.local_listen`, because browsers accept `__Host-` cookies only over TLS."""
-COOKIE_NAME = web.AppKey("cookie_name", str)
-"""Replaces `LOCAL_COOKIE`. Browsers share cookies between ports, and one host can run several `gtm up`."""
-CSRF_HEADER = "X-GTM-CSRF"
 _CERTIFICATE_KINDS = (MANAGER, DNS, AGENT, OPERATOR, PERSON)
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 _CALLER = web.RequestKey("caller", Caller)
@@ -84,19 +76,12 @@ class Authenticator:
             return await handler(request)
         _reject_cross_site_writes(request)
         try:
-            caller, session_cookie = await self._identify(request)
+            caller = await self._identify(request)
         except Unauthenticated as error:
             self._count_request(f"refused {request.remote}", _FAILED_AUTH_RATE)
             _log.warning("caller_refused", address=request.remote, path=request.path, reason=str(error))
             raise
         self._count_request(f"{caller.auth_method.value} {caller.name}", self._rate)
-        if session_cookie and request.method not in _SAFE_METHODS:
-            csrf_token = request.headers.get(CSRF_HEADER, "")
-            if not hmac.compare_digest(csrf_token.encode(), _csrf_token(session_cookie).encode()):
-                raise Forbidden(
-                    f"a write with a session cookie needs the {CSRF_HEADER} header; GET "
-                    "/api/v1/session returns its value"
-                )
         request[_CALLER] = caller
         request[_AUTHENTICATOR] = self
         return await handler(request)
@@ -109,8 +94,7 @@ class Authenticator:
             return False
         return True
 
-    async def _identify(self, request: web.Request) -> tuple[Caller, str]:
-        """Return the caller, and the cookie's value if a cookie authenticated it."""
+    async def _identify(self, request: web.Request) -> Caller:
         authorizations = request.headers.getall("Authorization", [""])
         if len(authorizations) > 1:  # not a list field (RFC 9110 section 5.3): a proxy might use another one
             raise ConfigError([f"Authorization: appears {len(authorizations)} times; send it once"])
@@ -118,11 +102,8 @@ class Authenticator:
         if scheme:
             if scheme.lower() != "bearer":
                 raise Unauthenticated(f"Authorization: {scheme[:20]!r} isn't accepted; use Bearer")
-            return await self._by_token(token.strip()), ""
-        cookie = request.cookies.get(_cookie_name(request), "")
-        if cookie:
-            return await self._by_token(cookie), cookie
-        return self._by_certificate(peer_of(request)), ""
+            return await self._by_token(token.strip())
+        return self._by_certificate(peer_of(request))
 
     async def _by_token(self, token: str) -> Caller:
         if not token or len(token) > _MAX_TOKEN_LENGTH:
@@ -184,8 +165,8 @@ class OwnerAuthenticator(Authenticator):
         self._token = token.encode()
         self._owner = Caller(name=owner_name, role=Role.ADMIN, auth_method=AuthMethod.BEARER)
 
-    async def _identify(self, request: web.Request) -> tuple[Caller, str]:
-        if "Authorization" not in request.headers and not request.cookies.get(_cookie_name(request)):
+    async def _identify(self, request: web.Request) -> Caller:
+        if "Authorization" not in request.headers:
             raise Unauthenticated(f"send {self.login_hint} as a bearer token")
         return await super()._identify(request)
 
@@ -195,53 +176,17 @@ class OwnerAuthenticator(Authenticator):
         return self._owner
 
 
-class Sessions:
-    """Handlers that exchange a token for a session cookie and show the caller's identity."""
-
-    async def show(self, request: web.Request) -> web.Response:
-        """Show the caller's name and role. With a session cookie, the response includes the CSRF token."""
-        return json_response(
-            _session_body(caller_of(request), request.cookies.get(_cookie_name(request), ""))
-        )
-
-    async def open(self, request: web.Request) -> web.Response:
-        """Open a session. Stores the token from the `Authorization` header in an HttpOnly cookie."""
-        token = request.headers.get("Authorization", "").partition(" ")[2].strip()
-        if not token:
-            raise Unauthenticated("opening a session needs a token in the header Authorization: Bearer")
-        response = json_response(_session_body(caller_of(request), token))
-        name = _cookie_name(request)
-        secure = request.secure
-        response.set_cookie(name, token, path="/", secure=secure, httponly=True, samesite="Strict")
-        return response
-
-    async def close(self, request: web.Request) -> web.Response:
-        """Close the session by deleting its cookie."""
-        response = json_response({"closed": True})
-        name = _cookie_name(request)
-        secure = request.secure
-        response.del_cookie(name, path="/", secure=secure, httponly=True, samesite="Strict")
-        return response
-
-
-def _cookie_name(request: web.Request) -> str:
-    return COOKIE if request.secure else request.app.get(COOKIE_NAME, LOCAL_COOKIE)
-
-
-def _session_body(caller: Caller, session_cookie: str) -> dict[str, object]:
+async def show_session(request: web.Request) -> web.Response:
+    """Show the caller's name and role."""
+    caller = caller_of(request)
     identity = {"name": caller.name, "role": caller.role.value, "proof": caller.auth_method.value}
     limit = {"namespaces": caller.namespaces} if caller.namespaces else {}
-    return {**identity, **limit, "csrf": _csrf_token(session_cookie) if session_cookie else ""}
-
-
-def _csrf_token(session_cookie: str) -> str:
-    """Derive the CSRF token. Other sites cannot read it, and every manager computes the same value."""
-    return hmac.new(session_cookie.encode(), b"gtm csrf", hashlib.sha256).hexdigest()
+    return json_response({**identity, **limit})
 
 
 def _reject_cross_site_writes(request: web.Request) -> None:
-    """Reject cross-site writes. A browser sends its certificate and cookies for any page, but also names that
-    page in headers that a page cannot forge. Other clients send no such headers.
+    """Reject cross-site writes. A browser sends its certificate, or a proxy's cookie, for any page. It also
+    names that page in headers that a page cannot forge. Other clients send no such headers.
     """
     if request.method in _SAFE_METHODS:
         return

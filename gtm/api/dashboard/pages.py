@@ -11,6 +11,7 @@ from importlib.resources import files
 from aiohttp import web
 
 from gtm.api.auth.middleware import DASHBOARD_PREFIX, Authenticator
+from gtm.api.auth.stale_cookies import expire_token_cookies
 
 _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 _TYPES["LICENSE"] = "text/plain"  # of the vendored uplot.js and uplot.css
@@ -42,5 +43,6 @@ def add_pages(application: web.Application, login_hint: str = Authenticator.logi
             raise web.HTTPNotFound
         return web.Response(body=body, content_type=content_type, charset="utf-8", headers=_HEADERS)
 
+    application.on_response_prepare.append(expire_token_cookies)
     application.router.add_get("/", serve)
     application.router.add_get(DASHBOARD_PREFIX + "{file}", serve)

@@ -4,14 +4,13 @@
 The browser logs in with a token that only this process knows. Its token and cookies never reach a manager.
 """
 
-import secrets
 from contextlib import suppress
 from functools import partial
 
 import aiohttp
 from aiohttp import web
 
-from gtm.api.auth.middleware import COOKIE_NAME, LOCAL_COOKIE, OwnerAuthenticator, Sessions
+from gtm.api.auth.middleware import OwnerAuthenticator, show_session
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.dashboard.pages import add_pages
 from gtm.api.http.responses import error_middleware, error_response
@@ -30,11 +29,8 @@ def proxy_application(client: ApiClient, browser_login_token: str, user_display_
     application = web.Application(
         middlewares=[error_middleware, authenticator.admit], client_max_size=MAX_BODY_BYTES
     )
-    application[COOKIE_NAME] = f"{LOCAL_COOKIE}-{secrets.token_hex(4)}"
     add_pages(application, authenticator.login_hint)
-    sessions = Sessions()
-    for method, handler in {"GET": sessions.show, "POST": sessions.open, "DELETE": sessions.close}.items():
-        application.router.add_route(method, "/api/v1/session", handler)
+    application.router.add_get("/api/v1/session", show_session)
     application.router.add_route("*", "/api/v1/{path:.+}", partial(_forward, client))
     return application
 

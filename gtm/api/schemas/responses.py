@@ -65,8 +65,6 @@ class SessionState(Struct):
     """`viewer`, `operator` or `admin`."""
     proof: AuthMethodName
     """The authentication method: `certificate`, `token` or `oidc`."""
-    csrf: str
-    """The `X-GTM-CSRF` header value that cookie-authenticated writes need. Empty without a cookie."""
     namespaces: tuple[str, ...] = ()
     """The namespaces to which the role is limited. Absent if it has no limit."""
 

@@ -133,7 +133,7 @@ async def test_the_dashboard_needs_its_token_and_survives_the_loss_of_a_manager(
         expose("us", second.api, stage.pki.operator())
         await stage.settled(second)
         url, token = link.split("/#token=")
-        browser = aiohttp.ClientSession(url, cookie_jar=aiohttp.CookieJar(unsafe=True))
+        browser = aiohttp.ClientSession(url)
         await stack.enter_async_context(browser)
 
         async def send(method, path, status, **options):
@@ -143,11 +143,11 @@ async def test_the_dashboard_needs_its_token_and_survives_the_loss_of_a_manager(
 
         assert "<html" in await send("GET", "/", 200)
         await send("GET", "/api/v1/status", 401)
-        session = await send("POST", "/api/v1/session", 200, headers={"Authorization": f"Bearer {token}"})
+        browser.headers["Authorization"] = f"Bearer {token}"
+        await send("GET", "/api/v1/session", 200)
         drain = {"cluster": "us", "action": "drain", "reason": "from the browser", "force": True}
-        await send("POST", "/api/v1/overrides", 403, json=drain)
-        csrf = {"X-GTM-CSRF": json.loads(session)["csrf"]}
-        await send("POST", "/api/v1/overrides", 200, json=drain, headers=csrf)
+        await send("POST", "/api/v1/overrides", 403, json=drain, headers={"Origin": "http://other.test"})
+        await send("POST", "/api/v1/overrides", 200, json=drain)
         await stage.settled(second)
         assert "from the browser" in await send("GET", "/api/v1/overrides", 200)
         async with browser.get("/api/v1/events") as stream:

@@ -53,12 +53,15 @@ class Screen:
 
     async def show(self, view: str, token: str = "") -> None:
         """Go to a view, as somebody who is logged in."""
-        # Close the previous page, or its next request could race with the new session's CSRF token.
         await self.browser.open("about:blank")
         await self.browser.until("location.href === 'about:blank'")
         await self.browser.open(f"{self.url}/#token={token or self.token}")
         await self.browser.until("document.querySelector('nav') && !location.hash")
         await self.browser.run(f"location.hash = '#/{view}'")
+
+    async def get(self, path: str):
+        """Call the API as the open page does."""
+        return await self.browser.run(f"import('/dashboard/api.js').then((api) => api.get('{path}'))")
 
 
 async def check_accessibility(browser):

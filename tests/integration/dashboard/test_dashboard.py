@@ -44,16 +44,6 @@ async def test_who_has_no_token_sees_a_form_and_nothing_else(screen: Screen) -> 
     assert await browser.run("fetch('/api/v1/status').then(r => r.status)") == 401
 
 
-async def test_who_leaves_in_one_tab_is_told_so_in_the_other(screen: Screen) -> None:
-    browser = screen.browser
-    await screen.show("world")
-    await browser.until_text("Traffic flow")
-    leave = "fetch('/api/v1/session', {method: 'DELETE', headers: {'X-GTM-CSRF': session.csrf}})"
-    asked = "fetch('/api/v1/session').then(answer => answer.json())"
-    await browser.run(f"{asked}.then(session => {leave}).then(() => 0)")
-    await browser.until_text("You are logged out: the token expired, or you logged out in another tab.")
-
-
 async def test_an_operator_rehearses_a_failure_and_ends_it(screen: Screen) -> None:
     browser = screen.browser
     await screen.show("drills")
@@ -172,11 +162,11 @@ async def test_a_page_that_is_opened_later_shows_what_was_before(screen: Screen)
     browser = screen.browser
     await screen.show("services/shop/web")
     await browser.until("document.querySelector('[aria-labelledby=lately] canvas')")
-    address = "/api/v1/services/shop/web/history?from=clients:eu"
+    address = "services/shop/web/history?from=clients:eu"
     past: dict[str, Any] = {}
 
     async def known() -> bool:
-        past.update(await browser.run(f"fetch('{address}').then(r => r.json())"))
+        past.update(await screen.get(address))
         return bool(past["series"])
 
     await until_answered(known)

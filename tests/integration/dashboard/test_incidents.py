@@ -181,19 +181,12 @@ async def test_an_operator_drains_and_undrains_with_a_forecast(screen):
     await check_accessibility(browser)
     await click(browser, "Drain ap")
     await browser.until_text(f"Drained by bob, “{reason}”")
-    (stored,) = await browser.run("fetch('/api/v1/overrides').then(r => r.json())")
+    (stored,) = await screen.get("overrides")
     assert (stored["cluster"], stored["expires_at"] - stored["created_at"]) == ("ap", pytest.approx(900))
     await type_into(browser, "input[name=reason]", "done")
     await click(browser, "Undrain ap")
     await browser.until_text("Forecast: if ap is drained")
-    assert await browser.run("fetch('/api/v1/overrides').then(r => r.json())") == []
-
-
-async def test_a_drain_needs_the_pages_csrf_token(screen):
-    await screen.show("world", screen.operator)
-    body = json.dumps({"cluster": "us", "action": "drain", "reason": "test"})
-    options = json.dumps({"method": "POST", "body": body, "headers": {"Content-Type": "application/json"}})
-    assert await screen.browser.run(f"fetch('/api/v1/overrides', {options}).then(r => r.status)") == 403
+    assert await screen.get("overrides") == []
 
 
 async def test_a_failed_safety_check_disables_the_drain(screen):

@@ -266,32 +266,27 @@ async def test_a_long_session_outlives_its_first_certificate(
         assert (await ann.get("session"))["role"] == "operator"
 
 
-async def test_cross_site_writes_and_writes_without_a_csrf_token_are_forbidden(
+async def test_a_token_in_a_cookie_is_rejected_and_the_cookie_is_expired(
     secured_manager: SecuredManager,
 ) -> None:
+    cookies = {"Cookie": f"proxy=1; __Host-gtm={secured_manager.tokens['admin']}"}
+    code, _, response = await secured_manager.ask("GET", "/api/v1/session", cookies)
+    assert code == 401
+    assert response.headers.getall("Set-Cookie") == ["__Host-gtm=; Max-Age=0; Path=/; Secure"]
+
+
+async def test_cross_site_writes_are_forbidden(secured_manager: SecuredManager) -> None:
     bearer = {"Authorization": f"Bearer {secured_manager.tokens['admin']}"}
-    code, session, response = await secured_manager.ask("POST", "/api/v1/session", bearer)
-    assert code == 200
-    flags = response.headers["Set-Cookie"]
-    assert all(flag in flags for flag in ("__Host-gtm=", "HttpOnly", "Secure", "SameSite=Strict", "Path=/"))
-    cookie = {"Cookie": flags.partition(";")[0]}
     own = {"Origin": f"https://{secured_manager.node.api}", "Sec-Fetch-Site": "same-origin"}
-    code, known, _ = await secured_manager.ask("GET", "/api/v1/session", cookie)
-    assert (code, known["csrf"]) == (200, session["csrf"])
-    marked = {**cookie, "X-GTM-CSRF": session["csrf"]}
     for headers in (
-        cookie,
-        {**cookie, **own},
-        {**cookie, "X-GTM-CSRF": "0" * 64},
-        {**marked, "Origin": "https://evil.example.com"},
-        {**marked, "Origin": "null"},
-        {**marked, "Sec-Fetch-Site": "cross-site"},
-        {**marked, "Sec-Fetch-Site": "same-site"},
-        {**bearer, "Origin": "https://evil.example.com"},
+        {"Origin": "https://evil.example.com"},
+        {"Origin": "null"},
+        {"Sec-Fetch-Site": "cross-site"},
+        {"Sec-Fetch-Site": "same-site"},
     ):
-        code, value, _ = await secured_manager.ask("POST", "/api/v1/overrides", headers, DRAIN)
+        code, value, _ = await secured_manager.ask("POST", "/api/v1/overrides", bearer | headers, DRAIN)
         assert (code, value["error"]["code"]) == (403, "forbidden"), headers
-    assert (await secured_manager.ask("POST", "/api/v1/overrides", {**marked, **own}, DRAIN))[0] == 200
+    assert (await secured_manager.ask("POST", "/api/v1/overrides", bearer | own, DRAIN))[0] == 200
 
 
 async def test_repeated_failed_logins_are_rate_limited_without_affecting_valid_tokens(

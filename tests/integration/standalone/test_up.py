@@ -111,7 +111,7 @@ async def test_two_instances_are_told_apart_and_closed_to_everyone_without_their
             async with session.get(f"http://{up.api}/api/v1/status", headers=headers) as response:
                 assert response.status == status
         cross_site = {"Authorization": f"Bearer {own}", "Origin": "http://other.test"}
-        async with session.post(f"http://{up.api}/api/v1/session", headers=cross_site) as response:
+        async with session.post(f"http://{up.api}/api/v1/overrides", headers=cross_site) as response:
             assert response.status == 403
     assert own not in up.log.read_text()
     assert (up.state / "token").stat().st_mode & 0o077 == 0

@@ -38,7 +38,7 @@ FORCED = {"force": True, "reason": "I know"}
 class NamedGate(Authenticator):
     async def _identify(self, request):
         name = request.headers["X-Caller"]
-        return Caller(name=name, role=ROLES[name], auth_method=AuthMethod.BEARER), ""
+        return Caller(name=name, role=ROLES[name], auth_method=AuthMethod.BEARER)
 
 
 class ContendedStore(MemoryStore):

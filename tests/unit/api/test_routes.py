@@ -22,8 +22,6 @@ def test_writes_need_the_operator_role_except_these():
         ("POST", "whatif"): Role.VIEWER,
         ("POST", "analyze"): Role.VIEWER,
         ("POST", "drills/forecast"): Role.VIEWER,
-        ("POST", "session"): Role.VIEWER,
-        ("DELETE", "session"): Role.VIEWER,
         ("POST", "confirm"): Role.ADMIN,
         ("POST", "restore"): Role.ADMIN,
     }

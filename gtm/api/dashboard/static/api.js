@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // API client. It calls only the process that served this page.
 
-let csrf = "";
+const RECONNECT_MS = 2000;
+// The bearer token. It is empty if a client certificate or a proxy authenticates the user, and null while logged out.
+let token = null;
+export const useToken = (value) => { token = value; forget(); };
 
 export class Refused extends Error {
   constructor(status, faults) {
@@ -10,15 +13,17 @@ export class Refused extends Error {
   }
 }
 
-async function open(path, options = {}) {
-  const response = await fetch(`/api/v1/${path}`, { credentials: "same-origin", ...options });
+async function open(path, options = {}, bearer = token) {
+  if (bearer === null) throw new Refused(401, ["logged out"]);
+  const headers = { ...options.headers, ...(bearer && { Authorization: `Bearer ${bearer}` }) };
+  const response = await fetch(`/api/v1/${path}`, { credentials: "same-origin", ...options, headers });
   if (response.ok) return response;
   const value = await response.json().catch(() => ({}));
   throw new Refused(response.status, value.error?.faults ?? [`HTTP ${response.status}`]);
 }
 
 const requestJson = async (path, options) => (await open(path, options)).json();
-const postOptions = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json", "X-GTM-CSRF": csrf } });
+const postOptions = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" } });
 
 // Without a timeout, one lost response would stop all later refreshes.
 export const get = (path) => requestJson(path, { signal: AbortSignal.timeout(60000) });
@@ -79,28 +84,46 @@ export async function members(path, body, onProgress) {
   return null;
 }
 
-export async function whoAmI() {
-  const session = await requestJson("session");
-  csrf = session.csrf;
-  return session;
+export async function whoIs(bearer) {
+  if (/[^ -~]/.test(bearer)) throw new Refused(401, ["the token has invalid characters; copy it again"]);
+  return (await open("session", { signal: AbortSignal.timeout(60000) }, bearer)).json();
 }
 
-export async function logIn(token) {
-  const session = await requestJson("session", { method: "POST", headers: { Authorization: `Bearer ${token}` } });
-  csrf = session.csrf;
-  return session;
+// Yield the fields of each server-sent event.
+async function* events(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let text = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const blocks = (text + chunk.value).split("\n\n");
+    text = blocks.pop();
+    for (const block of blocks) yield Object.fromEntries([...block.matchAll(/(?:^|\n)(\w+): ([^\n]*)/g)].map(([, name, value]) => [name, value]));
+  }
 }
 
-export const logOut = () => requestJson("session", { method: "DELETE", headers: { "X-GTM-CSRF": csrf } });
-
-// The browser reconnects automatically with the last event ID, so no event is lost.
+// EventSource cannot send an Authorization header. This reconnects with the last event ID as it does, so no event is lost.
 export function follow({ onState, onEntry, onReset, onLine }) {
-  const stream = new EventSource("/api/v1/events");
-  const parsed = (then) => (event) => then(JSON.parse(event.data));
-  stream.onopen = () => onLine(true);
-  stream.onerror = () => onLine(false, stream.readyState === EventSource.CLOSED);
-  stream.onmessage = parsed(onState);
-  for (const name of ["decision", "health", "intent"]) stream.addEventListener(name, parsed(onEntry));
-  stream.addEventListener("reset", onReset);
-  return () => stream.close();
+  const handlers = { message: onState, decision: onEntry, health: onEntry, intent: onEntry, reset: onReset };
+  const stopper = new AbortController();
+  const { signal } = stopper;
+  let resume = {};
+  async function connect() {
+    let isRefused = false;
+    try {
+      const response = await open("events", { signal, cache: "no-store", headers: { Accept: "text/event-stream", ...resume } });
+      onLine(true);
+      for await (const { event = "message", id, data } of events(response)) {
+        if (signal.aborted) return;
+        if (id) resume = { "Last-Event-ID": id };
+        // A handler's bug is reported, and does not end the stream.
+        try { if (data) handlers[event]?.(JSON.parse(data)); } catch (error) { reportError(error); }
+      }
+    } catch (error) {
+      isRefused = error instanceof Refused;
+    }
+    if (signal.aborted) return;
+    if (!isRefused) setTimeout(connect, RECONNECT_MS);
+    onLine(false, isRefused);
+  }
+  connect();
+  return () => stopper.abort();
 }

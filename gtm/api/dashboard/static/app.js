@@ -15,6 +15,7 @@ import * as map from "/dashboard/map.js";
 import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
+import * as savedToken from "/dashboard/token.js";
 import { clock, duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
 import * as whatif from "/dashboard/whatif.js";
 import * as world from "/dashboard/world.js";
@@ -42,10 +43,11 @@ const SILENT_MS = 9000;
 const DEAD_MS = 30000;
 // Data is refreshed every few seconds and cached for up to 5 s, so older data means trouble.
 const STALE_S = 15;
+const LOGGED_OUT = "You are logged out: the token expired, or you logged out in another tab.";
 const away = () => `This manager is unreachable. Showing data from ${clock(dataTime() / 1000)}.`;
 
 // `loaded` holds the data of one page only, so that no view shows what an earlier visit or another service left behind.
-const state = { session: null, status: null, loaded: null, choices: {}, entries: [], live: false, fault: "", looked: Date.now() };
+const state = { session: null, token: "", status: null, loaded: null, choices: {}, entries: [], live: false, fault: "", looked: Date.now() };
 const shown = () => (state.loaded?.hash === location.hash ? state.loaded : null);
 // The time of the oldest data on the page. A manager that has lost etcd serves a state that is itself old.
 const dataTime = () => Math.min(state.looked, shown()?.at ?? Infinity) - 1000 * (state.status?.state_age_s ?? 0);
@@ -55,6 +57,7 @@ const $ = (id) => document.getElementById(id);
 let stop = () => {};
 let lastEventAt = 0;
 let nextPoll = 0;
+let latestLoginId = 0;
 let current = null; // the navigation link of the current view
 
 function currentRoute() {
@@ -102,7 +105,7 @@ const frame = (selected) =>
   h("div", { class: "bar" }, h("a", { class: "brand", href: "#/world" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm"),
     h("nav", { "aria-label": "Views" }, h("ul", {}, Object.entries(VIEWS).filter(([name]) => isOffered(name)).map(([name, [title]]) => h("li", {}, h("a", { href: `#/${name}`, "aria-current": name === selected && "page" }, title))))),
     h("div", { class: "who" }, freshness(), h("span", {}, state.session.name),
-      state.session.csrf && h("button", { class: "plain", type: "button", onclick: leave }, "Log out")));
+      state.token && h("button", { class: "plain", type: "button", onclick: leave }, "Log out")));
 
 // Announce the text to screen readers, but only when it changes.
 function say(text) {
@@ -142,7 +145,7 @@ async function loadView(requestId) {
     state.loaded = { hash, data, at: reader.oldest };
   } catch (error) {
     if (requestId !== latestRequestId) return null;
-    if (error.status === 401) return showLogin("You are logged out: the token expired, or you logged out in another tab.");
+    if (error.status === 401) return reject(state.token, LOGGED_OUT);
     state.fault = error.status ? error.message : away();
   }
   nextPoll = Date.now() + Math.max(POLL_MS, 4 * (Date.now() - began)); // a slow manager is asked less often
@@ -197,7 +200,7 @@ function begin(session) {
       state.live = live;
       if (live) log(); else refresh(); // the refresh shows whether the manager responds at all
       draw();
-      if (closed) setTimeout(start, 2000);
+      if (closed) setTimeout(() => state.session && start(), 2000);
     },
   });
   refresh(false);
@@ -205,13 +208,17 @@ function begin(session) {
 
 function showLogin(fault = "") {
   stop();
-  state.session = null;
+  api.useToken(null);
+  latestRequestId++;
+  latestLoginId++;
+  Object.assign(state, { session: null, token: "", status: null, loaded: null, choices: {}, entries: [], fault: "" });
+  document.title = "gtm";
+  say("");
   render($("header"), h("div", { class: "bar" }, h("span", { class: "brand" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm")));
   render($("footer"));
   const enter = async (event) => {
     event.preventDefault();
-    const token = new FormData(event.target).get("token").trim();
-    try { begin(await api.logIn(token)); } catch (error) { showLogin(error.message); }
+    await logIn(new FormData(event.target).get("token").trim(), true).catch((error) => showLogin(error.message));
   };
   render($("main"), h("form", { class: "card login", onsubmit: enter }, h("h1", {}, "Log in"),
     fault && h("p", { class: "alarm", role: "alert" }, fault),
@@ -221,31 +228,63 @@ function showLogin(fault = "") {
   $("main").querySelector("input").focus();
 }
 
-// Wait for requests in flight before logging out, so that they do not report an expired token.
-async function leave() {
-  stop();
-  state.session = null;
-  await running;
-  await api.logOut().catch(() => {});
+// Logging out needs no server: the token exists only in the tabs.
+function leave() {
+  savedToken.clear();
   showLogin();
 }
 
+function reject(token, message) {
+  if (token && token === savedToken.current()) savedToken.clear();
+  showLogin(message);
+}
+
+// Verify a token, and show the dashboard unless a logout or another login came in between.
+async function logIn(token, isNew) {
+  const loginId = ++latestLoginId;
+  let session;
+  try {
+    session = await api.whoIs(token);
+  } catch (error) {
+    if (loginId === latestLoginId) throw error;
+  }
+  if (loginId !== latestLoginId) return;
+  if (token && isNew) savedToken.save(token);
+  if (token && token !== savedToken.current()) { showLogin(LOGGED_OUT); return; }
+  state.token = token;
+  api.useToken(token);
+  begin(session);
+}
+
 // A link may carry a token in its URL fragment, which browsers do not send to the server.
-async function start() {
+function takeLinkToken() {
   const token = new URLSearchParams(location.hash.slice(1)).get("token");
   if (token) history.replaceState(null, "", location.pathname);
+  return token;
+}
+
+async function start(linkToken = takeLinkToken()) {
+  const token = linkToken || await savedToken.find();
   try {
-    begin(token ? await api.logIn(token) : await api.whoAmI());
+    await logIn(token, Boolean(linkToken));
   } catch (error) {
-    if (!(error.status < 500)) {
-      setTimeout(start, 2000);
+    if (error.status === 401) {
+      reject(token, linkToken ? error.message : token && LOGGED_OUT);
+    } else if (error.status < 500) {
+      showLogin(error.message);
+    } else {
+      const loginId = latestLoginId;
+      setTimeout(() => loginId === latestLoginId && start(linkToken), 2000);
       if (!state.session) render($("main"), h("p", { class: "alarm held", role: "alert" }, "This manager is unreachable. Retrying…"));
-      return;
     }
-    showLogin(token ? error.message : "");
   }
 }
 
+savedToken.watch(() => {
+  const token = savedToken.current();
+  if (token === state.token) return;
+  if (token) start(); else showLogin(LOGGED_OUT);
+});
 addEventListener("hashchange", () => {
   if (location.hash.startsWith("#token=")) { start(); return; }
   draw();
