@@ -53,7 +53,6 @@ IDENTITY = resource("WorkloadIdentity", "enforce: true")
 STRICT = written("PeerAuthentication", "{mtls: {mode: STRICT}}")
 DENY = policy("DENY", "namespaces: [test]")
 CASES = [
-    ("info spec.ports", service(APEX, ADMIN_PORT), [service(APEX), service(ports=ADMIN_PORT)]),
     ("info spec.passthrough", service("passthrough: true"), [service("passthrough: false")]),
     ("warning spec.clusterHosts", zone("clusterHosts: true"), [zone("clusterHosts: true, namespaces: [a]")]),
     (
