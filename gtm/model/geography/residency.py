@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Extends `routing.policy.residency` to the clients of a ClientMap without `default`.
+"""Applies `routing.policy.residency` to the clients of a ClientMap, and to the gateways that they reach.
 
 An area's border is approximate, and an unlocated client may be anywhere. A rule that names an area must
 therefore also hold for the clients that no rule names.
@@ -17,10 +17,13 @@ RegionsByLocality = dict[str, frozenset[str]]
 def allowed_regions_by_locality(
     residency: Mapping[str, Sequence[str]], client_map: ClientMapSpec | None
 ) -> RegionsByLocality:
-    """Return the restrictions of a map with areas. Elsewhere, a locality has only its region's rule."""
-    if not residency or client_map is None or not client_map.has_areas:
+    """Return the restrictions of the map's localities. Without areas, each has only its region's rule."""
+    if not residency or client_map is None:
         return {}
     localities = client_map.all_localities
+    if not client_map.has_areas:
+        regions = {locality.name: locality.locality.region for locality in localities}
+        return {name: frozenset(residency[region]) for name, region in regions.items() if region in residency}
     allowed: RegionsByLocality = {}
     for locality in localities:
         names = {locality.locality.region} | (AREA_NAMES & {locality.name})

@@ -69,7 +69,7 @@ def check_unlisted_clients(
     """Report residency rules that leave no cluster for unlocated clients and the areas without a rule."""
     for service in services:
         policy = service.spec.routing.policy
-        if policy is None or client_map is None:
+        if policy is None or client_map is None or not client_map.spec.has_areas:
             continue
         regions = {
             cluster.spec.locality.region

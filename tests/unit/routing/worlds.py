@@ -4,7 +4,7 @@
 from typing import Any
 
 from gtm.health.fleet import view_fleet
-from gtm.model.document import Cluster, ClusterSpec, Routing
+from gtm.model.document import ClientMap, Cluster, ClusterSpec, Routing
 from gtm.model.document_base import LocalityPart, Metadata
 from gtm.model.ids import Position
 from gtm.model.ledger import LedgerWrite, ServiceLedger
@@ -50,6 +50,16 @@ def world(
         services=Map({WEB: Map({name: report(name, total, count) for name, count in counts.items()})}),
         heartbeats=Map({name: WitnessHeartbeat(instance="i", sequence=1, round=1) for name in counts}),
     ).evolve(**changes)
+
+
+def client_map_of_regions(*regions: str) -> ClientMap:
+    """A map without areas. Each region has one locality, and the last is the default."""
+    localities = [
+        {"name": region, "locality": {"region": region}, "cidrs": [f"10.{index}.0.0/16"]}
+        for index, region in enumerate(regions)
+    ]
+    spec = {"default": regions[-1], "localities": localities}
+    return ClientMap.model_validate({"metadata": {"name": "default"}, "spec": spec})
 
 
 def facts(**parts: Any) -> Map[Any, ServiceLedger]:
