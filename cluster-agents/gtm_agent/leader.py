@@ -140,6 +140,8 @@ class Leader:
                 self._unstored_gate_states,
             )
             yield Task("gate states", send)
+        if local.private_ranges:
+            yield Task("private ranges", partial(local.private_ranges.run, self._etcd_view))
         yield Task("site reports", self._site_reports.run)
         yield Task("first report", self._start_reporting, is_essential=True)
         kubernetes_source = self._settings.sources[0].kubernetes

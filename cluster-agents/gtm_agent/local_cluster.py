@@ -30,6 +30,7 @@ from gtm_agent.gateways.gate_controller import GateController
 from gtm_agent.gateways.grpc_xds import GrpcClientXdsServer
 from gtm_agent.gateways.last_accepted import LastAcceptedStore
 from gtm_agent.gateways.leader_orders import LeaderOrders
+from gtm_agent.gateways.private_ranges import PrivateRangesWatcher
 from gtm_agent.gateways.self_probe import SelfProbe
 from gtm_agent.health._connect_probes import try_connect
 from gtm_agent.health._ejected_ports import EjectedPorts
@@ -88,6 +89,7 @@ class AgentLocalComponents:
             allows_drill_faults=settings.drills.allows_gateway_faults,
         )
         self._certificates = self._open_certificate_watcher()
+        self.private_ranges = self._open_private_ranges()
         self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
         self._refused_ports, self._ejected_ports = self._open_port_monitors()
         self.gateway_server.load_callbacks.append(self._on_load)
@@ -166,6 +168,14 @@ class AgentLocalComponents:
         return HostCertificateWatcher(
             self.kubernetes, source.certificates, lambda: merger.assignment, merger.set_host_certificates
         )
+
+    def _open_private_ranges(self) -> PrivateRangesWatcher | None:
+        """In Kubernetes, the gateway's Services decide which ports are reachable from outside."""
+        settings = self._settings
+        if self.kubernetes or all(gateway.external for gateway in settings.gateways):
+            return None
+        self.merger.require_private_ranges()
+        return PrivateRangesWatcher(settings.cluster, settings.state_dir, self.merger.set_private_ranges)
 
     def _open_port_monitors(self) -> tuple[RefusedPorts, EjectedPorts]:
         connect = partial(try_connect, self._settings.checks.allowed_networks)

@@ -377,3 +377,5 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     Only connections of TCP and TLS services are counted."""
     workers: int = 0
     """The most worker threads that a replica runs, or 0 if none has reported them."""
+    denied_ports: tuple[PortNumber, ...] = ()
+    """The egress and private TCP ports that keep closing connections from outside the private ranges."""

@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import ip_network
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
@@ -19,6 +20,7 @@ from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position, ServiceKey
+from gtm.model.private_ranges import Network
 from gtm.store.known_lineages import KnownLineages
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.gateway.host_certificates import HostCertificate
@@ -78,6 +80,8 @@ class ConfigMerger:
         self._unreachable_gateways: frozenset[GatewayAddress] = frozenset()
         self._host_certificates: tuple[HostCertificate, ...] | None = None
         self._awaits_certificates = False
+        self._private_ranges: tuple[Network, ...] | None = None
+        self._awaits_private_ranges = False
         self._last_valid: XdsSnapshot | None = None
         self._sent_snapshots: dict[str, XdsSnapshot] = {}
         self._validation_errors: list[str] = []
@@ -141,6 +145,18 @@ class ConfigMerger:
             self._awaits_certificates = False
             self._merge_soon()
 
+    def require_private_ranges(self) -> None:
+        """Leave the gateways' configuration as it is until `set_private_ranges` is called."""
+        self._awaits_private_ranges = True
+
+    def set_private_ranges(self, listed_ranges: tuple[Network, ...]) -> None:
+        """Limit the private ports to the default ranges, these ranges and each gateway's own address."""
+        if listed_ranges != self._private_ranges:
+            self._private_ranges = listed_ranges
+            self._awaits_private_ranges = False
+            if self._endpoints_by_service is not None:
+                self._merge_soon()
+
     def keys_changed(self) -> None:
         """Schedule a merge after a key pair is replaced."""
         self._merge_soon()
@@ -154,7 +170,8 @@ class ConfigMerger:
         self._is_merge_scheduled = False
         changed = frozenset(self._changed_services)
         self._changed_services = set()
-        if self.assignment is None or self._endpoints_by_service is None or self._awaits_certificates:
+        is_waiting = self._awaits_certificates or self._awaits_private_ranges
+        if self.assignment is None or self._endpoints_by_service is None or is_waiting:
             self._changed_services |= changed
             return
         with self._merge_duration.time():
@@ -189,7 +206,9 @@ class ConfigMerger:
                 self._errors.inc()
                 _log.error("gateway_keys_unusable", gateway=gateway.name, faults=error.faults)
                 continue
-            local_gateway = _local_gateway(gateway, allows_drill_faults=self._allows_drill_faults)
+            local_gateway = _local_gateway(
+                gateway, self._private_ranges, allows_drill_faults=self._allows_drill_faults
+            )
             keys_by_gateway[local_gateway] = replace(keys, host_certificates=self._host_certificates)
         return self._pipeline.build(
             assignment,
@@ -275,7 +294,14 @@ class ConfigMerger:
         return time.thread_time() - start_s
 
 
-def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = False) -> LocalGateway:
+def _local_gateway(
+    gateway: GatewaySettings,
+    listed_ranges: tuple[Network, ...] | None = None,
+    *,
+    allows_drill_faults: bool = False,
+) -> LocalGateway:
+    own_addresses = [ip_network(address) for address in (gateway.address, gateway.bind) if address]
+    own_addresses = [network for network in own_addresses if not network.is_unspecified]
     return LocalGateway(
         name=gateway.name,
         bind_address=gateway.bind or gateway.address or "",
@@ -287,6 +313,7 @@ def _local_gateway(gateway: GatewaySettings, *, allows_drill_faults: bool = Fals
         egress_trusted_hops=gateway.egress_trusted_hops,
         public_trusted_hops=gateway.public_trusted_hops,
         allows_drill_faults=allows_drill_faults,
+        private_ranges=None if listed_ranges is None else (*listed_ranges, *own_addresses),
     )
 
 

@@ -99,6 +99,7 @@ class GatewayReplicas:
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),
             workers=max(status.workers for status in statuses),
+            denied_ports=tuple(sorted({port for status in statuses for port in status.denied_ports})),
         )
 
     def _drained_traffic(self) -> dict[str, SideTraffic]:
@@ -227,6 +228,10 @@ class GatewayReplicas:
     def record_workers(self, node_id: str, workers: int) -> None:
         if node_id in self._sessions:
             self._sessions[node_id].record_workers(workers)
+
+    def record_denied_ports(self, node_id: str, denied_ports: frozenset[int]) -> None:
+        if node_id in self._sessions:
+            self._sessions[node_id].record_denied_ports(denied_ports)
 
     def rejected_resources(self, node_id: str) -> Mapping[tuple[str, str], str]:
         """Return the NACK message of each replaced resource of an Envoy, by type and name."""

@@ -43,6 +43,7 @@ from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, Xds
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
+from gtm_agent.gateways.private_ranges import DeniedPorts
 
 _log = structlog.get_logger()
 
@@ -114,6 +115,7 @@ class GatewaySession:
         self._traffic_by_listener: Mapping[str, SideTraffic] = {}
         self._ejected: dict[str, int] = {}
         self._workers = 0
+        self._denied = DeniedPorts()
         self.status = GatewayStatus(connected=False, since_s=round(time.time(), 3))
 
     @property
@@ -221,6 +223,12 @@ class GatewaySession:
     def record_workers(self, workers: int) -> None:
         if workers != self._workers:
             self._workers = workers
+            self._report_status()
+
+    def record_denied_ports(self, denied_ports: frozenset[int]) -> None:
+        before = self._denied.ports
+        self._denied.record(denied_ports)
+        if self._denied.ports != before:
             self._report_status()
 
     def _is_drained(self) -> bool:
@@ -336,6 +344,7 @@ class GatewaySession:
             keeps_sessions=TCP_SESSIONS in self.extensions,
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
+            denied_ports=self._denied.ports if self._client.connected else (),
         )
         if _sync_state(status) == _sync_state(self.status):
             return status

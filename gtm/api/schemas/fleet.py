@@ -158,6 +158,8 @@ class GatewayRow(Struct):
     backend_traffic: dict[ServiceName, SideTraffic] = {}
     """The traffic that still reaches the cluster's endpoints, for each service that is drained there. The key
     '' has the total during a drain of the cluster. Only connections of TCP and TLS services are counted."""
+    denied_ports: list[int] = []
+    """The egress and private TCP ports that keep closing connections from outside the private ranges."""
 
 
 class ServiceRow(Struct):

@@ -363,6 +363,7 @@ def gateway_views(
             "backend_traffic": {
                 name: to_json_value(traffic) for name, traffic in status.backend_traffic.items()
             },
+            "denied_ports": list(status.denied_ports),
             "nacks": [
                 {
                     "type": nack.type_url.rpartition(".")[2],

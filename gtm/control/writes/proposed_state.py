@@ -3,7 +3,7 @@
 
 from collections.abc import Collection, Sequence
 
-from gtm.model.document import AuthorizationPolicy, Document
+from gtm.model.document import AuthorizationPolicy, Cluster, Document
 from gtm.model.ids import DocumentKey
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
@@ -39,9 +39,11 @@ def states_around(
 
 
 def changes_behavior(old: Document | None, new: Document) -> bool:
-    """Return whether writing `new` can affect traffic. Only an AuthorizationPolicy's annotations can."""
+    """Return whether writing `new` can affect traffic. Most annotations cannot."""
     if old is None or isinstance(new, AuthorizationPolicy):
         return old != new
+    if isinstance(old, Cluster) and isinstance(new, Cluster) and old.private_ranges != new.private_ranges:
+        return True
     return (old.spec, old.metadata.labels) != (new.spec, new.metadata.labels)
 
 

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `Cluster` and `Witness` resources: location, trust domain and voting site."""
 
-from typing import Literal
+from typing import Literal, Self
 
-from pydantic import Field
+from pydantic import Field, ValidationInfo, model_validator
 
 from gtm.model.document.export_to import MAX_NAMESPACES
 from gtm.model.document_base import (
+    APPLY_CONTEXT,
     ClusterWideBase,
     CoordinatesPart,
     HostPort,
@@ -15,6 +16,7 @@ from gtm.model.document_base import (
     Part,
     ValidTrustDomainName,
 )
+from gtm.model.private_ranges import PRIVATE_RANGES_ANNOTATION, Network, parse_ranges
 
 
 class ClusterLimitsPart(Part):
@@ -74,6 +76,26 @@ class Cluster(ClusterWideBase):
     def site(self) -> str:
         """The site from which the cluster's agent votes as a witness."""
         return self.spec.site or self.metadata.name
+
+    @property
+    def private_ranges(self) -> tuple[Network, ...]:
+        """The further ranges that may call its gateways' private ports. An invalid stored list has none."""
+        try:
+            return parse_ranges(self.metadata.annotations.get(PRIVATE_RANGES_ANNOTATION, ""))
+        except ValueError:
+            return ()
+
+    @model_validator(mode="after")
+    def _valid_private_ranges(self, info: ValidationInfo) -> Self:
+        if info.context == APPLY_CONTEXT:
+            try:
+                parse_ranges(self.metadata.annotations.get(PRIVATE_RANGES_ANNOTATION, ""))
+            except ValueError as error:
+                raise ValueError(
+                    f"metadata.annotations: {PRIVATE_RANGES_ANNOTATION} is invalid, because {error}; "
+                    "list ranges such as 198.51.100.0/24, separated by commas"
+                ) from None
+        return self
 
 
 class WitnessSpec(Part):

@@ -29,6 +29,7 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import CallerClass
+from gtm.xds.gateway.outside_callers import DENIED_PORT_TAG, DENIED_STAT, OUTSIDE_FILTER
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
@@ -173,6 +174,23 @@ def with_response_stats(resource: Resource) -> Resource:
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
+
+
+@lru_cache(maxsize=1 << 12)
+def with_denial_stats(resource: Resource) -> Resource:
+    """Count the connections that a private listener closes because of their source address."""
+    if OUTSIDE_FILTER.encode() not in resource.body:
+        return resource
+    message = listener_pb2.Listener.FromString(resource.body)
+    logger = _call_logger(
+        DENIED_STAT, {DENIED_PORT_TAG: str(message.address.socket_address.port_value)}, None
+    )
+    for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
+        proxy = tcp_proxy_pb2.TcpProxy()
+        if network_filter.name == OUTSIDE_FILTER and network_filter.typed_config.Unpack(proxy):
+            proxy.access_log.append(logger)
+            network_filter.typed_config.CopyFrom(pack(proxy))
+    return make_resource(LISTENER, resource.name, message)
 
 
 @lru_cache(maxsize=1 << 8)

@@ -20,6 +20,7 @@ from gtm.xds.gateway.attempt_stats import (
     can_count_responses,
     with_attempt_stats,
     with_backend_stats,
+    with_denial_stats,
     with_response_stats,
 )
 from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
@@ -40,6 +41,7 @@ def exempt_internal_listeners(snapshot: XdsSnapshot, envoy_extensions: AbstractS
 def count_attempts(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     if can_count_attempts(envoy_extensions):
         snapshot = _map_listeners(snapshot, with_attempt_stats)
+        snapshot = _map_listeners(snapshot, with_denial_stats)
     if can_count_responses(envoy_extensions):
         snapshot = _map_listeners(snapshot, with_response_stats)
     return snapshot

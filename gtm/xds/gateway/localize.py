@@ -14,6 +14,7 @@ from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
+from gtm.model.private_ranges import Network
 from gtm.xds.gateway.host_certificates import (
     HostCertificate,
     ServerNames,
@@ -22,6 +23,7 @@ from gtm.xds.gateway.host_certificates import (
     select_certificates,
 )
 from gtm.xds.gateway.local_endpoints import LocalEndpoint, build_load_assignment
+from gtm.xds.gateway.outside_callers import deny_outside_callers
 from gtm.xds.gateway.unused_filters import disable_unused_filters
 from gtm.xds.resource import (
     CLUSTER,
@@ -72,7 +74,8 @@ class LocalGateway:
     """One gateway's listener addresses and settings. Port 0 disables a listener.
 
     `http3` adds HTTP/3 to the public listener if it has a key pair. `public_sds_secret_name` names that key
-    pair on an external SDS server; '' = no external server.
+    pair on an external SDS server; '' = no external server. The egress listener and the private TCP ports
+    admit the default private ranges and `private_ranges`. With None, as in Kubernetes, they admit everyone.
     """
 
     name: str
@@ -85,6 +88,7 @@ class LocalGateway:
     egress_trusted_hops: int | None = None
     public_trusted_hops: int | None = None
     allows_drill_faults: bool = False
+    private_ranges: tuple[Network, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
@@ -331,6 +335,8 @@ def _bind_listener(
     }
     trust_hops(listener, hops.get(resource.name))
     disable_unused_filters(listener, allows_drill_faults=gateway.allows_drill_faults)
+    if resource.name == ListenerName.EGRESS and gateway.private_ranges is not None:
+        deny_outside_callers(listener, gateway.private_ranges)
     if server_names:
         add_host_chains(listener, server_names)
     if resource.name == ListenerName.PUBLIC and gateway.public_sds_secret_name:
@@ -383,14 +389,16 @@ def _is_inbound(gateway_port_listener: Resource) -> bool:
 def _bind_ports(assignment: XdsSnapshot, gateway: LocalGateway) -> dict[str, Resource]:
     taken = conflicting_ports(assignment, gateway)
     return {
-        listener.name: _bind_port(listener, gateway.bind_address, port)
+        listener.name: _bind_port(listener, gateway, port)
         for port, listener in _served_port_listeners(assignment, gateway)
         if port not in taken
     }
 
 
 @lru_cache(maxsize=1 << 12)
-def _bind_port(resource: Resource, address: str, port: int) -> Resource:
+def _bind_port(resource: Resource, gateway: LocalGateway, port: int) -> Resource:
     listener = listener_pb2.Listener.FromString(resource.body)
-    listener.address.CopyFrom(socket_address(address, port))
+    listener.address.CopyFrom(socket_address(gateway.bind_address, port))
+    if not _is_inbound(resource) and gateway.private_ranges is not None:
+        deny_outside_callers(listener, gateway.private_ranges)
     return make_resource(LISTENER, resource.name, listener)

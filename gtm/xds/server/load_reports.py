@@ -35,6 +35,7 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.ids import LocalityName, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
+from gtm.xds.gateway.outside_callers import read_denied_ports
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
@@ -149,6 +150,8 @@ class GatewayLoad:
     """Envoy's worker threads, or 0 if its bootstrap does not report them."""
     ejecting_egress_clusters: frozenset[str] = frozenset()
     """The egress clusters that had an ejected endpoint or peer gateway during the interval."""
+    denied_ports: frozenset[int] = frozenset()
+    """The private ports that closed a connection from outside the private ranges."""
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -252,6 +255,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         failed_responses=read_failures((tags, failure_status(tags), count) for tags, count in counters),
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
+        denied_ports=read_denied_ports(counters),
     )
 
 

@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Follows the private ranges that the Cluster lists, and tracks the ports that deny other callers.
+
+The agent reads the Cluster from etcd, so the restriction does not depend on a manager's release. It saves the
+list, so that a restart without etcd locks out no listed caller.
+"""
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable
+from pathlib import Path
+
+import structlog
+
+from gtm.files.atomic import replace_file
+from gtm.model.private_ranges import Network, parse_ranges
+from gtm.waiting import until_tick_s, wait_for_event
+from gtm.witness.registry import WitnessView
+
+_log = structlog.get_logger()
+
+FILE_NAME = "private-ranges"
+FIRST_READ_TIMEOUT_S = 10.0
+"""Without a saved list, gateways keep their configuration for this long while the agent waits for etcd."""
+_POLL_INTERVAL_S = 1.0
+_WINDOW_REPORTS, _MIN_DENYING_REPORTS = 12, 3
+
+
+class PrivateRangesWatcher:
+    """Calls `on_change` with the saved list on construction, and with each new list."""
+
+    def __init__(
+        self, cluster: str, state_dir: Path, on_change: Callable[[tuple[Network, ...]], None]
+    ) -> None:
+        self._cluster = cluster
+        self._path = state_dir / FILE_NAME
+        self._on_change = on_change
+        self._saved = self._load()
+        if self._saved is not None:
+            on_change(self._saved)
+
+    async def run(self, etcd_view: WitnessView) -> None:
+        """Follow the Cluster until cancelled. While it is missing, the last list stays in effect."""
+        if self._saved is None and not await wait_for_event(etcd_view.listed, FIRST_READ_TIMEOUT_S):
+            _log.warning("private_ranges_unknown", effect="only the default ranges are admitted")
+        ranges = self._saved or ()
+        while True:
+            if cluster := etcd_view.world.clusters().get(self._cluster):
+                ranges = cluster.private_ranges
+            self._on_change(ranges)
+            if cluster and ranges != self._saved:
+                await asyncio.to_thread(self._save, ranges)
+            await asyncio.sleep(until_tick_s(_POLL_INTERVAL_S))
+
+    def _load(self) -> tuple[Network, ...] | None:
+        try:
+            return parse_ranges(self._path.read_text())
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError) as error:
+            _log.error("private_ranges_unreadable", path=str(self._path), reason=str(error))
+            return None
+
+    def _save(self, ranges: tuple[Network, ...]) -> None:
+        try:
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            replace_file(self._path, ",".join(map(str, ranges)).encode(), 0o600)
+            self._saved = ranges
+        except OSError as error:
+            _log.error("private_ranges_not_saved", reason=str(error))
+
+
+class DeniedPorts:
+    """The ports of one Envoy that keep closing connections from outside the private ranges.
+
+    A burst, such as a port scan, does not count. A port stays listed until a minute of reports has no denial,
+    which also limits the writes to etcd that a stranger can cause.
+    """
+
+    def __init__(self) -> None:
+        self._reports: deque[frozenset[int]] = deque(maxlen=_WINDOW_REPORTS)
+        self.ports: tuple[int, ...] = ()
+
+    def record(self, denied_ports: frozenset[int]) -> None:
+        self._reports.append(denied_ports)
+        counts = Counter(port for report in self._reports for port in report)
+        self.ports = tuple(
+            port for port in sorted(counts) if counts[port] >= _MIN_DENYING_REPORTS or port in self.ports
+        )
