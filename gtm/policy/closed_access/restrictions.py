@@ -27,7 +27,7 @@ def find_unmet_tls(resources: DocumentSet) -> Iterator[ClosedAccess]:
     if not tls_rules:
         return
     rule_index, tls_index = index_rules_by_host(resources.destination_rules), index_tls_rules(tls_rules)
-    for service in _services(resources):
+    for service in served_services(resources):
         candidates = tls_index.of(service)
         closing = {
             rule.key: rule
@@ -119,7 +119,8 @@ def find_source_denials(resources: DocumentSet) -> Iterator[ClosedAccess]:
             )
 
 
-def _services(resources: DocumentSet) -> list[GlobalService]:
+def served_services(resources: DocumentSet) -> list[GlobalService]:
+    """Return the services that gateways serve, including external hosts."""
     proxied = resources.proxied
     external = translate_service_entries(resources.service_entries, proxied, resources.destination_rules)
     return [*proxied, *external.values()]
@@ -129,5 +130,5 @@ def _routes_and_index(resources: DocumentSet) -> tuple[Sequence[HttpRouteResourc
     merged = merge_all_delegates(resources.virtual_services)
     routes: list[HttpRouteResource] = [*(each.document for each in merged), *resources.gateway_routes]
     return routes, build_analysis_host_index(
-        _services(resources), resources.destination_rules, resources.gateways, routes, resources.grants
+        served_services(resources), resources.destination_rules, resources.gateways, routes, resources.grants
     )

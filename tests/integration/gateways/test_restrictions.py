@@ -5,10 +5,14 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import aiohttp
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from gtm.federation.ca.operations import init_trust_domain
 from gtm.policy.load import load_documents
@@ -136,6 +140,38 @@ async def test_a_missing_file_closes_plaintext_but_keeps_working_tls(
     assert any("/no/such/ca.pem" in message for message in reverted_resources(eu.memory).values())
     await apply(gateways, entry(server.port))
     await until_status(gateways, session, 200, "web.shop.global")
+    await server.close()
+
+
+def certificate_and_crl(authority: Path, *revoked_serials: int) -> bytes:
+    certificate, now = authority.with_suffix(".pem").read_bytes(), datetime.now(UTC)
+    entries = [x509.RevokedCertificateBuilder(serial, now).build() for serial in revoked_serials]
+    issuer = x509.load_pem_x509_certificate(certificate).subject
+    builder = x509.CertificateRevocationListBuilder(
+        issuer, now - timedelta(hours=1), now + timedelta(days=1), [], entries
+    )
+    key = load_pem_private_key(authority.with_suffix(".key").read_bytes(), None)
+    return certificate + builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+async def test_crls_in_the_ca_file_replace_the_rejected_field(
+    gateways: Mesh, session: aiohttp.ClientSession, tmp_path: Path
+) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "pair.pem")
+    server = await Backend("secure").start(tls=context)
+    serial = x509.load_pem_x509_certificate((tmp_path / "pair.pem").read_bytes()).serial_number
+    for revoked, expected in (((), 200), ((serial,), 503)):
+        file, authority = tmp_path / f"{expected}.pem", tmp_path / "ca"
+        file.write_bytes(
+            certificate_and_crl(authority / "root")
+            + certificate_and_crl(authority / "intermediate", *revoked)
+        )
+        await apply(
+            gateways,
+            entry(server.port) + rule(f"trafficPolicy: {{tls: {{mode: SIMPLE, caCertificates: {file}}}}}"),
+        )
+        await until_status(gateways, session, expected)
     await server.close()
 
 

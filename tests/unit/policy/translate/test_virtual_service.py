@@ -97,7 +97,7 @@ def test_all_errors_are_reported_together_with_their_lines() -> None:
     documents, findings = load_documents(HEAD + text)
     assert documents == []
     assert sorted((each.path, each.line, each.severity.value) for each in findings) == [
-        ("spec.exportTo", 6, "warning"),
+        ("spec.exportTo", 6, "error"),
         ("spec.http[0].rout", 9, "error"),
         ("spec.http[0].timeout", 8, "error"),
         ("spec.http[1].fault.abort.http2Error", 10, "error"),
