@@ -16,6 +16,7 @@ from gtm.model.expiry import CertificateDates
 from gtm.model.hosts.host_services import host_service_name
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import GateState
+from gtm.store import keys
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.waiting import until_tick_s, wait_for_event
@@ -109,6 +110,7 @@ class Leader:
             lambda: local_cluster.gates.reports,
             monotonic_s=time.monotonic,
             unix_time_s=time.time,
+            base_profile=local_cluster.base_profile,
         )
         self._site_reports = SiteReportSender(
             site_nodes or SiteNodes(settings),
@@ -225,8 +227,11 @@ class Leader:
             local.source.set_has_reports(has_stored_service_reports=reporter.has_stored_services())
         await self._etcd_view.listed.wait()
         await local.observer.settled.wait()
+        await local.is_identified.wait()
         await local.gateway_addresses.refresh()
         await local.balancers.refresh()
+        if local.secret_owners:
+            local.secret_owners.restore(publisher.stored().get(keys.profile(self._settings.cluster)))
         reporter.restore()
         self._hooks.restore(publisher.stored())
         reporter.publish_profile()  # must precede reports that name its gateways

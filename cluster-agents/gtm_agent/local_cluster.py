@@ -4,12 +4,15 @@
 The leader and a standby both run them.
 """
 
+import asyncio
 from collections.abc import Iterable, Iterator
 from functools import partial
 
+from msgspec import UNSET
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
+from gtm.model.report import ClusterProfile
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.vote import NetworkPolicyConflict
 from gtm.supervision import Task
@@ -37,10 +40,12 @@ from gtm_agent.health._ejected_ports import EjectedPorts
 from gtm_agent.health._refused_ports import RefusedPorts
 from gtm_agent.health.gateway_checks import GatewayChecks
 from gtm_agent.health.observer import HealthObserver
+from gtm_agent.health.secret_owners import SecretOwners
 from gtm_agent.health.summary import EndpointHealthState
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.missed_pods import MissedPodScanner
 from gtm_agent.injection.webhook import InjectionWebhook
+from gtm_agent.kubernetes.cluster_uid import read_cluster_uid
 from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.link_monitor import LinkMonitor
 from gtm_agent.probes.prometheus import AgentPrometheusClient
@@ -69,6 +74,8 @@ class AgentLocalComponents:
         self.report_updates = updates = ReportUpdates()
         self.kubernetes = open_kubernetes(settings)
         self.source = source = open_source(settings, self.kubernetes, registry)
+        self.secret_owners = self._open_secret_owners()
+        self.is_identified = asyncio.Event()
         self.observer = self._open_observer(identities, registry)
         self.gateway_server = GatewayServer(
             settings,
@@ -130,11 +137,17 @@ class AgentLocalComponents:
             self.gates.set_assignment(self.merger.assignment)
             self._update_grpc_and_imports(self.merger.assignment)
 
+    def _open_secret_owners(self) -> SecretOwners | None:
+        """The operator writes a static service list, so its checks may name any secret."""
+        if not isinstance(self.source, KubernetesSource):
+            return None
+        return SecretOwners(self.source, self._settings.checks, self._settings.state_dir)
+
     def _open_observer(self, identities: AgentIdentityFiles, registry: CollectorRegistry) -> HealthObserver:
         settings = self._settings
         prometheus = AgentPrometheusClient(settings.prometheus)
         observer = HealthObserver(
-            self.source,
+            self.secret_owners or self.source,
             self._on_health_changed,
             registry,
             prometheus,
@@ -233,10 +246,25 @@ class AgentLocalComponents:
             self._network = NetworkWatch(self.kubernetes, egress)
             self._interception = InterceptionReporter(self.kubernetes, self.source, self._network)
 
+    def base_profile(self) -> ClusterProfile:
+        """Return the cluster's profile without its gateways."""
+        return ClusterProfile(
+            kubernetes_uid=self.gates.records.kubernetes_uid or UNSET,
+            kept_secrets=self.secret_owners.kept if self.secret_owners else UNSET,
+        )
+
+    async def _identify_cluster(self) -> None:
+        if self.kubernetes:
+            await self.observer.settled.wait()
+            self.gates.records.kubernetes_uid = await read_cluster_uid(self.kubernetes)
+            self.gates.update_orders()
+        self.is_identified.set()
+
     def tasks(self) -> Iterator[Task]:
         merger, updates = self.merger, self.report_updates
         yield Task("service discovery", self.observer.run_source, is_essential=True)
         yield Task("health checks", self.observer.run_probes, is_essential=True)
+        yield Task("cluster identity", self._identify_cluster)
         yield Task("gates", self.gates.run)
         yield Task("open replicas", self.gates.open_replicas.run)
         yield Task("assignment cache", merger.run_cache)

@@ -57,6 +57,8 @@ class ProbeSpec:
     thresholds: RiseFallThresholds = RiseFallThresholds(rise=3, fall=2)
     query_bounds: Bounds = Bounds()
     full_health_check: HealthCheck | None = None
+    rejection: str = ""
+    """Why the probe must not run. It is then inconclusive."""
 
     @property
     def reads_response(self) -> bool:

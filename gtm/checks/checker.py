@@ -81,7 +81,8 @@ def request_identity(target: CheckTarget, address: str) -> Hashable:
     check = target.check
     sends_name = check.uses_tls or check.protocol not in {"TCP", "ICMP"}
     fields = (value for name, value in vars(check).items() if name not in {"rise", "fall", "host", "port"})
-    return address, target.port, _authority(target) if sends_name else "", target.sidecar_tls, *fields
+    name = _authority(target) if sends_name else ""
+    return address, target.port, name, target.sidecar_tls, target.rejection, *fields
 
 
 def timeout_reason(check: HealthCheck) -> str:
@@ -109,7 +110,9 @@ class AddressChecker:
         self._check = target.check
         self._address = address
         self._port = target.port
-        self._forbidden_reason = why_outside_allow_list(address, shared_state.settings.allowed_networks)
+        self._forbidden_reason = target.rejection or why_outside_allow_list(
+            address, shared_state.settings.allowed_networks
+        )
         self._authority = _authority(target)
         host = _host_of(self._authority)
         self._tls = (

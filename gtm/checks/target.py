@@ -30,6 +30,8 @@ class CheckTarget:
     """For a target behind a sidecar, the context to use if the sidecar rejects plaintext."""
     is_load_balancer: bool = False
     """Whether the target can respond without its backends. See `CheckScheduler.proven`."""
+    rejection: str = ""
+    """Why this process must not run the check, if it must not."""
 
 
 class AddressHealth(NamedTuple):

@@ -41,6 +41,7 @@ class ClusterView:
     ramps_paused_at: float | None
     self_probe_failed_listeners: tuple[str, ...]
     offered_listeners: tuple[Side, ...]
+    kubernetes_uid: str = ""
 
     @property
     def is_fully_healthy(self) -> bool:
@@ -178,6 +179,7 @@ def _cluster_view(world: World, cluster_name: str, cluster: Cluster) -> ClusterV
             public_gateways=usable[Side.PUBLIC],
         ),
         offered_listeners=tuple(side for side in Side if gateways_with_listener(profile.gateways, side)),
+        kubernetes_uid=profile.kubernetes_uid or "",
         ramps_paused_at=_ramps_paused_at(world, ledger, state),
         self_probe_failed_listeners=tuple(
             side.value

@@ -71,6 +71,8 @@ def _active_cluster_incident(world: World, plan: RoutingPlan, group: Group) -> I
         return _several_pass(group, passing)
     if not group.is_current:
         return _unconfirmed(world, group)
+    if group.is_rebuilt and not any(gate.is_open for gate in state.gates):
+        return _rebuilt(world, group)
     if follows_checks and not passing and (state.unhealthy or not state.is_reachable):
         return _none_passes(group)
     if not record.cluster:
@@ -185,6 +187,21 @@ def _unconfirmed(world: World, group: Group) -> Incident:
         severity=IncidentSeverity.WARNING,
         effect=f"{active} is still open, but would stay closed after a power cut.",
         reaction="gtm opens no other cluster, because the record may be old.",
+    )
+
+
+def _rebuilt(world: World, group: Group) -> Incident:
+    active = group.record.cluster
+    standby = best_target(group, excluded=active)
+    move = f"{_advise(world, group, standby)} " if standby else ""
+    return _incident(
+        group,
+        [active],
+        kind="active-closed",
+        summary=f"the active cluster {active} was rebuilt, so its database may be empty",
+        effect=_ALL_CLOSED,
+        reaction="gtm opens a rebuilt cluster only after a switchover.",
+        next_step=f"Check which database has the data. {move}{_advise(world, group, active)}",
     )
 
 

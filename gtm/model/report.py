@@ -76,6 +76,10 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
 
     gateways: tuple[Gateway, ...] = ()
     coordinates: Coordinates | None = None
+    kubernetes_uid: str | msgspec.UnsetType = msgspec.UNSET
+    """The UID of the namespace kube-system, which changes when the cluster is rebuilt."""
+    kept_secrets: tuple[tuple[str, str], ...] | msgspec.UnsetType = msgspec.UNSET
+    """Each namespace and secret file outside its directory that its annotations' checks may still send."""
 
 
 class LocalityHealth(msgspec.Struct, frozen=True, kw_only=True):

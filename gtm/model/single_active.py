@@ -78,6 +78,12 @@ class ActiveRecord(msgspec.Struct, frozen=True, kw_only=True):
     switchover: Switchover | None = None
     is_inherited: bool | msgspec.UnsetType = msgspec.UNSET
     """This process first read the record after a takeover or restore. Only its saved state has this field."""
+    kubernetes_uid: str | msgspec.UnsetType = msgspec.UNSET
+    """The Kubernetes cluster that had the name `cluster` when it became active. A manager adds it."""
+
+    def is_for_another_cluster(self, kubernetes_uid: str) -> bool:
+        """Return whether the cluster was rebuilt since it became active, and so may lack the data."""
+        return bool(self.kubernetes_uid and kubernetes_uid) and self.kubernetes_uid != kubernetes_uid
 
 
 class LeaderCandidate(msgspec.Struct, frozen=True, kw_only=True):

@@ -89,13 +89,14 @@ def begin(group: Group, request: SwitchoverRequest, owner: str, nonce: str) -> A
     """Return the record after a start, resume or abort that `gtm.switchover.preview` accepts."""
     record, change_id = replace(group.record, is_inherited=UNSET), f"{request.run_id}.{nonce}"
     if request.action == "abort":
-        cluster = record.cluster if knows_active_cluster(group) else ""
-        return ActiveRecord(cluster=cluster, change_id=change_id, lineage_id=group.lineage_id)
+        if knows_active_cluster(group):
+            return _unmoved(group, change_id)
+        return ActiveRecord(cluster="", change_id=change_id, lineage_id=group.lineage_id)
     if request.to and request.to == record.cluster and not request.has_command:
         # An old record stays old until the other clusters have confirmed this new change.
         if group.is_current and not knows_active_cluster(group):
             record = replace(record, lineage_id=_UNCONFIRMED)
-        return replace(record, change_id=change_id + _confirmation_suffix(group))
+        return replace(record, change_id=change_id + _confirmation_suffix(group), kubernetes_uid=UNSET)
     switchover = record.switchover or Switchover(
         id=nonce,
         target=request.to,
@@ -199,7 +200,17 @@ def reopen(group: Group, nonce: str) -> ActiveRecord:
     """Return the record that cancels the switchover. No run owns it, so no client takes it for a success."""
     record = group.record
     prefix = _reopened_prefix(record.switchover.run_id if record.switchover else "")
-    return ActiveRecord(cluster=record.cluster, change_id=prefix + nonce, lineage_id=group.lineage_id)
+    return _unmoved(group, prefix + nonce)
+
+
+def _unmoved(group: Group, change_id: str) -> ActiveRecord:
+    """Return the record of the previous cluster, which stays closed if it was rebuilt."""
+    return ActiveRecord(
+        cluster=group.record.cluster,
+        change_id=change_id,
+        lineage_id=group.lineage_id,
+        kubernetes_uid=group.record.kubernetes_uid,
+    )
 
 
 def _reopened_prefix(run_id: str) -> str:

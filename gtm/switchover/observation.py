@@ -103,6 +103,8 @@ class Group:
     """The RecoveryPlan that has a switchover step for one of the services."""
     has_unfinished_run: bool = False
     """Whether that plan has a run that must be resumed or aborted."""
+    is_rebuilt: bool = False
+    """Whether the record's cluster was rebuilt after it became active."""
 
     def cluster(self, name: str) -> ClusterState:
         return self.clusters.get(name) or _unknown_cluster(name, self.services[0])
@@ -162,6 +164,7 @@ def _observe(
         recovery_plan=_recovery_plan(world, str(latest.key), record),
         plan=plan,
         has_unfinished_run=run is not None and run.is_outstanding,
+        is_rebuilt=any(service.is_active_cluster_rebuilt for service in services),
     )
 
 

@@ -24,6 +24,8 @@ from gtm.store.protocol import Listing, Store
 _PREFIX = "active/"
 _NO_QUORUM = "the agent has not read this change from an etcd quorum"
 _TWO_TAKEOVERS = "two sites have taken over"
+_REBUILT = "the cluster was rebuilt after it became active, so its database may be empty"
+_UNIDENTIFIED = "the agent has not read the namespace kube-system, so the cluster may have been rebuilt"
 
 AskPeers = Callable[[Collection[str]], Awaitable[Collection[str]]]
 """Learns the lineages of the witnesses at these addresses, and returns the addresses that responded."""
@@ -43,6 +45,8 @@ class ActiveRecords:
         self._updated = asyncio.Event()
         self.get_world: Callable[[], World] = World
         """Supplies this cluster's site, also without a quorum."""
+        self.kubernetes_uid = ""
+        """Identifies this Kubernetes cluster, once the agent has read it."""
 
     def get(self, service: ServiceKey) -> ActiveRecord | None:
         return self._records.get(keys.active(service))
@@ -51,9 +55,11 @@ class ActiveRecords:
         """Return why this change must not open the cluster, or '' if it may."""
         if rejection := self._lineages.rejection(self._lineages.followed):
             return f"this site's etcd is out of date: {rejection}"
+        record = self.get(service)
+        if record and record.kubernetes_uid and record.kubernetes_uid != self.kubernetes_uid:
+            return _REBUILT if self.kubernetes_uid else _UNIDENTIFIED
         if self._trusted.get(keys.active(service)) == change_id:
             return ""
-        record = self.get(service)
         return self._obstacle if record and record.change_id == change_id else _NO_QUORUM
 
     def revocation(self, service: ServiceKey, active: ActiveCluster, epoch: int) -> str:

@@ -285,7 +285,8 @@ def check_target(spec: ProbeSpec, endpoint: ServiceEndpointKey) -> CheckTarget:
     """Return the check of one endpoint. The Host header defaults to its address and port."""
     address, port = endpoint.address, spec.port or endpoint.port
     authority = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
-    return CheckTarget(spec.full_health_check or _health_check(spec), address, port, authority)
+    check = spec.full_health_check or _health_check(spec)
+    return CheckTarget(check, address, port, authority, rejection=spec.rejection)
 
 
 @lru_cache(maxsize=4096)

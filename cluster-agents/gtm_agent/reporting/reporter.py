@@ -60,7 +60,10 @@ class ClusterReporter:
         gate_reports: Callable[[], Mapping[ServiceKey, GateReport]] = dict,
         monotonic_s: Callable[[], float] = lambda: math.inf,
         unix_time_s: Callable[[], float] = lambda: 0.0,
+        *,
+        base_profile: Callable[[], ClusterProfile] = ClusterProfile,
     ) -> None:
+        self._base_profile = base_profile
         self._monotonic_s = monotonic_s
         self._unix_time_s = unix_time_s
         self._gate_reports = gate_reports
@@ -114,7 +117,9 @@ class ClusterReporter:
         )
         own = tuple(map(self._with_capabilities, discovered + last_known))
         gateways = own + self._balancers.gateways(self._region)
-        self._publisher.want(keys.profile(self._cluster), encode(ClusterProfile(gateways=gateways)))
+        self._publisher.want(
+            keys.profile(self._cluster), encode(replace(self._base_profile(), gateways=gateways))
+        )
 
     def _with_capabilities(self, gateway: Gateway) -> Gateway:
         if gateway.name not in self._replicas:

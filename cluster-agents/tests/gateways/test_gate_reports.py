@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage, Takeover
-from gtm.model.single_active import ActiveCluster
+from gtm.model.single_active import ActiveCluster, ActiveRecord
 from gtm.store import keys
+from gtm.store.codec import encode
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
@@ -160,6 +161,38 @@ async def test_only_an_open_survivor_keeps_the_permission(
     agent.gates.update_orders()
     await agent.learn(*takeovers)
     assert await agent.opens_a_new_gateway() == (is_open and survives)
+
+
+@pytest.mark.parametrize(
+    ("recorded", "own", "is_serving", "obstacle"),
+    [
+        ({"kubernetes_uid": "old"}, "new", False, "was rebuilt"),
+        ({"kubernetes_uid": "old"}, "", False, "has not read the namespace kube-system"),
+        ({"kubernetes_uid": "old"}, "old", False, ""),
+        ({"kubernetes_uid": "old"}, "", True, ""),
+        ({"kubernetes_uid": "old"}, "new", True, ""),
+        ({}, "new", False, ""),
+    ],
+)
+async def test_a_rebuilt_cluster_stays_closed(tmp_path, recorded, own, is_serving, obstacle):
+    async def ask_peers(addresses):
+        return addresses
+
+    agent, store = Agent(tmp_path, "gw"), MemoryStore()
+    records = agent.gates.records
+    agent.activate("eu")
+    agent.count(is_open=is_serving)
+    agent.gates.update_orders()
+    record = ActiveRecord(cluster="eu", change_id="to eu", **recorded)
+    await store.commit((), [Put(keys.active(DB), encode(record))])
+    records.kubernetes_uid = "old"
+    task = asyncio.create_task(records.run(store, KnownLineages(), ask_peers))
+    await until(lambda: not records.obstacle(DB, "to eu"))
+    await cancel_and_wait(task)
+    records.kubernetes_uid = own
+    agent.gates.update_orders()
+    assert await agent.opens_a_new_gateway() == (not obstacle)
+    assert obstacle in agent.gates.reports[DB].reason
 
 
 async def test_a_newer_record_ends_the_permission(tmp_path):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Stores leader changes, cancels abandoned switchovers, and deletes unused records.
+"""Stores leader changes, cancels abandoned switchovers, and completes or deletes records.
 
 Every manager runs this task after each planning cycle, and compare-and-swap picks one writer.
 """
@@ -10,6 +10,8 @@ import uuid
 from contextlib import suppress
 
 import structlog
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.switchover import AbandonedSwitchovers
@@ -69,6 +71,27 @@ async def update_records(store: Store, fleet: FleetInputs, manager_name: str) ->
             compares = [Compare(PENDING, 0), *_unchanged(world, _service_keys(service))]
             with suppress(StaleWrite):
                 await store.commit(compares, [Delete(keys.active(service))])
+        else:
+            with suppress(StaleWrite):
+                await _record_kubernetes_uid(store, fleet, service)
+
+
+async def _record_kubernetes_uid(store: Store, fleet: FleetInputs, service: ServiceKey) -> None:
+    """Tie a record to the Kubernetes cluster that it has opened. Its change stays, so no gateway closes."""
+    world = fleet.world
+    record, resource = world.active[service], fleet.services.get(service)
+    is_stored = not any(key in world.rejected or key in world.held for key in _service_keys(service))
+    is_settled = not record.switchover and world.lineage.has_all_writes_of(record.lineage_id)
+    if resource is None or not (is_stored and is_settled) or world.rivals:
+        return
+    profile = world.profiles.get(record.cluster)
+    uid = record.kubernetes_uid or (profile.kubernetes_uid if profile else UNSET)
+    if resource.spec.routing.single_active == "leader":  # The database decides whether a cluster may serve.
+        uid = UNSET
+    if uid != record.kubernetes_uid:
+        compares = _unchanged(world, [keys.EPOCH, keys.profile(record.cluster), *_service_keys(service)])
+        value = codec.encode(replace(record, kubernetes_uid=uid, is_inherited=UNSET))
+        await store.commit(compares, [Put(keys.active(service), value)])
 
 
 async def _store_change(store: Store, world: World, change: LeaderChange, manager_name: str) -> None:

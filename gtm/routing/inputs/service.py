@@ -86,6 +86,15 @@ class ServiceInputs:
     calendar: Calendar = field(default_factory=Calendar)
     """Relates the ledger's plan times to the Unix times in agents' reports."""
 
+    @property
+    def is_active_cluster_rebuilt(self) -> bool:
+        """Whether a new Kubernetes cluster has taken the active cluster's name. Targets outlive a rebuild."""
+        record = self.active_record
+        view = self.cluster_views.get(record.cluster) if record else None
+        if record is None or view is None or self.targets_of(record.cluster) is not None:
+            return False
+        return record.is_for_another_cluster(view.kubernetes_uid)
+
     def targets_of(
         self, cluster_name: str, access: AccessPath = AccessPath.PUBLIC
     ) -> ClusterDestinations | None:

@@ -92,7 +92,10 @@ def _entrance_route(service: ServiceInputs, active: ActiveCluster) -> Route | No
 def _would_open_unconfirmed(service: ServiceInputs) -> bool:
     """Return whether DNS would start to answer with an old record's site, which no gateway protects."""
     record = service.active_record
-    if record is None or service.is_active_record_current or not record.is_inherited:
+    if record is None:
+        return False
+    is_inherited = record.is_inherited and not service.is_active_record_current
+    if not (is_inherited or (service.is_active_cluster_rebuilt and not record.switchover)):
         return False
     named = {record.cluster, record.switchover.target} if record.switchover else {record.cluster}
     return service.spec.headless or not all(

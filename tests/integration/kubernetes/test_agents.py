@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import keys
@@ -135,6 +136,8 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
         await agents.until_healthy(2)
         profile = await agents.read(PROFILE)
         assert isinstance(profile, ClusterProfile)
+        kube_system = await cluster.api.get("/api/v1/namespaces/kube-system", KubernetesObject)
+        assert (profile.kubernetes_uid, profile.kept_secrets) == (kube_system.metadata.uid, ())
         (gateway,) = profile.gateways
         assert {"127.0.0.1", "127.0.77.7"} <= set(gateway.addresses)
         assert gateway.ports.ingress == port, "as the load balancer has it"
