@@ -18,6 +18,7 @@ from envoy.config.core.v3 import base_pb2
 from envoy.service.discovery.v3 import ads_pb2_grpc, discovery_pb2
 from prometheus_client import CollectorRegistry
 from typer.testing import CliRunner
+from yarl import URL
 
 from gtm.cli.app import app
 from gtm.federation.ca.authority import Authority, write_identity
@@ -375,13 +376,54 @@ async def test_a_plaintext_caller_has_no_identity_and_cannot_forge_its_address(c
     assert (await get(f"{base}/office", headers={"x-forwarded-for": "192.0.2.1"}))[0] == 403
 
 
-async def test_jwt_rules_apply_to_direct_callers_and_to_callers_through_the_gateway(cluster):
+def alices_token():
     def encode(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
 
     signed = encode(b'{"alg":"HS256"}') + b"." + encode(b'{"iss":"issuer","sub":"alice"}')
-    token = signed + b"." + encode(hmac.digest(b"key" * 11, signed, "sha256"))
-    headers, url = {"authorization": f"Bearer {token.decode()}"}, f"http://{HERE}:{cluster.http}/account"
+    return (signed + b"." + encode(hmac.digest(b"key" * 11, signed, "sha256"))).decode()
+
+
+async def test_the_application_gets_the_token_unless_the_rule_removes_it(cluster):
+    headers = {"authorization": f"Bearer {alices_token()}"}
+
+    async def has_token(wanted):
+        direct = await get(f"http://{HERE}:{cluster.http}/account", headers=headers)
+        responses = (direct, await cluster.call("orders", headers=headers))
+        return all(status == 200 and ("authorization" in seen) == wanted for status, seen in responses)
+
+    try:
+        await cluster.apply("      forwardOriginalToken: false\n")
+        await eventually(lambda: has_token(False), "the token is removed")
+    finally:
+        await cluster.apply()
+    await eventually(lambda: has_token(True), "the token is forwarded")
+
+
+DENY_ADMIN = """---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {namespace: shop, name: admin}
+spec: {action: DENY, rules: [{to: [{operation: {paths: [/admin*]}}]}]}
+"""
+
+
+async def test_a_path_rule_holds_for_each_spelling_of_a_direct_caller(cluster):
+    def call(path):
+        url = URL(f"https://{HERE}:{cluster.http}{path}", encoded=True)
+        return get(url, ssl=cluster.certificate("orders"))
+
+    try:
+        await cluster.apply(DENY_ADMIN)
+        await until_status(403, lambda: call("/admin"))
+        paths = ("/a%2fb", "//admin", "/%5Cadmin", "/a/..%2fadmin")
+        assert [(await call(path))[0] for path in paths] == [200, 403, 403, 403]
+    finally:
+        await cluster.apply()
+
+
+async def test_jwt_rules_apply_to_direct_callers_and_to_callers_through_the_gateway(cluster):
+    headers, url = {"authorization": f"Bearer {alices_token()}"}, f"http://{HERE}:{cluster.http}/account"
     assert [(await get(url, headers=each))[0] for each in (headers, {})] == [200, 403]
     # Without `enforce`, the gateway admits everyone by the first rule, so the sidecar fails closed.
     assert [(await cluster.call("catalog", "/account", each))[0] for each in (headers, {})] == [403, 403]

@@ -21,6 +21,7 @@ from gtm.model.document_base import (
     reject_duplicates,
     require_single_line,
 )
+from gtm.model.sync_record import SOURCE
 from gtm.model.syntax.quantity import Duration
 
 SecurityVersion = Literal["security.istio.io/v1", "security.istio.io/v1beta1"]
@@ -42,6 +43,8 @@ _KEY = re.compile(
 )
 _JWKS_URI = re.compile(r"https://[a-z0-9][a-z0-9.-]*(:[0-9]{1,5})?(/[!-~]*)?")
 MAX_KEYS_BYTES = 64 << 10
+REMOVED_TOKENS = "gtm.internal/removed-tokens"
+"""Annotation that lists the issuers for which the resource's author wrote `forwardOriginalToken: false`."""
 _DRY_RUN_ANNOTATION = "istio.io/dry-run"
 _TRUE = frozenset({"1", "t", "T", "true", "True", "TRUE"})
 """Annotation values that Istio treats as true."""
@@ -313,8 +316,8 @@ class TokenRulePart(Part):
     """Query parameters to read the token from."""
     from_cookies: tuple[Text, ...] = ()
     """Cookies to read the token from."""
-    forward_original_token: bool = False
-    """Forward the token from the ingress listener to endpoints. The public listener always forwards it."""
+    forward_original_token: bool = True
+    """Whether endpoints receive the token. Unlike in Istio, they do by default."""
     output_payload_to_header: HeaderName | None = None
     """Header in which endpoints receive the base64url-encoded JWT payload."""
     output_claim_to_headers: tuple[ClaimHeaderPart, ...] = ()
@@ -356,3 +359,30 @@ class RequestAuthentication(SecurityDocument):
 
     kind: Literal["RequestAuthentication"] = "RequestAuthentication"
     spec: RequestAuthenticationSpec = RequestAuthenticationSpec()
+
+    @model_validator(mode="after")
+    def _record_removed_tokens(self, info: ValidationInfo) -> Self:
+        """Keep only the `forwardOriginalToken: false` values that the author wrote, and record them.
+
+        Stored data, and a sync controller's copy with every field filled in, can have `false` for an unset
+        field. There, only the annotation shows the author's choice.
+        """
+        annotations = dict(self.metadata.annotations)
+        recorded = f",{annotations.pop(REMOVED_TOKENS, '')},"
+
+        def is_removed(rule: TokenRulePart) -> bool:
+            is_copy = SOURCE in annotations and rule.model_fields_set >= TokenRulePart.model_fields.keys()
+            is_authors = info.context == APPLY_CONTEXT and not is_copy
+            return not rule.forward_original_token and (is_authors or f",{rule.issuer}," in recorded)
+
+        rules = tuple(
+            rule.model_copy(update={"forward_original_token": not is_removed(rule)})
+            for rule in self.spec.jwt_rules
+        )
+        if removed := [rule.issuer for rule in rules if not rule.forward_original_token]:
+            annotations[REMOVED_TOKENS] = ",".join(removed)
+        if rules == self.spec.jwt_rules and annotations == self.metadata.annotations:
+            return self
+        metadata = self.metadata.model_copy(update={"annotations": annotations})
+        spec = self.spec.model_copy(update={"jwt_rules": rules})
+        return self.model_copy(update={"metadata": metadata, "spec": spec})

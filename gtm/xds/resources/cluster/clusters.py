@@ -28,12 +28,14 @@ from gtm.xds.resources.cluster.outlier_detection import (
     outlier_detection,
     tolerate_timeouts,
 )
+from gtm.xds.resources.http_filters.token_removal import remove_tokens_for_endpoints
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.proto import ads_config_source, pack_into, proto_duration, uint32
 from gtm.xds.resources.tls import transport_socket, workloads
 
 PEER_LABEL = "gw"
 """The endpoint metadata key that selects the transport socket."""
+_PEER_LABEL_PATH = f"envoy.transport_socket_match:{PEER_LABEL}"
 
 CONNECT_TIMEOUT_S = 1.0
 """Includes the TLS handshake, so two intercontinental round trips must fit. On a new connection, this timeout
@@ -279,6 +281,7 @@ def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) 
                 options, strip_caller_id=service.callers.workload_trust is not None
             )
             wildcard_hosts.use_authority_as_sni(options, service, port, subset)
+        remove_tokens_for_endpoints(options, port.security.requests.jwt_issuers, _PEER_LABEL_PATH)
         pack_into(cluster.typed_extension_protocol_options[HTTP_OPTIONS], options)
     if service.has_multi_port_endpoints:
         # Tell the agent which of the endpoints' ports this cluster uses.

@@ -8,7 +8,6 @@ agent moves them to ECDS (gtm.xds.resources.http_filters.jwt_discovery).
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from functools import lru_cache
 from ipaddress import ip_network
 
@@ -47,7 +46,7 @@ from gtm.model.security import (
 )
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
-from gtm.xds.resources.http_filters import peer_rbac, rbac_rewrites
+from gtm.xds.resources.http_filters import peer_rbac, rbac_rewrites, token_removal
 from gtm.xds.resources.http_filters.rbac_rewrites import RequestRewrite, RouteOrWeightedCluster
 from gtm.xds.resources.proto import pack, pack_into, proto_duration, set_endpoints
 from gtm.xds.resources.tls import transport_socket
@@ -72,13 +71,34 @@ _ALLOW, _DENY = action_pb2.RBAC.ALLOW, action_pb2.RBAC.DENY
 def build_auth_filters(
     jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool
 ) -> list[hcm_pb2.HttpFilter]:
-    """Build the JWT and RBAC filters. The last hop may remove the token, as no later gateway needs it."""
+    """Build the JWT and RBAC filters. The last hop neither rewrites requests nor routes by claims."""
+    jwt_policies = tuple(jwt_policies)
     # Envoy takes the stat prefix from the listener's config, not from the virtual host's.
     access = rbac_pb2.RBAC(shadow_rules_stat_prefix=_AUDIT)
     return [
         *_jwt_filters(jwt_policies, is_last_hop=is_last_hop),
         *([] if is_last_hop else rbac_rewrites.build_rewrite_filters()),
         hcm_pb2.HttpFilter(name=ACCESS_FILTER, typed_config=pack(access)),
+        *token_removal.build_removal_filters(_public_cookie_issuers(jwt_policies)),
+    ]
+
+
+def _ends_at_public_listener(issuer: JwtIssuer, others: Iterable[JwtIssuer]) -> bool:
+    """Return whether the public listener removes an issuer's tokens, because no service validates them."""
+    return (
+        issuer.public_listener_only
+        and not issuer.forward_token
+        and all(other.public_listener_only or other.issuer != issuer.issuer for other in others)
+    )
+
+
+def _public_cookie_issuers(jwt_policies: Iterable[ServiceSecurity]) -> list[JwtIssuer]:
+    """Return the issuers whose cookies the public listener removes. The JWT filter leaves cookies alone."""
+    by_name = {issuer.provider_name: issuer for service in jwt_policies for issuer in service.jwt_issuers}
+    return [
+        issuer
+        for _, issuer in sorted(by_name.items())
+        if issuer.from_cookies and _ends_at_public_listener(issuer, by_name.values())
     ]
 
 
@@ -98,15 +118,16 @@ def _jwt_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) 
     filters = []
     for issuers in issuer_sets:
         config = jwt_pb2.JwtAuthentication(bypass_cors_preflight=True)
-        for configured_issuer in issuers:
-            issuer = (
-                configured_issuer
-                if is_last_hop or configured_issuer.public_listener_only
-                else replace(configured_issuer, forward_token=True)
+        for issuer in issuers:
+            provider = config.providers[issuer.provider_name]
+            provider.CopyFrom(_provider(issuer))
+            provider.forward = (
+                issuer.forward_token if is_last_hop else not _ends_at_public_listener(issuer, issuers)
             )
-            config.providers[configured_issuer.provider_name].CopyFrom(_provider(issuer))
             # Routes can match on claims, so Envoy must select the route again after this filter.
-            config.providers[configured_issuer.provider_name].clear_route_cache = not is_last_hop
+            provider.clear_route_cache = not is_last_hop
+            if is_last_hop and issuer.public_listener_only:
+                provider.ClearField("payload_in_metadata")  # A service's policies trust only its own issuers.
         config.requirement_map[_REQUIREMENT].CopyFrom(_jwt_requirement(issuers))
         name, disabled = _jwt_filter_name(issuers), _writes_headers(issuers)
         filters.append(hcm_pb2.HttpFilter(name=name, typed_config=pack(config), disabled=disabled))
@@ -250,7 +271,6 @@ def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:
     provider = jwt_pb2.JwtProvider(
         issuer=issuer.issuer,
         audiences=issuer.audiences,
-        forward=issuer.forward_token,
         from_headers=[
             jwt_pb2.JwtHeader(name=name, value_prefix=prefix) for name, prefix in issuer.from_headers
         ],
