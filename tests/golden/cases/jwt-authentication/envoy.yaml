@@ -136,6 +136,7 @@ TypedExtensionConfig:
         shop/web/0 [shop/web]0:
           audiences:
           - web
+          forward: true
           issuer: https://issuer.example
           normalize_payload_in_metadata:
             space_delimited_claims:

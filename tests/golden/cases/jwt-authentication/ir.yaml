@@ -6,6 +6,7 @@ shop/web:
           jwt_issuers:
           - audiences:
             - web
+            forward_token: true
             issuer: https://issuer.example
             jwks_url: https://issuer.example/keys
             provider_name: shop/web/0
