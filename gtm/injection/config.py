@@ -64,5 +64,7 @@ class PodConfig(Struct, frozen=True, kw_only=True):
     excluded_inbound_ports: tuple[int, ...]
     excluded_outbound_ports: tuple[int, ...]
     excluded_outbound_networks: tuple[str, ...]
+    kept_probe_ports: tuple[int, ...] = ()
+    """The ports of the probes that were not rewritten. They stay open under a deny-all policy."""
     service_networks: tuple[str, ...]
     """The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar."""

@@ -56,6 +56,7 @@ def inject_sidecar(
         excluded_inbound_ports=excluded_inbound_ports,
         excluded_outbound_ports=_annotated_ports(annotations, EXCLUDE_OUTBOUND_PORTS),
         excluded_outbound_networks=_annotated_networks(annotations, EXCLUDE_OUTBOUND_NETWORKS),
+        kept_probe_ports=tuple(sorted(probe_rewriter.kept_ports)),
         service_networks=template.service_networks,
     )
     metadata["labels"] = (metadata.get("labels") or {}) | {INJECTED_LABEL: "true"}

@@ -29,12 +29,15 @@ class ProbeRewriter:
     def __init__(self, ports_bypassing_sidecar: Collection[int]) -> None:
         self._excluded_ports = ports_bypassing_sidecar
         self.listener_ports: dict[AppProbeTarget, int] = {}
+        self.kept_ports: set[int] = set()
 
     def rewrite_container(self, container: Manifest, *, keep_http_readiness: bool = False) -> None:
         lifecycle = container.get("lifecycle") or {}
         probes = {name: container.get(name) or {} for name in _PROBES}
         if keep_http_readiness and probes["readinessProbe"].get("httpGet"):
-            del probes["readinessProbe"]
+            port = probes.pop("readinessProbe")["httpGet"]["port"]
+            if number := parse_port(named_ports(container).get(port, port)):
+                self.kept_ports.add(number)
         handlers = [*probes.values(), lifecycle.get("postStart"), lifecycle.get("preStop")]
         for handler in filter(None, handlers):
             self._rewrite_handler(handler, named_ports(container))

@@ -15,6 +15,10 @@ PROXIED_PORTS_NETWORK = "127.251.0.0/16"
 """A sidecar asks for an inbound port's connections by dialling the address with that index."""
 PROTECTED_PORTS_NETWORK = "127.252.0.0/16"
 """The same for a port with policies, whose direct connections must end."""
+OPEN_PORTS_NETWORK = "127.250.0.0/16"
+"""The same for a port that keeps bypassing the sidecar under a deny-all policy."""
+DENY_ALL_ADDRESS = "127.253.0.2"
+"""While a sidecar dials this address, only the open ports accept connections that bypass it."""
 SIDECAR_ALIVE_ADDRESS = "127.253.0.1"
 """Other inbound ports bypass the sidecar only while it keeps dialling this address."""
 ANNOUNCE_INTERVAL_S = 2
@@ -63,6 +67,16 @@ class ExportedKubernetesService:
     """The Service's settings that only a direct call honours, as `field: value`."""
     blocked_ports: frozenset[int] = frozenset()
     """The Service ports that a NetworkPolicy closes to the gateways."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LeaderCheckPort:
+    """A container port that a service's leader check calls, and that is none of the service's own ports."""
+
+    service: ServiceKey
+    port: int
+    endpoint_labels: frozenset[frozenset[tuple[str, str]]] = frozenset()
+    """The current labels of the service's pods. A Service may select a label that a pod got later."""
 
 
 def is_port_intercepted(endpoint_labels: Mapping[str, str], port: int) -> bool:

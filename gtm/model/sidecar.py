@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """The intermediate representation of a sidecar's inbound ports."""
 
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Literal
+from typing import Generic, Literal, TypeVar
 
-from gtm.model.ids import HostOrIp, PortNumber
+from msgspec import Struct
+
+from gtm.model.ids import HostOrIp, PortNumber, ServiceKey
 from gtm.model.security import ServiceSecurity
 
 InboundProtocol = Literal["http1", "http2", "tcp", "tls"]
+CallersT = TypeVar("CallersT")
 OTHER_PORTS = 0
 """The port number that represents all ports that neither the GlobalService nor its policies name."""
 
@@ -35,3 +39,29 @@ class InjectedPort:
 
     as_http: InboundPort
     as_tcp: InboundPort
+
+
+class PodPolicy(Struct, Generic[CallersT], frozen=True, kw_only=True):
+    """An ALLOW or DENY policy, as it applies to the ports of a pod that no service lists."""
+
+    namespace: str | None
+    """None means every namespace."""
+    labels: tuple[tuple[str, str], ...] | None
+    """The selector. None if the policy has targets instead."""
+    services: tuple[ServiceKey, ...]
+    """The services that the selector matches."""
+    service_names: tuple[str, ...]
+    """The names of the targets."""
+    allows: bool
+    closes_ports: bool
+    callers_by_port: dict[int, CallersT]
+    """The callers that match, for OTHER_PORTS and for each port that a rule names."""
+
+    def selects(
+        self, namespace: str, labels: frozenset[tuple[str, str]], services: Collection[ServiceKey]
+    ) -> bool:
+        """Return whether the policy selects a pod, or one of the pod's services."""
+        return self.namespace in {None, namespace} and (
+            (self.labels is not None and labels.issuperset(self.labels))
+            or any(key in self.services or key.name in self.service_names for key in services)
+        )

@@ -123,6 +123,8 @@ class World:
     """The service reports, by service and then by cluster."""
     stored_services: Map[ServiceKey, Map[ClusterName, ServiceReport]] | None = None
     """The reports as the agents wrote them, if a planner has regrouped `services` by host."""
+    observed_services: frozenset[ServiceKey] = frozenset()
+    """The services in observe mode, in a state for the data planes, which lacks their resources."""
     endpoints: Map[ServiceKey, Map[ClusterAndShard, HeadlessEndpointShard]] = field(default_factory=Map)
     """The endpoint shards, by service and then by (cluster, shard)."""
     loads: Map[ClusterName, Map[ShardName, LoadReport]] = field(default_factory=Map)

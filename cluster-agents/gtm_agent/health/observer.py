@@ -6,7 +6,7 @@ report partial state.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -19,6 +19,7 @@ from gtm.checks.resolver import Resolver
 from gtm.checks.settings import CheckSettings
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.model.ids import ServiceKey
+from gtm.model.interception import LeaderCheckPort
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.single_active import Decisions, update_decisions
@@ -119,6 +120,16 @@ class HealthObserver:
 
     def may_be_single_active(self, service: ServiceKey) -> bool:
         return self._single_active is None or service in self._single_active
+
+    def leader_check_ports(self) -> Iterator[LeaderCheckPort]:
+        """Yield the ports that only leader checks use. No other check passes through a sidecar."""
+        for key, service in self._services.items():
+            port = service.probe.port if service.probe and service.probe.reads_response else 0
+            if port and self.may_be_single_active(key):
+                endpoints = service.endpoints
+                if not any(port in service.target_ports(endpoint).values() for endpoint in endpoints):
+                    labels = frozenset(frozenset(endpoint.labels.items()) for endpoint in endpoints)
+                    yield LeaderCheckPort(service=key, port=port, endpoint_labels=labels)
 
     def set_single_active(self, services: Iterable[ServiceKey]) -> None:
         """Name the services whose check selects a leader, and evaluate them before returning."""

@@ -52,6 +52,8 @@ def write_bootstrap(
         # The downward API writes one name="value" on each line.
         labels=",".join((pod_info_directory / "labels").read_text().replace('"', "").split()),
         named_ports=",".join(f"{name}={port}" for name, port in config.named_ports.items()),
+        can_close_ports="true",
+        probe_ports=",".join(map(str, config.kept_probe_ports)),
     )
     bootstrap = json.loads(
         render_sidecar_bootstrap(

@@ -16,7 +16,9 @@ from ipaddress import ip_network
 from gtm.model.errors import ConfigError
 from gtm.model.interception import (
     ANNOUNCE_INTERVAL_S,
+    DENY_ALL_ADDRESS,
     INBOUND_CAPTURE_PORT,
+    OPEN_PORTS_NETWORK,
     OUTBOUND_CAPTURE_PORT,
     PROTECTED_PORTS_NETWORK,
     PROXIED_PORTS_NETWORK,
@@ -34,6 +36,8 @@ _DESTINATION_PORT, _ADDRESS_INDEX = "@th,16,16", "@nh,144,16"
 _SETS = {
     "proxied": (_DESTINATION_PORT, _PORT_S),
     "protected": (_DESTINATION_PORT, _PORT_S),
+    "open": (_DESTINATION_PORT, _PORT_S),
+    "deny_all": ("meta l4proto", _PORT_S),
     "alive": ("meta l4proto", _ALIVE_S),
 }
 
@@ -65,6 +69,7 @@ def render_nftables_rules(rules: CaptureRules) -> str:
     redirect = f"meta l4proto tcp redirect to :{OUTBOUND_CAPTURE_PORT}"
     capture_ports = f"{OUTBOUND_CAPTURE_PORT}, {INBOUND_CAPTURE_PORT}"
     from_sidecar = f"tcp dport {OUTBOUND_CAPTURE_PORT} meta skuid {SIDECAR_UID} ip daddr"
+    unless_open = f"meta l4proto tcp meta l4proto @deny_all {_DESTINATION_PORT} != @open"
     chains = {
         "outbound": [
             "type nat hook output priority -100",
@@ -78,6 +83,7 @@ def render_nftables_rules(rules: CaptureRules) -> str:
             "type nat hook prerouting priority -100",
             "fib daddr type != local return",
             *_skip_ports(rules.excluded_inbound_ports),
+            f"{unless_open} redirect to :{INBOUND_CAPTURE_PORT}",
             f"meta l4proto @alive {_DESTINATION_PORT} != @proxied return",
             f"meta l4proto tcp redirect to :{INBOUND_CAPTURE_PORT}",
         ],
@@ -85,6 +91,8 @@ def render_nftables_rules(rules: CaptureRules) -> str:
             "type filter hook output priority 0",
             f"{from_sidecar} {PROXIED_PORTS_NETWORK} update @proxied {{ {_ADDRESS_INDEX} }}",
             f"{from_sidecar} {PROTECTED_PORTS_NETWORK} update @protected {{ {_ADDRESS_INDEX} }}",
+            f"{from_sidecar} {OPEN_PORTS_NETWORK} update @open {{ {_ADDRESS_INDEX} }}",
+            f"{from_sidecar} {DENY_ALL_ADDRESS} update @deny_all {{ meta l4proto }}",
             f"{from_sidecar} {SIDECAR_ALIVE_ADDRESS} update @alive {{ meta l4proto }}",
         ],
         # A connection that began before its port had a policy would otherwise bypass the policy.
@@ -95,6 +103,7 @@ def render_nftables_rules(rules: CaptureRules) -> str:
             "ct direction reply return",
             *_skip_ports(rules.excluded_inbound_ports),
             f"ct state new,established meta l4proto tcp {_DESTINATION_PORT} @protected reject with tcp reset",
+            f"ct state new,established {unless_open} reject with tcp reset",
         ],
         # The sidecar would forward a connection that is addressed to a capture port to itself, without end.
         "loops": [

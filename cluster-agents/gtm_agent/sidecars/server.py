@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from pathlib import Path
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -20,7 +21,7 @@ from gtm.federation.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey, UnixTime
-from gtm.model.interception import ExportedKubernetesService
+from gtm.model.interception import ExportedKubernetesService, LeaderCheckPort
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
@@ -31,16 +32,20 @@ from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.sidecar.export_gaps import (
     ServicesWithResources,
+    has_policies,
     kept_inbound,
     services_of_pod,
     unexported_services,
 )
 from gtm.xds.sidecar.interception import InterceptedServices, build_interception, intercepted_services
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER, SidecarNodeMetadata
+from gtm.xds.sidecar.pod_policies import read_pod_policies
 from gtm.xds.sidecar.sidecar_snapshot import SidecarClusterSettings, build_sidecar_snapshot, inbound_resources
 from gtm.xds.sidecar.tls import WORKLOAD_CERTIFICATE
+from gtm.xds.sidecar.unlisted_ports import UnlistedPorts
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.sidecar_settings import SidecarSettings
+from gtm_agent.sidecars.kept_services import KeptServices
 from gtm_agent.sidecars.network_policy.network import ClusterNetwork
 from gtm_agent.sidecars.tokens import TokenVerifier, WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import issue_workload_svid, workload_trust_domain
@@ -96,13 +101,19 @@ class SidecarXdsServer:
         get_network: Callable[[], ClusterNetwork | None] = ClusterNetwork,
         get_imported_ips: Callable[[ServiceKey], tuple[str, ...]] = lambda _: (),
         find_service: Callable[[ServiceKey], ExportedKubernetesService | None] = lambda _: None,
+        get_injected_pods: Callable[[], Mapping[str, Iterable[frozenset[tuple[str, str]]]]] = dict,
+        get_leader_checks: Callable[[], Iterable[LeaderCheckPort]] = tuple,
+        state_directory: Path | None = None,
     ) -> None:
+        self._injected_pods = get_injected_pods
+        self._leader_checks = get_leader_checks
+        self._kept = KeptServices(state_directory) if state_directory else None
         self._find_service = find_service
         self._imported_ips = get_imported_ips
         self._network = get_network
         self._cluster_services = get_exported_services
         self._intercepted = InterceptedServices()
-        self._unexported: ServicesWithResources = ()
+        self._unexported = self._kept.load() if self._kept else ()
         self._settings = settings
         self._cluster = cluster
         self._identities = identities
@@ -214,10 +225,15 @@ class SidecarXdsServer:
     def _update_services(
         self, assignment: XdsSnapshot, network: ClusterNetwork, local: SidecarClusterSettings
     ) -> None:
-        """Remember an unexported service while it has pods, so that new pods get its policies too."""
-        groups = (*self._groups_by_view.values(), *self._disconnected_groups.values())
-        injected = [group for group in groups if group.options.intercept]
-        if not injected:
+        """Remember an unexported service while it has pods, so that new pods get its policies too.
+
+        The pods of the Kubernetes API count too, because a restarted or standby agent has no sidecars yet.
+        """
+        pods = {namespace: set(labels) for namespace, labels in self._injected_pods().items()}
+        for group in (*self._groups_by_view.values(), *self._disconnected_groups.values()):
+            if group.options.intercept:
+                pods.setdefault(group.workload.namespace, set()).add(group.options.pod_labels)
+        if not pods:
             self._intercepted, self._unexported = InterceptedServices(), ()
             return
         services = {service.key: service for service in self._exported_services(network)}
@@ -229,13 +245,26 @@ class SidecarXdsServer:
             {service.key for service, _ in current.services_with_resources},
             lambda key: services.get(key) or self._find_service(key),
         )
+        observed = set(read_pod_policies(assignment).observed_services)
         self._unexported = tuple(
-            pair
-            for pair in unexported
-            if any(services_of_pod((pair,), group.workload.namespace, group.options) for group in injected)
+            (service, packed)
+            for service, packed in unexported
+            if service.selector and service.key not in observed
+            if any(service.selector <= labels for labels in pods.get(service.key.namespace, ()))
         )
         if current != self._intercepted:  # An unchanged object makes each view's comparison cheap.
             self._intercepted = current
+
+    def _unlisted_ports(self, assignment: XdsSnapshot, services: ServicesWithResources) -> UnlistedPorts:
+        policies = read_pod_policies(assignment)
+        if not policies.policies:
+            return UnlistedPorts()
+        known = {service.key: service for service in self._cluster_services()}
+        known |= {service.key: service for service, _ in services}
+        for key in policies.observed_services:
+            if key not in known and (service := self._find_service(key)):
+                known[key] = service
+        return UnlistedPorts(policies, known.values(), self._leader_checks())
 
     async def _publish(self, assignment: XdsSnapshot, network: ClusterNetwork) -> None:
         has_new_signer = self._reload_signer()
@@ -250,6 +279,10 @@ class SidecarXdsServer:
             egress_addresses=tuple(sorted(self._egress_addresses())),
         )
         self._update_services(assignment, network, local)
+        services = (*self._intercepted.services_with_resources, *self._unexported)
+        if self._kept:
+            await self._kept.save(tuple(pair for pair in services if has_policies(*pair)))
+        unlisted = self._unlisted_ports(assignment, services)
         for name, group in self._groups_by_view.items():
             secret = self._certificates.get(group.workload, _SidecarCertificateState()).sds_secret
             (namespace, account), service = group.workload, group.options.service
@@ -260,12 +293,15 @@ class SidecarXdsServer:
             intercepted = self._intercepted if group.options.intercept else None
             if intercepted and network.blocks_caller(namespace, group.options.pod_labels):
                 intercepted = replace(intercepted, are_gateways_blocked=True)
-            inputs = (local, secret, inbound, intercepted, unexported)
+            callers = unlisted.callers(namespace, group.options)
+            inputs = (local, secret, inbound, intercepted, unexported, callers)
             if secret is None or group.last_snapshot_inputs == inputs:
                 continue
             interception = []
             if intercepted is not None:
-                interception = build_interception(intercepted, namespace, group.options, account, unexported)
+                interception = build_interception(
+                    intercepted, namespace, group.options, account, unexported, callers
+                )
             group.last_inbound = inbound[0] if inbound else None
             snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
             if TCP_SESSIONS in group.capabilities:

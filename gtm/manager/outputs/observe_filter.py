@@ -72,6 +72,10 @@ class ObserveFilter:
             plans.pop(str(service), None)
         return replace(
             cycle,
-            world=world.evolve(documents=self._documents[1], services=self._services[1]),
+            world=world.evolve(
+                documents=self._documents[1],
+                services=self._services[1],
+                observed_services=self._observed_services,
+            ),
             plan=msgspec.structs.replace(cycle.plan, services=plans),
         )

@@ -85,11 +85,11 @@ def injected_ports(
         return ()
     numbers = {port.port for port in service.spec.ports}
     if policies or request_authentications or peer_authentications:
-        numbers |= {OTHER_PORTS, *_ports_in_rules(policies)}
+        numbers |= {OTHER_PORTS, *ports_in_rules(policies)}
         numbers.update(number for peer in peer_authentications for number in peer.spec.port_level_mtls)
     ports = []
     for number in sorted(numbers):
-        single_port = _with_first_port_renumbered(service, number)
+        single_port = with_first_port_renumbered(service, number)
         as_http = InboundPort(
             port=number,
             protocol="http1",
@@ -103,7 +103,7 @@ def injected_ports(
     return tuple(ports)
 
 
-def _ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
+def ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
     values: list[str] = []
     for policy in policies:
         for rule in policy.spec.rules:
@@ -115,7 +115,7 @@ def _ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:
     return {int(value) for value in values if value.isdecimal() and len(value) <= _MAX_PORT_DIGITS}
 
 
-def _with_first_port_renumbered(service: GlobalService, port_number: int) -> GlobalService:
+def with_first_port_renumbered(service: GlobalService, port_number: int) -> GlobalService:
     port = service.spec.ports[0].model_copy(update={"port": port_number})
     return service.model_copy(update={"spec": service.spec.model_copy(update={"ports": (port,)})})
 

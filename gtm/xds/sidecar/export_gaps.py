@@ -59,7 +59,7 @@ def unexported_services(
         (service, packed_by_key[key])
         for key in sorted(packed_by_key.keys() - exported)
         if (service := find_service(key) or last_services.get(key))
-        and _has_policies(service, packed_by_key[key])
+        and has_policies(service, packed_by_key[key])
     )
 
 
@@ -75,5 +75,5 @@ def _served_services(envoy_clusters: tuple[str, ...]) -> frozenset[ServiceKey]:
 
 
 @lru_cache(maxsize=1 << 8)
-def _has_policies(service: ExportedKubernetesService, packed: Resource) -> bool:
+def has_policies(service: ExportedKubernetesService, packed: Resource) -> bool:
     return any(port.has_policies for port in service_ports(service, packed))

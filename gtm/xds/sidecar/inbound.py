@@ -101,8 +101,8 @@ def build_listener(
         proxy = tcp_proxy_pb2.TcpProxy(stat_prefix=name, cluster=envoy_cluster_name)
         if tcp_idle_timeout_s is not None:
             proxy.idle_timeout.CopyFrom(proto_duration(tcp_idle_timeout_s))
-        secure = _tcp_filters(proxy, authorization.for_connections(port, trust))
-        plain = _tcp_filters(proxy, port.security.for_clients())
+        secure = tcp_filters(proxy, authorization.for_connections(port, trust))
+        plain = tcp_filters(proxy, port.security.for_clients())
     else:
         secure = plain = [_http_filter(name, port, trust)]
         protocols = ("h2", "http/1.1")
@@ -143,7 +143,7 @@ def admit_authorized_connections(
     chain = listener.filter_chains.add(
         name="authorized",
         filter_chain_match=direct.filter_chain_match,
-        filters=_tcp_filters(
+        filters=tcp_filters(
             tcp_proxy_pb2.TcpProxy.FromString(direct.filters[-1].typed_config.value), ServiceSecurity()
         ),
         transport_socket=tls.inbound_socket((), [re.escape(peer) for peer in peers]),
@@ -172,7 +172,7 @@ def _restrict_chain_to_tls(
         mtls_chain.filter_chain_match.transport_protocol = "tls"
 
 
-def _tcp_filters(
+def tcp_filters(
     proxy: tcp_proxy_pb2.TcpProxy, security: ServiceSecurity
 ) -> list[listener_components_pb2.Filter]:
     return [

@@ -12,6 +12,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from gtm.model.interception import (
     ANNOUNCE_INTERVAL_S,
+    DENY_ALL_ADDRESS,
+    OPEN_PORTS_NETWORK,
     OUTBOUND_CAPTURE_PORT,
     PROTECTED_PORTS_NETWORK,
     PROXIED_PORTS_NETWORK,
@@ -52,12 +54,17 @@ def tcp_gateways_cluster(name: str, sockets: Iterable[tuple[str, int]], caller: 
     return make_resource(CLUSTER, name, cluster)
 
 
-def port_announcements(proxied_ports: Iterable[int], protected_ports: Iterable[int]) -> Resource:
+def port_announcements(
+    proxied_ports: Iterable[int], protected_ports: Iterable[int], only_open_ports: Iterable[int] | None = None
+) -> Resource:
     """Build the cluster whose health checks tell the packet rules which inbound ports to capture.
 
-    The packet rules of every release reject these connections, so none reaches an application.
+    With `only_open_ports`, they capture every other port. The packet rules of every release reject these
+    connections, so none reaches an application.
     """
     addresses = [
+        *(IPv4Network(OPEN_PORTS_NETWORK)[port] for port in only_open_ports or ()),
+        *([] if only_open_ports is None else [DENY_ALL_ADDRESS]),
         *(IPv4Network(PROXIED_PORTS_NETWORK)[port] for port in proxied_ports),
         *(IPv4Network(PROTECTED_PORTS_NETWORK)[port] for port in protected_ports),
         SIDECAR_ALIVE_ADDRESS,  # last, because it releases all other ports

@@ -18,6 +18,8 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, ExportedKubernetesService
+from gtm.model.security import ALWAYS, NEVER
+from gtm.model.sidecar import OTHER_PORTS
 from gtm.xds.resource import LISTENER, ROUTE, SECRET, SIDECAR, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener._caller_chains import state_filter
@@ -25,7 +27,7 @@ from gtm.xds.resources.names import WORKLOAD_TRUST, ListenerName, tcp_host
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.original_host import ORIGINAL_HEADER
 from gtm.xds.resources.route.route_actions import header_value_option
-from gtm.xds.sidecar import http, injected_clusters
+from gtm.xds.sidecar import http, inbound, injected_clusters
 from gtm.xds.sidecar.export_gaps import ServicesWithResources, services_of_pod
 from gtm.xds.sidecar.identity_ports import IdentityPort, read_identity_ports
 from gtm.xds.sidecar.injected_service import (
@@ -33,6 +35,7 @@ from gtm.xds.sidecar.injected_service import (
     injected_resource_name,
 )
 from gtm.xds.sidecar.node import DEFAULT_INBOUND, SidecarNodeMetadata
+from gtm.xds.sidecar.pod_policies import CallersByPort, admitting
 from gtm.xds.sidecar.service_ports import ServicePortResources, service_ports
 
 _LOOPBACK = {"ipv4": "127.0.0.1", "ipv6": "::1"}
@@ -79,10 +82,12 @@ def build_interception(
     options: SidecarNodeMetadata,
     service_account: str = "",
     unexported: ServicesWithResources = (),
+    unlisted_callers: CallersByPort = (),
 ) -> list[Resource]:
     """Build an injected sidecar's additional resources. The namespace and account must be authenticated.
 
-    The pod keeps enforcing the policies of the `unexported` services.
+    The pod keeps enforcing the policies of the `unexported` services. Without `unlisted_callers`, the
+    ports that no service lists are open.
     """
     served = (*services_of_pod(intercepted.services_with_resources, pod_namespace, options), *unexported)
     caller = f"/ns/{pod_namespace}/sa/{service_account}"
@@ -90,7 +95,7 @@ def build_interception(
     resources = [
         *injected_clusters.fixed_resources(),
         *_outbound_resources(intercepted, options.ip_families, permitted),
-        *_inbound_resources(served, options),
+        *_inbound_resources(served, options, unlisted_callers),
     ]
     if intercepted.identity_ports:
         resources.append(
@@ -226,17 +231,27 @@ def _chain_for(addresses: Iterable[str], port: int) -> listener_components_pb2.F
     return chain
 
 
-def _inbound_resources(services: ServicesWithResources, options: SidecarNodeMetadata) -> Iterator[Resource]:
+def _inbound_resources(
+    services: ServicesWithResources, options: SidecarNodeMetadata, unlisted_callers: CallersByPort
+) -> Iterator[Resource]:
     """Yield the inbound listener, and the listeners of container ports to which it hands connections."""
     capture = _capture_listener("inbound-capture")
     _set_addresses(capture, _WILDCARD, options.ip_families, INBOUND_CAPTURE_PORT)
     capture.use_original_dst.value = True
     capture.traffic_direction = base_pb2.INBOUND
-    yield make_resource(LISTENER, capture.name, capture)
     served = _served_ports(services, options)
+    open_ports = None
+    if unlisted_callers:
+        _restrict_unlisted_ports(capture, unlisted_callers)
+        open_ports = [
+            port for port, callers in unlisted_callers if port and callers == ALWAYS and port not in served
+        ]
+        open_ports += [number for number, port in served.items() if not port.needs_inbound_proxy]
+    yield make_resource(LISTENER, capture.name, capture)
     yield injected_clusters.port_announcements(
         [number for number, port in served.items() if port.needs_inbound_proxy],
         [number for number, port in served.items() if port.has_policies],
+        open_ports,
     )
     for container_port, port in served.items():
         listener = port.inbound_listener
@@ -245,6 +260,18 @@ def _inbound_resources(services: ServicesWithResources, options: SidecarNodeMeta
         _set_addresses(listener, _WILDCARD, options.ip_families, container_port)
         yield make_resource(LISTENER, listener.name, listener)
         yield from port.listener_dependencies
+
+
+def _restrict_unlisted_ports(capture: listener_pb2.Listener, unlisted_callers: CallersByPort) -> None:
+    """Replace the passthrough. A chain without filters closes its connections."""
+    proxy = tcp_proxy_pb2.TcpProxy.FromString(capture.default_filter_chain.filters[0].typed_config.value)
+    capture.default_filter_chain.ClearField("filters")
+    for port, callers in unlisted_callers:
+        chain = capture.filter_chains.add(name=f"unlisted|{port}")
+        if port != OTHER_PORTS:
+            chain.filter_chain_match.destination_port.value = port
+        if callers != NEVER:
+            chain.filters.extend(inbound.tcp_filters(proxy, admitting(callers)))
 
 
 def _served_ports(

@@ -30,6 +30,8 @@ class SidecarNodeMetadata:
       reaches the listener acts as the workload.
     - `intercept`: the IP families of an injected sidecar: `ipv4`, `ipv6` or `ipv4,ipv6`. '' = not injected.
     - `labels`, `named_ports`: an injected pod's labels and named container ports, as `name=value,...`.
+    - `can_close_ports`: set if an injected pod's packet rules can close the ports that no service lists.
+    - `probe_ports`: the container ports that the kubelet calls directly, as `number,...`.
     """
 
     service: str = ""
@@ -38,6 +40,8 @@ class SidecarNodeMetadata:
     intercept: CommaSeparatedIpFamilies = ""
     labels: str = ""
     named_ports: str = ""
+    can_close_ports: str = ""
+    probe_ports: str = ""
 
     def __post_init__(self) -> None:
         if self.service and not re.fullmatch(LABEL, self.service):
@@ -47,8 +51,10 @@ class SidecarNodeMetadata:
         if self.intercept and self.service:
             raise WireError("intercept excludes service, because the pod's labels select its services")
         for name, number in _parse_name_value_pairs(self.named_ports):
-            if not (re.fullmatch("[0-9]{1,5}", number) and 0 < int(number) <= _MAX_PORT):
+            if not _is_port(number):
                 raise WireError(f"named port {name[:80]!r} must have a number between 1 and {_MAX_PORT}")
+        if self.probe_ports and not all(map(_is_port, self.probe_ports.split(","))):
+            raise WireError(f"probe_ports {self.probe_ports[:80]!r} must list port numbers, as in 80,8080")
         try:
             ip_address(self.inbound)
             address, port = self.outbound_socket
@@ -79,6 +85,10 @@ class SidecarNodeMetadata:
     def container_ports(self) -> dict[str, int]:
         return {name: int(number) for name, number in _parse_name_value_pairs(self.named_ports)}
 
+    @property
+    def kubelet_ports(self) -> list[int]:
+        return [int(number) for number in self.probe_ports.split(",") if number]
+
     def to_metadata(self) -> dict[str, str]:
         """Return the node metadata. The options of injected sidecars are omitted unless they are set."""
         return {name: value for name, value in asdict(self).items() if value or name == "service"}
@@ -87,6 +97,10 @@ class SidecarNodeMetadata:
     def from_metadata(cls, metadata: Mapping[str, str]) -> Self:
         """Read the options from node metadata. Raises WireError if they are invalid."""
         return cls(**{field.name: metadata[field.name] for field in fields(cls) if field.name in metadata})
+
+
+def _is_port(text: str) -> bool:
+    return bool(re.fullmatch("[0-9]{1,5}", text)) and 0 < int(text) <= _MAX_PORT
 
 
 def _parse_name_value_pairs(text: str) -> list[tuple[str, str]]:

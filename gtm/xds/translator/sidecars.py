@@ -19,6 +19,7 @@ from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.translate.authorization import by_target
+from gtm.policy.translate.pod_policies import pod_policies
 from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
@@ -30,6 +31,7 @@ from gtm.xds.sidecar.injected_service import (
     build_injected_service,
     build_unexported_service,
 )
+from gtm.xds.sidecar.pod_policies import build_pod_policies
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,7 @@ class FleetSidecarPolicies:
     mesh_identity_settings: WorkloadIdentity
     trust_domain_settings: WorkloadTrust
     injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]] = field(default_factory=dict)
+    pod_policies: Resource | None = None
 
     def resources(
         self,
@@ -61,7 +64,7 @@ class FleetSidecarPolicies:
             ),
             fleet_trust=self.trust_domain_settings,
         )
-        resources = []
+        resources = [self.pod_policies] if self.pod_policies and trust.local_mesh_trust_domains else []
         for service, gateway_use in (*exported_services, *((other, None) for other in other_services)):
             key = service.key
             if key in self.inbound_ports:
@@ -91,7 +94,21 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecarPolicies | None:
         documents.of(RequestAuthentication),
         documents.of(PeerAuthentication),
     )
-    return FleetSidecarPolicies(ports, identity, trust, _read_injected_ports(documents, memo))
+    for_pods = memo.call(
+        "",
+        _pod_policies,
+        documents.of(GlobalService),
+        documents.of(AuthorizationPolicy),
+        world.observed_services,
+    )
+    return FleetSidecarPolicies(ports, identity, trust, _read_injected_ports(documents, memo), for_pods)
+
+
+def _pod_policies(
+    services: list[GlobalService], policies: list[AuthorizationPolicy], observed: frozenset[ServiceKey]
+) -> Resource | None:
+    translated = pod_policies(services, policies)
+    return build_pod_policies(translated, observed) if translated or observed else None
 
 
 def _read_injected_ports(

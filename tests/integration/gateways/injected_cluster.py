@@ -37,6 +37,7 @@ WEB_PORT, WEBSOCKET_PORT, GRPC_PORT, SMTP_PORT, ADMIN_PORT = 8080, 8081, 9000, 2
 EXCLUDED_PORT, EXCLUDED_ADDRESS = 7000, "10.7.0.1"
 CLUSTER_IP_OF = {"orders": CLUSTER_IPV4, "catalog": CLUSTER_IPV6}
 IMPORTED_IP_OF = {"orders": "10.96.0.11", "catalog": "fd00:96::11"}
+PROBE_PORT = 8086
 _AGENT = f"[{NODE}]:18003"
 _ADDITIONAL_PORTS = {WEBSOCKET_PORT: "HTTP", GRPC_PORT: "GRPC", SMTP_PORT: "TCP"}
 WEB = ExportedKubernetesService(
@@ -66,7 +67,7 @@ class InjectedCluster:
         self._ca = Authority.create(directory / "ca", "workloads.test")
         self.mesh, self.site = mesh, mesh.sites["eu"]
         self.pods = {"web": Pod(1), "orders": Pod(2), "catalog": Pod(3, has_ipv4=False)}
-        self.sidecars = {}
+        self.sidecars, self.leader_checks = {}, []
         for pod in self.pods.values():
             stack.callback(pod.close)
 
@@ -125,6 +126,7 @@ class InjectedCluster:
             get_exported_services=lambda: self.services,
             get_network=lambda: self.network,
             get_imported_ips=lambda _: tuple(IMPORTED_IP_OF.values()),
+            get_leader_checks=lambda: self.leader_checks,
         )
         discovered.set()
         task = asyncio.create_task(server.run(lambda: self.assignment, discovered))
@@ -139,7 +141,11 @@ class InjectedCluster:
             self.sidecars[name] = await start_injected_sidecar(
                 self._directory / name,
                 SidecarNodeMetadata(
-                    intercept=ip_families(), labels=f"app={name},tier=any", named_ports=f"http={WEB_PORT}"
+                    intercept=ip_families(),
+                    labels=f"app={name},tier=any",
+                    named_ports=f"http={WEB_PORT}",
+                    can_close_ports="true",
+                    probe_ports=str(PROBE_PORT),
                 ),
                 token=name,
                 trust_domain=cluster_trust_domain("eu"),

@@ -7,7 +7,7 @@ import shutil
 import signal
 import sys
 import tempfile
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,7 +16,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 
-from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT
+from gtm.model.interception import INBOUND_CAPTURE_PORT, OUTBOUND_CAPTURE_PORT, LeaderCheckPort
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile
 from gtm.xds.snapshot import build_snapshot
@@ -28,6 +28,7 @@ from tests.integration.gateways.injected_cluster import (
     EXCLUDED_PORT,
     GRPC_PORT,
     NODE,
+    PROBE_PORT,
     RULES,
     SMTP_PORT,
     WEB,
@@ -63,6 +64,13 @@ kind: PeerAuthentication
 metadata: {namespace: shop, name: default}
 spec: {mtls: {mode: STRICT}}
 """
+DENY_ALL = """---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {namespace: shop, name: deny-all}
+spec: {}
+"""
+UNLISTED_PORT, LEADER_CHECK_PORT = 9187, 8008
 GRPC_CLIENT = """
 import grpc, sys
 with grpc.insecure_channel(sys.argv[1], [("grpc.enable_http_proxy", 0)]) as channel:
@@ -347,6 +355,88 @@ async def test_policies_cover_a_port_that_the_global_service_omits(cluster, http
             await cluster.wait_for((status, ""), "catalog", server.ipv6, 9101)
     finally:
         await backend.close()
+
+
+@asynccontextmanager
+async def greeting_servers(cluster, *ports):
+    """Serve in `web`, and in `orders`, which no Service selects."""
+    async with AsyncExitStack() as stack:
+        for name in ("web", "orders"):
+            with cluster.pods[name].network():
+                for port in ports:
+                    stack.enter_context(closing(await asyncio.start_server(greet, port=port)))
+        yield
+
+
+async def greet(reader, writer):
+    with closing(writer), suppress(ConnectionError):
+        writer.write(b"hello\n")
+        await reader.read()
+
+
+async def is_greeted(address, port):
+    reader, writer = await asyncio.open_connection(address, port)
+    with closing(writer), suppress(ConnectionError):
+        return bool(await reader.readline())
+    return False
+
+
+async def wait_for_greetings(expected):
+    """`expected` maps (address, port) to whether the node gets the server's greeting."""
+
+    async def matches():
+        return {socket: await is_greeted(*socket) for socket in expected} == expected
+
+    await eventually(matches, f"greetings: {expected}")
+
+
+async def test_a_deny_all_policy_closes_unlisted_ports_and_their_connections(cluster):
+    web, orders = cluster.pods["web"], cluster.pods["orders"]
+    cluster.leader_checks = [LeaderCheckPort(service=WEB.key, port=LEADER_CHECK_PORT)]
+    unlisted = [(web.ipv4, UNLISTED_PORT), (web.ipv6, UNLISTED_PORT), (orders.ipv4, UNLISTED_PORT)]
+    needed = [(web.ipv4, port) for port in (EXCLUDED_PORT, PROBE_PORT, LEADER_CHECK_PORT)]
+    async with greeting_servers(cluster, UNLISTED_PORT, EXCLUDED_PORT, PROBE_PORT, LEADER_CHECK_PORT):
+        await cluster.configure(ONLY_ORDERS + STRICT)
+        await cluster.wait_for((403, ""), "catalog")
+        assert all([await is_greeted(*socket) for socket in unlisted])
+        reader, writer = await asyncio.open_connection(web.ipv4, UNLISTED_PORT)
+        check_reader, check_writer = await asyncio.open_connection(web.ipv4, LEADER_CHECK_PORT)
+        with closing(writer), closing(check_writer):
+            await reader.readline()
+
+            await cluster.configure(ONLY_ORDERS + STRICT + DENY_ALL)
+
+            await wait_for_greetings(dict.fromkeys(unlisted, False))
+            assert all([await is_greeted(*socket) for socket in needed])
+            assert not await is_greeted(orders.ipv4, LEADER_CHECK_PORT)
+            assert await cluster.call("orders") == (200, "orders")
+            writer.write(b"\n")
+            with pytest.raises(ConnectionResetError):
+                await reader.readline()
+            check_writer.write_eof()
+            assert await check_reader.read() == b"hello\n"
+
+        await cluster.configure()
+        await wait_for_greetings(dict.fromkeys(unlisted, True))
+
+
+async def test_rules_open_a_port_that_a_mesh_wide_deny_all_policy_closes(cluster):
+    orders = cluster.pods["orders"]
+    rules = "[{to: [{operation: {ports: ['9187']}}]}, {from: [{source: {ipBlocks: ['fd00::/16']}}]}]"
+    allow = DENY_ALL.replace(
+        "spec: {}", f"spec: {{selector: {{matchLabels: {{app: orders}}}}, rules: {rules}}}"
+    )
+    async with greeting_servers(cluster, UNLISTED_PORT, 9188):
+        await cluster.configure(DENY_ALL.replace("shop", "istio-system") + allow)
+
+        await wait_for_greetings(
+            {
+                (cluster.pods["web"].ipv4, UNLISTED_PORT): False,
+                (orders.ipv4, UNLISTED_PORT): True,
+                (orders.ipv4, 9188): False,
+                (orders.ipv6, 9188): True,
+            }
+        )
 
 
 async def test_strict_closes_plaintext_and_needs_no_destination_rule(cluster):

@@ -14,6 +14,7 @@ from gtm.federation.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import CaptureRules, ExportedKubernetesService
 from gtm.policy.load import load_documents
+from gtm.waiting import cancel_and_wait
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.sidecar_settings import SidecarSettings
@@ -60,7 +61,7 @@ async def node(tmp_path_factory, pki):
         with node.pod.network():
             install_nftables_rules(CaptureRules(excluded_inbound_ports=(ADMIN_PORT,)))
             stack.push_async_callback((await TcpBackend("db").start(None, PORT)).close)
-        server = SidecarXdsServer(
+        node.new_agent = lambda: SidecarXdsServer(
             settings,
             "eu",
             identities,
@@ -68,14 +69,19 @@ async def node(tmp_path_factory, pki):
             set,
             CollectorRegistry(),
             find_service=node.services.get,
+            get_injected_pods=lambda: {"shop": [DB.selector]},
+            state_directory=directory,
         )
-        discovered = asyncio.Event()
-        discovered.set()
-        task = asyncio.create_task(server.run(lambda: node.assignment, discovered))
-        stack.push_async_callback(asyncio.wait, [task])
-        stack.callback(task.cancel)
-        await eventually(agent_listens, "the agent listens")
+        await start_agent(node)
+        stack.push_async_callback(lambda: cancel_and_wait(node.agent))
         yield node
+
+
+async def start_agent(node):
+    discovered = asyncio.Event()
+    discovered.set()
+    node.agent = asyncio.create_task(node.new_agent().run(lambda: node.assignment, discovered))
+    await eventually(agent_listens, "the agent listens")
 
 
 async def agent_listens():
@@ -113,6 +119,7 @@ async def start_sidecar(stack, node, pki, version):
         )
     stack.push_async_callback(sidecar.kill)
     await sidecar.wait_listening("inbound-capture")
+    return sidecar
 
 
 async def wait_until_reachable(node, *, expected):
@@ -133,11 +140,14 @@ async def test_policies_apply_without_an_export_until_they_are_deleted(node, pki
         assign(node, pki, database(), ONLY_OTHERS)
         await wait_until_reachable(node, expected=False)
 
-    # Only the agent's memory is left when the Kubernetes Service and the GlobalService disappear too.
+    # Only the agent's state is left when the Kubernetes Service and the GlobalService disappear too.
+    await cancel_and_wait(node.agent)
     node.services.clear()
     assign(node, pki, ONLY_OTHERS)
+    await start_agent(node)
     async with AsyncExitStack() as stack:
-        await start_sidecar(stack, node, pki, "second")
+        sidecar = await start_sidecar(stack, node, pki, "second")
+        await sidecar.wait_listening(f"inbound|{PORT}")
         await wait_until_reachable(node, expected=False)
         assign(node, pki, database())
         await wait_until_reachable(node, expected=True)

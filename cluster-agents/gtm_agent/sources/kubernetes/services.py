@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
-from gtm.model.interception import EXCLUDE_INBOUND_PORTS, ExportedKubernetesService
+from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INJECTED_LABEL, ExportedKubernetesService
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import ExportConflict
 from gtm.model.report import ServicePort
@@ -108,6 +108,13 @@ class KubernetesInventory:
         service = self._services.get(key)
         options = read_export_options(service, None)[0] if service else None
         return exported_service(service, options) if service and options else None
+
+    def injected_pods(self) -> dict[str, set[frozenset[tuple[str, str]]]]:
+        pods: dict[str, set[frozenset[tuple[str, str]]]] = {}
+        for key, labels in self._labels_by_pod.items():
+            if INJECTED_LABEL in labels:
+                pods.setdefault(key.namespace, set()).add(frozenset(labels.items()))
+        return pods
 
     def event_subject(self, key: ServiceKey) -> KubeEventSubject | None:
         """Return the object that configures a service's export."""

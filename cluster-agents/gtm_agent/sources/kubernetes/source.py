@@ -171,6 +171,10 @@ class KubernetesSource:
         """Return a Service as injected sidecars need it, whether or not it is exported."""
         return self._inventory.sidecar_service(key)
 
+    def injected_pods(self) -> dict[str, set[frozenset[tuple[str, str]]]]:
+        """Return the labels of the pods with an injected sidecar, by namespace."""
+        return self._inventory.injected_pods()
+
     def imported_ips(self, key: ServiceKey) -> tuple[str, ...]:
         """Return the cluster IPs of the Service that an agent created for this import."""
         service = self.service(ServiceKey(key.namespace, derived_service_name(key.name)))
