@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides which pods never get a sidecar. The webhook's selectors decide which pods ask for one."""
+"""Decides which pods never get a sidecar. The webhook's selectors decide which pods ask for one.
+
+The chart's webhook repeats these reasons, so that such pods do not wait for an agent.
+"""
 
 from gtm.injection.config import SIDECAR_CONTAINER, Manifest
 
 INJECT_LABEL = "gtm.internal/inject"
-_OTHER_PROXIES = frozenset(
+OTHER_PROXIES = frozenset(
     {"istio-proxy", "linkerd-proxy", "kuma-sidecar", "consul-dataplane", "envoy-sidecar"}
 )
 
@@ -28,6 +31,6 @@ def skip_reason(pod: Manifest, namespace: str, gtm_namespace: str) -> str | None
         "it is a static pod": "kubernetes.io/config.mirror" in (metadata.get("annotations") or {}),
         "it runs on Windows": "windows" in systems,
         "it already has the sidecar": SIDECAR_CONTAINER in names,
-        "it has another mesh's proxy": names & _OTHER_PROXIES,
+        "it has another mesh's proxy": names & OTHER_PROXIES,
     }
     return next((reason for reason, applies in reasons.items() if applies), None)

@@ -36,6 +36,7 @@ async def uninstall_cluster(cluster: ClusterClient, *, delete_data: bool, delete
     await _delete(cluster, f"job/{MANAGER.name}-bootstrap")
     # A running agent would create its imports and its Lease again.
     await _wait_until_gone(cluster, "pods,services", _RELEASE_OBJECTS)
+    await _delete_webhook(cluster)
     # All volumes but etcd's are caches. Before Kubernetes 1.27, they outlive their StatefulSets.
     volumes = _RELEASE_OBJECTS if delete_data else f"{_RELEASE_OBJECTS},app.kubernetes.io/component!=etcd"
     await _delete(cluster, "persistentvolumeclaims", volumes)
@@ -45,6 +46,15 @@ async def uninstall_cluster(cluster: ClusterClient, *, delete_data: bool, delete
     kept_crds = await _delete_shared_objects(cluster)
     await _delete(cluster, f"lease/{AGENT.name}-agent", f"configmap/{RECORD_NAME}")
     return [*await _delete_namespace_if_empty(cluster), *kept_crds]
+
+
+async def _delete_webhook(cluster: ClusterClient) -> None:
+    """The webhook outlives a deleted namespace, and without an agent it rejects the pods that it selects."""
+    try:
+        await _delete(cluster, f"mutatingwebhookconfiguration/zz-{cluster.namespace}-{AGENT.name}-injection")
+    except CommandFailed as error:
+        if "Forbidden" not in error.stderr:  # A fleet without sidecars does not need this permission.
+            raise
 
 
 async def _delete_shared_objects(cluster: ClusterClient) -> list[str]:

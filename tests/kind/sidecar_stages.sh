@@ -126,18 +126,21 @@ stage_sidecar_restart() {
     require_clean_exit delete_workload load
 }
 
-# Without the agent, a pod from `gtm inject` says why it waits, and another pod starts without a sidecar.
+# Without the agent, a pod from `gtm inject` says why it waits. Other pods that need a sidecar are rejected.
 stage_sidecar_outage() {
     local options=(--image "$image:$(image_tag)" --labels app=outage --command -- sleep 3600)
     delete_workload outage
     on 0 scale statefulset/edge-agent --replicas 0
     wait_for "the agents to stop" prints '^$' on 0 get pods edge-agent-{0,1} --ignore-not-found -o name
-    shop 0 run missed "${options[@]}"
+    shop 0 run opted-out --image "$image:$(image_tag)" --labels app=outage,gtm.internal/inject=disabled --command -- sleep 3600
+    shop 0 create deployment outage --image "$image:$(image_tag)" -- sleep 3600
+    wait_for "the webhook to reject the pod" prints 'failed calling webhook' shop 0 describe replicasets --selector app=outage
     shop 0 run waiting --dry-run=client -o yaml "${options[@]}" |
         KUBECONFIG=${configs[0]} gtm inject -f - | shop 0 create -f -
     wait_for "the reason in the pod's events" prints 'Startup probe failed: The sidecar is waiting' shop 0 describe pod waiting
     on 0 scale statefulset/edge-agent --replicas 2
-    shop 0 wait pod/waiting pod/missed --for condition=Ready --timeout "${GTM_WAIT_SECONDS:-600}s"
-    wait_for "gtm doctor to list the other pod" prints shop/missed fleet 0 doctor -o json
+    shop 0 wait pod/waiting pod/opted-out --for condition=Ready --timeout "${GTM_WAIT_SECONDS:-600}s"
+    wait_for "the Deployment's pod to get its sidecar" prints '^pod/outage-' \
+        shop 0 get pods --selector app=outage,gtm.internal/injected -o name
     delete_workload outage
 }

@@ -45,11 +45,10 @@ require_only_orders() {
     done
 }
 
-# create_payments_pods INDEX SERVER-INJECTION: fails after deleting any pod that the webhook missed.
+# create_payments_pods INDEX SERVER-INJECTION: fails until the webhook has admitted every pod.
 create_payments_pods() {
     sed "s/SITE/${sites[$1]}/; s/INJECT/$2/" "$identity_files/workloads.yaml" | payments "$1" apply -f - || true
-    payments "$1" get serviceexport/db pod/{db,orders,reports,no-sidecar} &&
-        prints 'No resources found' payments "$1" delete pods --selector 'gtm.internal/inject=enabled,!gtm.internal/injected'
+    payments "$1" get serviceexport/db pod/{db,orders,reports,no-sidecar}
 }
 
 # move_payments OLD-INDEX NEW-INDEX: the old primary only becomes read-only, since eu has no identity to replicate with.

@@ -29,7 +29,7 @@ Found = tuple[str, object, str]
 CHOICES: Mapping[str, Mapping[str, object]] = {
     "agent.replicas": {"type": ["integer", "null"]},
     "identity.provider": {"enum": ["secret", "cert-manager", "spire"]},
-    "injection.failurePolicy": {"enum": ["Ignore", "Fail"]},
+    "injection.failurePolicy": {"enum": ["Fail"]},
     "etcd.member.state": {"enum": ["new", "existing"]},
     "image.pullPolicy": {"enum": ["Always", "IfNotPresent", "Never"]},
     "manager.service.type": {"enum": ["LoadBalancer", "NodePort", "ClusterIP"]},

@@ -84,6 +84,15 @@ def addresses(observer):
     return [result.endpoint.address for result in results(observer)]
 
 
+@pytest.mark.parametrize(
+    ("check_port", "single_active", "expected"), [(2, [DB], [2]), (1, [DB], []), (2, [], [])]
+)
+async def test_only_a_leader_checks_own_port_stays_open(check_port, single_active, expected):
+    service = database(1, labels=SIDECAR, health_check={**HTTP, "port": check_port})
+    async with observing(service, single_active=single_active) as observer:
+        assert [check.port for check in observer.leader_check_ports()] == expected
+
+
 async def test_only_the_leader_passes_behind_sidecars_as_soon_as_the_assignment_arrives():
     async with Site().running() as leader, Site(REPLICA).running() as replica:
         service = database(leader.port, replica.port, labels=SIDECAR, health_check=HTTP)

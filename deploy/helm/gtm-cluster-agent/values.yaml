@@ -216,8 +216,8 @@ injection:
   # -- Add the sidecar to pods whose namespace or own labels have `gtm.internal/inject: enabled` (docs/guides/sidecars.md).
   # Needs `agent.sidecarsPort` and Kubernetes 1.29 or later.
   enabled: false
-  # -- While the agent is down, `Ignore` creates such pods without a sidecar, and `Fail` rejects them.
-  failurePolicy: Ignore
+  # -- Must be `Fail`: while all agents are down, the API server rejects such pods, and their controllers retry.
+  failurePolicy: Fail
   # -- The cluster's Service CIDRs. If set, connections to other addresses bypass the sidecar.
   serviceNetworks: []
   # -- Resources of the sidecar and of its init container.

@@ -427,10 +427,7 @@ def sidecars(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             pods = ", ".join(heartbeat.pods_without_sidecar)
             yield (
                 f"pods in {cluster} lack their sidecar, so they have no failover and bypass policies: {pods}",
-                (
-                    "recreate them with `kubectl rollout restart`; they started before the label was set, "
-                    "or while the agent's webhook was unreachable"
-                ),
+                "recreate them with `kubectl rollout restart`; they started before injection was enabled",
             )
 
 

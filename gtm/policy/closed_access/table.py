@@ -5,11 +5,13 @@ from collections.abc import Callable, Iterator
 
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.record import ClosedAccess
+from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
 from gtm.policy.translate.document_set import DocumentSet
 
 FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_routes_without_gateway,
     find_unknown_selectors,
+    find_closed_pod_ports,
 )
 
 

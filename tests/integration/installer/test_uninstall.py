@@ -53,7 +53,12 @@ async def test_data_keys_and_foreign_objects_are_kept_until_they_are_released(te
     assert _kept(await gtm("uninstall", "--yes", "--delete-data", "--delete-keys")) == foreign
 
     await kubectl("delete", "serviceexport", "web")
+    # If the namespace is deleted first, Helm loses its release and leaves the webhook.
+    webhook = f"zz-{test_fleet.namespace}-edge-injection"
+    header = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration"}
+    await test_fleet.planes["ap"].apply(header | {"metadata": {"name": webhook}})
     assert _kept(await gtm("uninstall", "--yes")) == set()
+    assert webhook not in await kubectl("get", "mutatingwebhookconfigurations", "--output=name")
     assert await kubectl("get", "crds", "--output=name") == ""
     assert "Terminating" in await kubectl("get", "namespace", test_fleet.namespace)
 

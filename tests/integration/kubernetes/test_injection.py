@@ -13,6 +13,7 @@ import yaml
 from prometheus_client import CollectorRegistry
 
 from gtm.federation.ca.authority import Authority
+from gtm.injection.selection import OTHER_PROXIES, skip_reason
 from gtm.kubernetes.client import KubernetesApi
 from gtm.settings.load import load_settings
 from gtm.waiting import cancel_and_wait
@@ -153,13 +154,50 @@ async def test_only_a_quota_without_a_limit_range_requires_a_cpu_limit(cluster, 
         assert not await requires_cpu_limit(api, "limited")
 
 
-async def test_a_pod_is_created_during_an_outage_and_reported(cluster, webhook):
+async def test_only_pods_that_need_a_sidecar_wait_during_an_outage(cluster, webhook):
+    plane = cluster.plane
+    injected = await create(plane, "meshed", make_pod())
+    await plane.apply(
+        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "gtm", "labels": ENABLED}}
+    )
+    await cancel_and_wait(webhook)
+
+    linux = make_pod({"annotations": {"a": "b"}}, {"nodeSelector": {"kubernetes.io/os": "linux"}})
+    for namespace, pod in (
+        ("meshed", make_pod()),
+        ("meshed", linux),
+        ("shop", make_pod({"labels": ENABLED})),
+    ):
+        with pytest.raises(RuntimeError, match="failed calling webhook"):
+            await create(plane, namespace, pod)
+    for namespace in ("gtm", "kube-system"):
+        await create(plane, namespace, make_pod({"labels": ENABLED}))
+    await create(plane, "shop", make_pod())
+    unchanged = [
+        make_pod({"labels": DISABLED}),
+        make_pod({"labels": {"app.kubernetes.io/part-of": "gtm"}}),
+        make_pod(spec={"hostNetwork": True}),
+        make_pod(spec={"os": {"name": "windows"}}),
+        make_pod(spec={"nodeSelector": {"kubernetes.io/os": "windows"}}),
+        make_pod(
+            {"annotations": {"kubernetes.io/config.mirror": "1"}}, {"nodeName": "a", "serviceAccountName": ""}
+        ),
+        *(make_pod(spec={"containers": [{"name": proxy, "image": "a"}]}) for proxy in OTHER_PROXIES),
+        make_pod(spec=injected["spec"]),
+    ]
+    for pod in unchanged:
+        assert skip_reason(pod, "meshed", "gtm")
+        await create(plane, "meshed", pod)
+
+
+async def test_a_pod_from_before_its_label_is_reported(cluster, webhook):
     plane = cluster.plane
     await create(plane, "meshed", make_pod({"name": "injected"}), "none")
-    await cancel_and_wait(webhook)
-    await create(plane, "meshed", make_pod({"name": "missed"}), "none")
     await create(plane, "meshed", make_pod({"name": "opted-out", "labels": DISABLED}), "none")
-    await create(plane, "default", make_pod({"name": "labelled", "labels": ENABLED}), "none")
+    await create(plane, "meshed", make_pod({"name": "missed", "labels": DISABLED}), "none")
+    await create(plane, "default", make_pod({"name": "labelled"}), "none")
+    await plane.kubectl("label", "-n", "meshed", "pod/missed", "gtm.internal/inject-")
+    await plane.kubectl("label", "-n", "default", "pod/labelled", "gtm.internal/inject=enabled")
     async with KubernetesApi(plane.kubeconfig(AGENT)) as api:
         scanner = MissedPodScanner(api, "gtm")
         await scanner.scan()

@@ -106,3 +106,13 @@ def test_the_limits_of_injected_containers_follow_the_pod(app_limit, annotations
 def test_invalid_overrides_are_rejected(annotations, message):
     with pytest.raises(ConfigError, match=message):
         inject_sidecar(make_pod({"annotations": annotations}), TEMPLATE)
+
+
+def test_the_sidecar_learns_the_port_of_a_probe_that_is_not_rewritten():
+    fields = {
+        "ports": [{"name": "health", "containerPort": 8086}],
+        "readinessProbe": {"httpGet": {"port": "health"}},
+    }
+    keeping = make_pod({"annotations": {"gtm.internal/keep-readiness-probe": "true"}}, **fields)
+    assert pod_config(inject_sidecar(keeping, TEMPLATE)).kept_probe_ports == (8086,)
+    assert pod_config(inject_sidecar(make_pod(**fields), TEMPLATE)).kept_probe_ports == ()

@@ -20,7 +20,7 @@ webhooks:
   - name: {{ $labelled }}.inject.gtm.internal
     admissionReviewVersions: [v1]
     sideEffects: None
-    failurePolicy: {{ $.Values.injection.failurePolicy }}
+    failurePolicy: Fail
     timeoutSeconds: 10
     clientConfig:
       service: {namespace: {{ $.Release.Namespace | quote }}, name: {{ $.Release.Name }}-agent, port: 9443, path: /inject}
@@ -37,6 +37,23 @@ webhooks:
         {{- else }}
         - {key: gtm.internal/inject, operator: In, values: [enabled]}
         {{- end }}
+    # The agent would leave these pods unchanged (gtm/injection/selection.py), so they do not wait for it.
+    matchConditions:
+      - name: not-on-the-host-network
+        expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"
+      - name: not-a-static-pod
+        expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
+      - name: not-on-windows
+        expression: >-
+          !(has(object.spec.os) && object.spec.os.name == 'windows') &&
+          !(has(object.spec.nodeSelector) && 'kubernetes.io/os' in object.spec.nodeSelector &&
+          object.spec.nodeSelector['kubernetes.io/os'] == 'windows')
+      {{- range $name, $field := dict "containers" "containers" "init-containers" "initContainers" }}
+      - name: no-proxy-in-{{ $name }}
+        expression: >-
+          !has(object.spec.{{ $field }}) || !object.spec.{{ $field }}.exists(container, container.name in
+          ['gtm-sidecar', 'istio-proxy', 'linkerd-proxy', 'kuma-sidecar', 'consul-dataplane', 'envoy-sidecar'])
+      {{- end }}
   {{- end }}
 {{- if .Values.rbac.create }}
 ---
