@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The change to a pod, and the pods that stay unchanged."""
 
+import json
+
 import pytest
 
 from gtm.injection.config import AppProbeTarget
@@ -8,7 +10,7 @@ from gtm.injection.pod import inject_sidecar
 from gtm.injection.selection import skip_reason
 from gtm.model.errors import ConfigError
 from gtm.model.interception import CaptureRules
-from gtm_agent.injection.init_container import capture_rules
+from gtm_agent.injection.init_container import capture_rules, write_bootstrap
 from tests.support.injection import TEMPLATE, init_container_names, make_pod, pod_config
 
 
@@ -108,11 +110,15 @@ def test_invalid_overrides_are_rejected(annotations, message):
         inject_sidecar(make_pod({"annotations": annotations}), TEMPLATE)
 
 
-def test_the_sidecar_learns_the_port_of_a_probe_that_is_not_rewritten():
+def test_the_sidecar_learns_the_port_of_a_probe_that_is_not_rewritten(tmp_path):
     fields = {
         "ports": [{"name": "health", "containerPort": 8086}],
         "readinessProbe": {"httpGet": {"port": "health"}},
     }
     keeping = make_pod({"annotations": {"gtm.internal/keep-readiness-probe": "true"}}, **fields)
-    assert pod_config(inject_sidecar(keeping, TEMPLATE)).kept_probe_ports == (8086,)
+    (tmp_path / "labels").touch()
+    environment = {"POD_NAME": "web", "POD_NAMESPACE": "shop", "SIDECAR_MEMORY_LIMIT": "0"}
+    write_bootstrap(pod_config(inject_sidecar(keeping, TEMPLATE)), environment, tmp_path, tmp_path)
+    metadata = json.loads((tmp_path / "bootstrap.json").read_text())["node"]["metadata"]
+    assert (metadata["can_close_ports"], metadata["probe_ports"]) == ("true", "8086")
     assert pod_config(inject_sidecar(make_pod(**fields), TEMPLATE)).kept_probe_ports == ()
