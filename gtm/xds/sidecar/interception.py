@@ -240,6 +240,10 @@ def _inbound_resources(
     capture.use_original_dst.value = True
     capture.traffic_direction = base_pb2.INBOUND
     served = _served_ports(services, options)
+    if options.can_close_ports:  # As in the outbound listener, the last chain must stay.
+        capture.filter_chains.add(
+            name="placeholder"
+        ).filter_chain_match.destination_port.value = INBOUND_CAPTURE_PORT
     open_ports = None
     if unlisted_callers:
         _restrict_unlisted_ports(capture, unlisted_callers)
@@ -267,6 +271,8 @@ def _restrict_unlisted_ports(capture: listener_pb2.Listener, unlisted_callers: C
     proxy = tcp_proxy_pb2.TcpProxy.FromString(capture.default_filter_chain.filters[0].typed_config.value)
     capture.default_filter_chain.ClearField("filters")
     for port, callers in unlisted_callers:
+        if port == INBOUND_CAPTURE_PORT:
+            continue
         chain = capture.filter_chains.add(name=f"unlisted|{port}")
         if port != OTHER_PORTS:
             chain.filter_chain_match.destination_port.value = port
