@@ -5,7 +5,7 @@ The leader and a standby both run them.
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from msgspec import UNSET
@@ -16,6 +16,7 @@ from gtm.model.report import ClusterProfile
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.vote import NetworkPolicyConflict
 from gtm.supervision import Task
+from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
 from gtm.xds.gateway.unreachable_peers import has_healthy_peer
 from gtm.xds.resource import CLUSTER, XdsSnapshot
@@ -118,18 +119,7 @@ class AgentLocalComponents:
         ready_addresses = source.addresses if isinstance(source, KubernetesSource) else lambda _: ()
         egress = partial(egress_addresses, settings.gateways, ready_addresses)
         self._grpc_clients = GrpcClientXdsServer(egress, self.gateway_server.egress_hosts, registry)
-        self._sidecars = settings.sidecars and SidecarXdsServer(
-            settings.sidecars,
-            settings.cluster,
-            identities,
-            self.kubernetes,
-            egress,
-            registry,
-            get_exported_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
-            get_network=lambda: self._network.current() if self._network else ClusterNetwork(),
-            get_imported_ips=source.imported_ips if isinstance(source, KubernetesSource) else lambda _: (),
-            find_service=source.sidecar_service if isinstance(source, KubernetesSource) else lambda _: None,
-        )
+        self._sidecars = self._open_sidecar_server(identities, egress, registry)
         self._set_up_injection(identities)
         self._subset_clusters: object = None
         if self.merger.assignment is not None:  # loaded from disk
@@ -142,6 +132,29 @@ class AgentLocalComponents:
         if not isinstance(self.source, KubernetesSource):
             return None
         return SecretOwners(self.source, self._settings.checks, self._settings.state_dir)
+
+    def _open_sidecar_server(
+        self,
+        identities: AgentIdentityFiles,
+        egress: Callable[[], GatewayEgressAddresses],
+        registry: CollectorRegistry,
+    ) -> SidecarXdsServer | None:
+        settings, source = self._settings, self.source
+        return settings.sidecars and SidecarXdsServer(
+            settings.sidecars,
+            settings.cluster,
+            identities,
+            self.kubernetes,
+            egress,
+            registry,
+            get_exported_services=source.cluster_services if isinstance(source, KubernetesSource) else tuple,
+            get_network=lambda: self._network.current() if self._network else ClusterNetwork(),
+            get_imported_ips=source.imported_ips if isinstance(source, KubernetesSource) else lambda _: (),
+            find_service=source.sidecar_service if isinstance(source, KubernetesSource) else lambda _: None,
+            get_injected_pods=source.injected_pods if isinstance(source, KubernetesSource) else dict,
+            get_leader_checks=self.observer.leader_check_ports,
+            state_directory=settings.state_dir,
+        )
 
     def _open_observer(self, identities: AgentIdentityFiles, registry: CollectorRegistry) -> HealthObserver:
         settings = self._settings

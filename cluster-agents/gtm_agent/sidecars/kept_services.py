@@ -10,7 +10,7 @@ import structlog
 from gtm.files.atomic import replace_file
 from gtm.model.interception import ExportedKubernetesService
 from gtm.xds.resource import SIDECAR, Resource
-from gtm.xds.sidecar.export_gaps import ServicesWithResources
+from gtm.xds.sidecar.export_gaps import ServicesWithResources, has_policies
 
 _log = structlog.get_logger()
 
@@ -46,12 +46,16 @@ class KeptServices:
         return self._saved
 
     async def save(self, services: ServicesWithResources) -> None:
+        """Write the services that have policies, if any service has changed."""
         if services == self._saved:
             return
         kept = [
-            _KeptService(service, packed.name, packed.version, packed.body) for service, packed in services
+            _KeptService(service, packed.name, packed.version, packed.body)
+            for service, packed in services
+            if has_policies(service, packed)
         ]
         try:
+            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             await asyncio.to_thread(replace_file, self._path, msgspec.msgpack.encode(kept), 0o600)
         except OSError as error:
             if not self._is_failing:

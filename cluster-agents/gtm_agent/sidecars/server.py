@@ -32,7 +32,6 @@ from gtm.xds.server.grpc_server import XdsServer
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.sidecar.export_gaps import (
     ServicesWithResources,
-    has_policies,
     kept_inbound,
     services_of_pod,
     unexported_services,
@@ -281,7 +280,7 @@ class SidecarXdsServer:
         self._update_services(assignment, network, local)
         services = (*self._intercepted.services_with_resources, *self._unexported)
         if self._kept:
-            await self._kept.save(tuple(pair for pair in services if has_policies(*pair)))
+            await self._kept.save(services)
         unlisted = self._unlisted_ports(assignment, services)
         for name, group in self._groups_by_view.items():
             secret = self._certificates.get(group.workload, _SidecarCertificateState()).sds_secret

@@ -95,6 +95,7 @@ def test_gateways_expect_no_sidecar_on_an_excluded_port():
 
     assert is_port_intercepted(endpoint.labels, 8080)
     assert not is_port_intercepted(endpoint.labels, 9090)
+    assert inventory.injected_pods() == {"shop": {frozenset(endpoint.labels.items())}}
 
 
 @pytest.mark.parametrize("kind", [ProbeKind.HTTP, ProbeKind.GRPC, ProbeKind.TCP])
