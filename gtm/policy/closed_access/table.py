@@ -6,9 +6,12 @@ from collections.abc import Callable, Iterator
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
+from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
 from gtm.policy.translate.document_set import DocumentSet
 
 FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
+    find_private_ports,
+    find_private_routes,
     find_routes_without_gateway,
     find_unknown_selectors,
     find_closed_pod_ports,

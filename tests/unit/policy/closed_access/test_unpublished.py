@@ -10,6 +10,7 @@ from envoy.config.route.v3.route_pb2 import RouteConfiguration
 
 from gtm.model.document import GlobalService
 from gtm.model.document.global_service import PUBLIC_PORTS
+from gtm.policy.analysis.rules import analyze
 from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.load import load_documents
@@ -272,3 +273,10 @@ def test_a_cached_translation_follows_the_destination():
         memo = memo.next_generation()
         (rule,) = Setup(route, ports=ports, memo=memo).services["blog"].http_rules
         assert rule.matches[0].on_public_listener == bool(ports)
+
+
+def test_the_analysis_warns_about_both():
+    service = service_document("shop/web", ["web.example.com"], spec={"ports": WEB_PORTS})
+    findings = analyze([service, policy_document(istio(f"http: [{{{to('web:9090')}}}]"))])
+    warnings = {each.path for each in findings if each.severity == "warning" and "external" in each.message}
+    assert warnings == {"spec.ports", "spec.gateways"}
