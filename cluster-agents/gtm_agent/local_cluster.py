@@ -140,7 +140,9 @@ class AgentLocalComponents:
         registry: CollectorRegistry,
     ) -> SidecarXdsServer | None:
         settings, source = self._settings, self.source
-        return settings.sidecars and SidecarXdsServer(
+        if settings.sidecars is None:
+            return None
+        return SidecarXdsServer(
             settings.sidecars,
             settings.cluster,
             identities,
