@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tests.simulation import limits
 from tests.simulation.incident_property import incidents
 from tests.simulation.scenario import CONTROL_FAILURES, GRAY_FAILURES, OUTAGES, SHARED_FAILURES
-from tests.simulation.truth import allowed_clusters
+from tests.simulation.truth import allowed_clusters, allowed_from_gateway
 
 
 class Violation(NamedTuple):
@@ -57,7 +57,7 @@ def policy(run):
                 if cluster not in allowed_clusters(scenario, region, forbidden):
                     yield now_s, f"IPv{family} clients in {region} are sent to the forbidden {cluster}"
         for (gateway, _), levels in tick.routes.priorities.items():
-            allowed = allowed_clusters(scenario, regions[gateway], forbidden)
+            allowed = allowed_from_gateway(scenario, regions[gateway], forbidden)
             for cluster in (cluster for level in levels for cluster, _ in level):
                 if cluster not in allowed and gateway not in tick.conditions.stopped:
                     yield now_s, f"the gateway in {gateway} has the forbidden {cluster} at a priority"
@@ -80,7 +80,7 @@ def fallbacks(run):
             levels = tick.routes.priorities[gateway, ""]
             kept = [cluster for level in levels[1:] for cluster, _ in level if cluster != gateway]
             present = {gateway, *(cluster for level in levels for cluster, _ in level)}
-            allowed = allowed_clusters(scenario, regions[gateway], tick.conditions.forbidden)
+            allowed = allowed_from_gateway(scenario, regions[gateway], tick.conditions.forbidden)
             for omitted in (name for name in untouched if name in allowed and name not in present):
                 for name in kept:
                     if name in drained or (omitted in scenario.order and name not in scenario.order):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.xds.resources.cluster.endpoints import OVERPROVISIONING
-from tests.simulation.truth import allowed_clusters
+from tests.simulation.truth import allowed_clusters, allowed_from_gateway
 
 DUAL_STACK_SHARE = 0.3
 """These clients use IPv6 if they get an IPv6 address. The others have only IPv4."""
@@ -225,11 +225,16 @@ def ideal_second(scenario, conditions):
     """Return one second under a router that knows the truth, has no caches and obeys the policy."""
     regions = {site.name: site.region for site in scenario.sites}
     sources = [
-        (regions[name], (None,), rate, conditions.bad_callers.get(name, 0.0))
+        (
+            allowed_from_gateway(scenario, regions[name], conditions.forbidden),
+            (None,),
+            rate,
+            conditions.bad_callers.get(name, 0.0),
+        )
         for name, rate in caller_rates(scenario, conditions).items()
     ]
     sources += [
-        (region, (4, 6) if dual else (4,), rate, 0.0)
+        (allowed_clusters(scenario, region, conditions.forbidden), (4, 6) if dual else (4,), rate, 0.0)
         for (region, dual), rate in client_groups(scenario).items()
     ]
     room = {site.name: conditions.capacity(site) * scenario.rate for site in scenario.sites}
@@ -243,10 +248,10 @@ def ideal_second(scenario, conditions):
     }
     failed = slow = 0.0
     # Sources with the fewest choices go first.
-    sources.sort(key=lambda source: len(allowed_clusters(scenario, source[0], conditions.forbidden)))
-    for region, usable, rate, bad in sources:
+    sources.sort(key=lambda source: len(source[0]))
+    for allowed, usable, rate, bad in sources:
         remaining = rate
-        for name in sorted(allowed_clusters(scenario, region, conditions.forbidden), key=quality.get):
+        for name in sorted(allowed, key=quality.get):
             if any(family in families[name] and conditions.serves(name, family) for family in usable):
                 taken = min(remaining, room[name])
                 room[name] -= taken

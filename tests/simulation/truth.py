@@ -187,6 +187,17 @@ def allowed_clusters(scenario, region, forbidden):
     )
 
 
+@lru_cache(maxsize=256)
+def allowed_from_gateway(scenario, region, forbidden):
+    """Return the clusters that a region's gateways may use. They obey each client that DNS may send there."""
+    clients = [client for client, regions in scenario.residency if region in regions]
+    return tuple(
+        name
+        for name in allowed_clusters(scenario, region, forbidden)
+        if all(name in allowed_clusters(scenario, client, forbidden) for client in clients)
+    )
+
+
 def faults_of(scenario, cluster):
     """Return the incidents that give gtm a reason to move traffic away from a cluster."""
     own = [item for item in scenario.incidents_of(OUTAGES | GRAY_FAILURES) if item.cluster == cluster]
