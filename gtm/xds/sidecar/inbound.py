@@ -22,7 +22,7 @@ from gtm.model.sidecar import InboundPort
 from gtm.xds.resource import CLUSTER, LISTENER, SIDECAR, Resource, make_resource
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
-from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass
+from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass, token_removal
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sidecar_caller
 from gtm.xds.resources.names import (
@@ -186,9 +186,9 @@ def tcp_filters(
 def _http_filter(
     route_config_name: str, port: InboundPort, trust: SidecarTrustedIdentities
 ) -> listener_components_pb2.Filter:
-    manager = http.connection_manager(
-        route_config_name, jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
-    )
+    filters = jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
+    filters += token_removal.build_removal_filters(port.security.jwt_issuers)
+    manager = http.connection_manager(route_config_name, filters)
     # Path policies must see the path as the application will interpret it.
     manager.normalize_path.value = True
     manager.common_http_protocol_options.max_connection_duration.CopyFrom(
