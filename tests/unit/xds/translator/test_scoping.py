@@ -343,10 +343,10 @@ def test_analyze_reports_scoping_without_effect(base):
 
 
 @pytest.mark.parametrize("value", ["'.'", "[Shop]", "[1]", "{a: b}", "['a b']"])
-def test_an_invalid_export_to_still_loads_with_a_warning(value):
+def test_an_invalid_export_to_is_rejected(value):
     text = "apiVersion: networking.istio.io/v1\nkind: DestinationRule\nmetadata: {name: a}\n"
-    (document,), (finding,) = load_documents(f"{text}spec: {{host: web, exportTo: {value}}}")
-    assert (document.spec.export_to, finding.severity, finding.path) == (None, "warning", "spec.exportTo")
+    documents, (finding,) = load_documents(f"{text}spec: {{host: web, exportTo: {value}}}")
+    assert (documents, finding.severity, finding.path.removesuffix("[0]")) == ([], "error", "spec.exportTo")
 
 
 @pytest.mark.parametrize(
