@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.record import ClosedAccess
+from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.restrictions import find_restricted_hosts, find_source_denials, find_unmet_tls
 from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
 from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
@@ -15,6 +16,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_private_routes,
     find_routes_without_gateway,
     find_unknown_selectors,
+    find_closed_failovers,
     find_closed_pod_ports,
     find_unmet_tls,
     find_restricted_hosts,

@@ -29,7 +29,7 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 
 from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import CallerClass
-from gtm.xds.gateway.outside_callers import DENIED_PORT_TAG, DENIED_STAT, OUTSIDE_FILTER
+from gtm.xds.gateway.outside_callers import OUTSIDE_FILTER
 from gtm.xds.resource import LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
@@ -39,6 +39,7 @@ from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, WAITE
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry import call_stats, response_stats
 from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
+from gtm.xds.resources.telemetry.denial_stats import DENIED_PORT_TAG, DENIED_STAT
 from gtm.xds.server.waiting_attempts import BUCKET_STARTS_MS, SAMPLE_MS
 
 _LOGGER, _CEL = "envoy.access_loggers.stats", "envoy.access_loggers.extension_filters.cel"

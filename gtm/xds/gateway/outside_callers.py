@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes a private listener close the connections from outside the private ranges, and counts them. Pure.
+"""Makes a private listener close the connections from outside the private ranges. Pure.
 
 Envoy selects a filter chain by destination, server name, protocols and then the peer's address, and never
 backtracks. So each combination of the earlier criteria gets one more chain, which matches the outside ranges
@@ -7,7 +7,7 @@ and closes the connection. An outside caller reaches no handshake, HTTP parser o
 stay as they are, so admitted callers run no further filter, and new ranges drain none of their connections.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 from itertools import product
 from typing import NamedTuple
@@ -19,13 +19,11 @@ from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import TcpProxy
 
 from gtm.model.private_ranges import Network, outside_ranges
 from gtm.xds.resources.listener.tcp_proxy import BLACKHOLE_CLUSTER
-from gtm.xds.resources.names import ERRORS_STAT
 from gtm.xds.resources.proto import pack, uint32
 from gtm.xds.resources.telemetry._istio_labels import SETTINGS_CHAIN
 
 OUTSIDE_FILTER = "outside-private-ranges"
 """The name of the filter that closes the connections, and the prefix of Envoy's statistics for it."""
-DENIED_STAT, DENIED_PORT_TAG = f"{ERRORS_STAT}_by_source", "gtm_denied_port"
 
 
 class _Criteria(NamedTuple):
@@ -97,9 +95,3 @@ def _closing_chain(criteria: _Criteria, server_names: list[str], outside: list[C
 
 def _cidr(network: Network) -> CidrRange:
     return CidrRange(address_prefix=str(network.network_address), prefix_len=uint32(network.prefixlen))
-
-
-def read_denied_ports(counters: Iterable[tuple[Mapping[str, str], int]]) -> frozenset[int]:
-    """Return the ports that have closed a connection, from the (tags, increase) pairs of a load report."""
-    ports = (tags.get(DENIED_PORT_TAG, "") for tags, count in counters if count > 0)
-    return frozenset(int(port) for port in ports if port.isdecimal())

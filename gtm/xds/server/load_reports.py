@@ -35,12 +35,12 @@ from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.ids import LocalityName, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
-from gtm.xds.gateway.outside_callers import read_denied_ports
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
 from gtm.xds.resources.telemetry.call_stats import CallSeries, read_calls
+from gtm.xds.resources.telemetry.denial_stats import read_denied_ports
 from gtm.xds.resources.telemetry.response_stats import FailureSeries, read_failures
 from gtm.xds.server._statuses import failure_status
 from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts

@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.policy.closed_access.residency import find_closed_failovers
+from gtm.policy.closed_access.table import find_closed_access
 from gtm.policy.translate.document_set import build_document_set
 from tests.support.gateway_world import cluster_document, service_document
 from tests.unit.routing.worlds import client_map_of_regions
@@ -16,7 +16,7 @@ def closed_by(policy, hosts=("web.example.com",), client_regions=REGIONS):
     service = service_document("shop/web", hosts, spec={"routing": {"policy": policy}})
     clusters = [cluster_document(name, f"{name}.test", name) for name in REGIONS]
     resources = build_document_set([*clusters, client_map_of_regions(*client_regions), service])
-    return list(find_closed_failovers(resources))
+    return [closed for closed in find_closed_access(resources) if closed.cause == "residency"]
 
 
 def test_a_closed_failover_names_the_regions_the_clients_and_the_fix():
