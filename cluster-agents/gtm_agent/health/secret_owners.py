@@ -24,8 +24,8 @@ from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
 from gtm.waiting import wait_for_event
 from gtm_agent.health._saved_addresses import SavedAddresses
+from gtm_agent.health.observer import ServiceDiscoverySource
 from gtm_agent.services import DiscoveredService, DiscoveredServices
-from gtm_agent.sources.kubernetes.source import KubernetesSource
 
 _PROFILE_WAIT_S = 3.0
 
@@ -33,7 +33,9 @@ _PROFILE_WAIT_S = 3.0
 class SecretOwners:
     """Passes on the services of `source`, and marks the probes that must not run."""
 
-    def __init__(self, source: KubernetesSource, settings: CheckSettings, state_dir: Path | None) -> None:
+    def __init__(
+        self, source: ServiceDiscoverySource, settings: CheckSettings, state_dir: Path | None
+    ) -> None:
         self.want_labels = source.want_labels
         self._source = source
         self._kept = SavedAddresses(state_dir and state_dir / "kept-secrets.json")
