@@ -63,6 +63,7 @@ class Pair:
             "identity": {"dir": str(self._pki.agent_folder("eu"))},
             "sources": [{"kubernetes": {"kubeconfig": str(self._cluster.plane.kubeconfig(AGENT))}}],
             "gateways": [{"name": "eu-gw", "service": "shop/gateway", "bind": "0.0.0.0", "ingress": 15443}],
+            "checks": {"secrets_dir": str(folder)},
             "lease": {"namespace": "shop", "name": "gtm-agent"},
         }
         (folder / "agent.yaml").write_text(yaml.safe_dump(settings))
@@ -98,6 +99,13 @@ class Pair:
         )
         return (lease.spec.holder_identity or "").partition("_")[0]
 
+    async def until_doubt(self, service: str, text: str) -> None:
+        async def has_doubt() -> bool:
+            report = await self.read(f"clusters/eu/services/shop/{service}")
+            return isinstance(report, ServiceReport) and text in (report.doubt or "")
+
+        await until_answered(has_doubt)
+
     async def until_healthy(self, count: int) -> None:
         async def so() -> bool:
             return await self.healthy() == count
@@ -120,6 +128,14 @@ async def pair(folder: Path, cluster: Cluster) -> AsyncIterator[Pair]:
         await made.close()
 
 
+async def export_with_secret(cluster: Cluster, name: str) -> None:
+    """Export the pods of web with a check that names a missing file of another namespace."""
+    annotations = {"gtm.internal/health-check": f"{{headers: [{{name: X-Key, valueFile: blog/{name}}}]}}"}
+    metadata = {"name": name, "labels": {"gtm.internal/export": "true"}, "annotations": annotations}
+    spec = {"selector": {"app": "web"}, "ports": [{"name": "http", "port": 80, "targetPort": 8080}]}
+    await cluster.post("/api/v1/namespaces/shop/services", {"metadata": metadata, "spec": spec})
+
+
 async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_path: Path) -> None:
     port = free_port()
     spec = {"type": "LoadBalancer", "ports": [{"name": "ingress", "port": port, "targetPort": 15443}]}
@@ -129,7 +145,9 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
     await cluster.patch(
         "/api/v1/namespaces/shop/services/web", {"metadata": {"labels": {"gtm.internal/export": "true"}}}
     )
+    await export_with_secret(cluster, "earlier")
     async with pair(tmp_path, cluster) as agents:
+        await agents.store.commit((), [Put(PROFILE, encode(ClusterProfile()))])  # It lists no kept secrets.
         for name in ("agent-0", "agent-1"):
             await cluster.pod(name, f"10.244.9.{name[-1]}", app="agent")
             await agents.start(name)
@@ -137,7 +155,13 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
         profile = await agents.read(PROFILE)
         assert isinstance(profile, ClusterProfile)
         kube_system = await cluster.api.get("/api/v1/namespaces/kube-system", KubernetesObject)
-        assert (profile.kubernetes_uid, profile.kept_secrets) == (kube_system.metadata.uid, ())
+        assert profile.kubernetes_uid == kube_system.metadata.uid
+        assert profile.kept_secrets == (("shop", "blog/earlier"),)
+        await export_with_secret(cluster, "later")
+        await agents.until_doubt("later", "secret file blog/later does not belong to namespace shop")
+        await agents.until_doubt("earlier", "secret file blog/earlier: No such file")
+        for name in ("earlier", "later"):
+            await cluster.delete(f"/api/v1/namespaces/shop/services/{name}")
         (gateway,) = profile.gateways
         assert {"127.0.0.1", "127.0.77.7"} <= set(gateway.addresses)
         assert gateway.ports.ingress == port, "as the load balancer has it"
