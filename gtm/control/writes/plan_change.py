@@ -114,7 +114,7 @@ def prepare(
     active = plan_active_records(world, documents, keys_to_delete)
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
     new_findings += check_running_processes(world, documents)
-    new_findings += check_restrictions(world, new_world)
+    new_findings += [] if is_restore else check_restrictions(world, new_world)
     new_findings += check_secret_owners(world, documents, is_restore=is_restore)
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [

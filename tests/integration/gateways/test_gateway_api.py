@@ -229,7 +229,9 @@ kind: Gateway
 metadata: {namespace: shop, name: secure}
 spec:
   gatewayClassName: any
-  listeners: [{name: https, port: 443, protocol: HTTPS, hostname: secure.test}]
+  listeners:
+  - {name: https, port: 443, protocol: HTTPS, hostname: secure.test}
+  - {name: http, port: 80, protocol: HTTP, hostname: secure.test}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute

@@ -141,8 +141,9 @@ def test_the_write_that_completes_the_pair_is_rejected_in_either_order(
 
 
 @pytest.mark.parametrize("pair", UNENFORCEABLE)
-def test_a_stored_pair_blocks_no_other_write(pair: tuple[Document, Document]) -> None:
+def test_a_stored_pair_blocks_no_other_write_and_no_restore(pair: tuple[Document, Document]) -> None:
     assert prepare(world_with(*pair), [rule(POOL, "shop/other", "web")]).failed_checks == []
+    assert prepare(world_with(), pair, is_restore=True).failed_checks == []
 
 
 def test_a_fleet_without_gateways_accepts_what_its_other_controllers_enforce() -> None:
