@@ -9,6 +9,7 @@ import re
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
+from gtm.model.caller_checks import at_gateway
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -17,9 +18,7 @@ from gtm.model.security import (
     AttributeMatch,
     RequestAttribute,
     ServiceSecurity,
-    all_of_conditions,
     any_of_conditions,
-    negate_condition,
 )
 from gtm.model.workload_identity import (
     CLUSTER_LOCAL,
@@ -51,10 +50,11 @@ class ConnectionAccess:
     def admitted_at(self, gateway_spiffe_id: str) -> frozenset[str]:
         """Return the callers that this gateway admits from its own cluster.
 
-        A gateway does not check its local callers' addresses. Beside a rule that names callers, a rule on
-        addresses alone would admit every workload, so it admits none.
+        Beside a rule that names callers, a rule on addresses alone admits none.
         """
-        conditions = {caller: at_gateway(security, gateway_spiffe_id) for caller, security in self.callers}
+        conditions = {
+            caller: _allowed_addresses(security, gateway_spiffe_id) for caller, security in self.callers
+        }
         for_others = conditions.get(OTHER_WORKLOADS, NEVER)
         denied = {NEVER, for_others} - {ALWAYS} if self.named_callers else {NEVER}
         return frozenset(caller for caller, condition in conditions.items() if condition not in denied)
@@ -65,9 +65,9 @@ def connection_access(security: ServiceSecurity, trust: WorkloadTrust | None) ->
     """Return a port's callers, or None if it needs no identity. A deliberate deny-all has no callers."""
     if trust is None or not trust.enforce or not needs_workload_identity(security):
         return None
-    if _admission(assume_identity(security, is_favourable=True)) == NEVER:
+    if assume_identity(security, is_favourable=True).admission == NEVER:
         return ConnectionAccess()
-    if _admission(assume_identity(security, is_favourable=False)) == ALWAYS:
+    if assume_identity(security, is_favourable=False).admission == ALWAYS:
         # Another policy admits everyone, so the names make no difference.
         everyone = ((OTHER_WORKLOADS, ServiceSecurity(audit=security.audit)),)
         return ConnectionAccess(callers=everyone) if security.strict_mtls else None
@@ -77,9 +77,7 @@ def connection_access(security: ServiceSecurity, trust: WorkloadTrust | None) ->
         return ConnectionAccess(unsupported_policies=tuple(unsupported))
     paths = {path for policy in security.allow or () for path in _named_paths(policy) if path}
     callers = ((path, _for_caller(security, path, trust)) for path in sorted({OTHER_WORKLOADS, *paths}))
-    return ConnectionAccess(
-        callers=tuple((path, rest) for path, rest in callers if _admission(rest) != NEVER)
-    )
+    return ConnectionAccess(callers=tuple((path, rest) for path, rest in callers if rest.admission != NEVER))
 
 
 def assume_identity(security: ServiceSecurity, *, is_favourable: bool) -> ServiceSecurity:
@@ -88,13 +86,7 @@ def assume_identity(security: ServiceSecurity, *, is_favourable: bool) -> Servic
 
 
 def denies_everyone(security: ServiceSecurity) -> bool:
-    return _admission(security) == NEVER
-
-
-def _admission(security: ServiceSecurity) -> AccessCondition:
-    denied = any_of_conditions(policy.condition for policy in security.deny)
-    allowed = any_of_conditions(policy.condition for policy in security.allow or ())
-    return all_of_conditions([negate_condition(denied), ALWAYS if security.allow is None else allowed])
+    return security.admission == NEVER
 
 
 def _named_paths(policy: AccessPolicy) -> set[str | None]:
@@ -142,12 +134,7 @@ def _for_caller(security: ServiceSecurity, caller: str, trust: WorkloadTrust) ->
     return replace(replace_identity_checks(security, bind), strict_mtls=False)
 
 
-def at_gateway(security: ServiceSecurity, gateway_spiffe_id: str) -> AccessCondition:
+def _allowed_addresses(security: ServiceSecurity, gateway_spiffe_id: str) -> AccessCondition:
     """Return what the ALLOW rules require of the address of a caller that uses this gateway."""
-
-    def evaluate(check: AttributeMatch, _: bool) -> AccessCondition:
-        pattern = check.match_value if check.match_type == "regex" else re.escape(check.match_value)
-        return ALWAYS if re.fullmatch(pattern, gateway_spiffe_id) else NEVER
-
-    bound = replace_identity_checks(security, evaluate)
-    return NEVER if denies_everyone(bound) else _admission(replace(bound, deny=()))
+    bound = at_gateway(security, gateway_spiffe_id)
+    return NEVER if denies_everyone(bound) else replace(bound, deny=()).admission

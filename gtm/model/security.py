@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Literal
 
-from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
 from gtm.model.ids import HeaderName
 
 HeaderNameAndPrefix = tuple[str, str]
@@ -22,7 +21,8 @@ class RequestAttribute(Enum):
     """The request attribute that an `AttributeMatch` tests. HEADER and CLAIM use its `header_or_claim_path`.
 
     PATH excludes the query. NEW_PATH is the path after a route's regex rewrite. WORKLOAD is the verified
-    caller's SPIFFE ID, and GATEWAY is the ID of the gateway that evaluates the check.
+    caller's SPIFFE ID, and GATEWAY is the ID of the gateway that evaluates the check. With a header,
+    PEER_ADDRESS is the address in that header.
     """
 
     PATH = auto()
@@ -74,8 +74,6 @@ class Not:
 AccessCondition = AttributeMatch | All | AnyOf | Not
 ALWAYS = All()
 NEVER = AnyOf()
-_CALLER_HEADERS = frozenset({"x-forwarded-client-cert", "x-envoy-downstream-service-cluster"})
-"""Headers in which the ingress listener records the caller."""
 
 
 def all_of_conditions(conditions: Iterable[AccessCondition]) -> AccessCondition:
@@ -149,16 +147,6 @@ def resolve_unknown_checks(
     return all_of_conditions(operands) if isinstance(condition, All) else any_of_conditions(operands)
 
 
-def _needs_caller_data(check: AttributeMatch) -> bool:
-    """Return whether a check needs data from the calling gateway, including its internal headers."""
-    if check.attribute is RequestAttribute.HEADER:
-        return (
-            check.header_or_claim_path[0].startswith(RESERVED_HEADER_PREFIX)
-            or check.header_or_claim_path[0] in _CALLER_HEADERS
-        )
-    return check.attribute in {RequestAttribute.IDENTITY, RequestAttribute.PEER_ADDRESS}
-
-
 @dataclass(frozen=True, slots=True)
 class AccessPolicy:
     """One authorization policy: the `namespace/name` of its resource, and its condition."""
@@ -229,6 +217,13 @@ class ServiceSecurity:
         """Whether the service has any authorization policy, or requires tokens or certificates."""
         return self.has_access_policies or bool(self.jwt_issuers) or self.strict_mtls
 
+    @property
+    def admission(self) -> AccessCondition:
+        """The condition under which the DENY and ALLOW policies admit a caller."""
+        denied = any_of_conditions(policy.condition for policy in self.deny)
+        allowed = any_of_conditions(policy.condition for policy in self.allow or ())
+        return all_of_conditions([negate_condition(denied), ALWAYS if self.allow is None else allowed])
+
     def admits_all_of(self, already_passed_policies: "ServiceSecurity") -> bool:
         """Return whether the policies already passed clearly imply these: they are empty or the same."""
 
@@ -290,38 +285,6 @@ class ServiceSecurity:
     def for_clients(self) -> "ServiceSecurity":
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
         return self._with_restricted_checks(RequestAttribute.IDENTITY)
-
-    def for_unknown_caller(self, *, is_tcp_proxy: bool = False) -> "ServiceSecurity":
-        """Return the policies for the egress listener, with checks on the caller resolved in its favour.
-
-        With `is_tcp_proxy`, the ingress listener does not learn the client's address either.
-        """
-
-        def is_unknown(check: AttributeMatch) -> bool:
-            return _needs_caller_data(check) or (
-                is_tcp_proxy and check.attribute is RequestAttribute.CLIENT_ADDRESS
-            )
-
-        def resolve_all(
-            policies: tuple[AccessPolicy, ...], *, favor_overall_match: bool = False
-        ) -> tuple[AccessPolicy, ...]:
-            return tuple(
-                AccessPolicy(
-                    policy.name,
-                    resolve_unknown_checks(
-                        policy.condition, is_unknown, favor_overall_match=favor_overall_match
-                    ),
-                )
-                for policy in policies
-            )
-
-        allow = resolve_all(self.allow, favor_overall_match=True) if self.allow is not None else None
-        return ServiceSecurity(
-            deny=resolve_all(self.deny),
-            allow=allow,
-            audit=resolve_all(self.audit),
-            jwt_issuers=self.jwt_issuers,
-        )
 
     def _with_restricted_checks(
         self, attribute: RequestAttribute, precondition: AccessCondition = NEVER

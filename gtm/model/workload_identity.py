@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Binds the identity conditions of authorization policies to what each listener knows (ADR 0037).
+"""Reads and replaces the identity conditions of authorization policies (ADR 0037).
 
 A request has up to two identities: the calling workload, and the gateway that it entered the fleet through.
 """
@@ -27,11 +27,10 @@ from gtm.model.security import (
 CLUSTER_LOCAL = "cluster.local"
 """In a policy, this trust domain names the workloads of every cluster in the fleet."""
 
-IdentityMatchReplacer = Callable[[AttributeMatch, bool], AccessCondition]
-"""Replaces an identity check. The flag is true if a match helps the caller, and false if it harms."""
+CheckReplacer = Callable[[AttributeMatch, bool], AccessCondition]
+"""Replaces a check. The flag is true if a match helps the caller, and false if it harms."""
 
 _GATEWAY_PATTERN = re.compile(r"^spiffe://[^/]+/gtm/|\*/?(gtm/)?gateway/")
-_STRICT = "PeerAuthentication STRICT"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,10 +71,30 @@ def names_gateway(check: AttributeMatch) -> bool:
     return "/sa/" not in check.match_value and _GATEWAY_PATTERN.search(check.match_value) is not None
 
 
-def replace_identity_checks(
-    security: ServiceSecurity, replace_check: IdentityMatchReplacer
-) -> ServiceSecurity:
+def replace_identity_checks(security: ServiceSecurity, replace_check: CheckReplacer) -> ServiceSecurity:
     """Return the policies with each identity check replaced by the result of `replace_check`."""
+    return replace_checks(
+        security,
+        lambda check, helps: (
+            replace_check(check, helps) if check.attribute is RequestAttribute.IDENTITY else check
+        ),
+    )
+
+
+def checks_of(security: ServiceSecurity) -> list[AttributeMatch]:
+    """Return every check of the policies."""
+    checks: list[AttributeMatch] = []
+
+    def record(check: AttributeMatch, _: bool) -> AccessCondition:
+        checks.append(check)
+        return check
+
+    replace_checks(security, record)
+    return checks
+
+
+def replace_checks(security: ServiceSecurity, replace_check: CheckReplacer) -> ServiceSecurity:
+    """Return the policies with each check replaced by the result of `replace_check`."""
 
     def bind_all(policies: tuple[AccessPolicy, ...], *, match_allows: bool) -> tuple[AccessPolicy, ...]:
         return tuple(
@@ -95,14 +114,10 @@ def replace_identity_checks(
 
 
 def _replace_checks(
-    condition: AccessCondition, replace_check: IdentityMatchReplacer, *, match_allows: bool
+    condition: AccessCondition, replace_check: CheckReplacer, *, match_allows: bool
 ) -> AccessCondition:
     if isinstance(condition, AttributeMatch):
-        return (
-            replace_check(condition, match_allows)
-            if condition.attribute is RequestAttribute.IDENTITY
-            else condition
-        )
+        return replace_check(condition, match_allows)
     if isinstance(condition, Not):
         return negate_condition(
             _replace_checks(condition.condition, replace_check, match_allows=not match_allows)
@@ -111,41 +126,6 @@ def _replace_checks(
         _replace_checks(operand, replace_check, match_allows=match_allows) for operand in condition.conditions
     ]
     return all_of_conditions(parts) if isinstance(condition, All) else any_of_conditions(parts)
-
-
-def _as_workload_check(check: AttributeMatch, trust: WorkloadTrust) -> AttributeMatch:
-    return replace(trust.with_aliases(check), attribute=RequestAttribute.WORKLOAD)
-
-
-def for_ingress(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
-    """Return the policies for the ingress listener, where a check matches the TLS peer or the workload."""
-    if trust is None:
-        return security
-    return replace_identity_checks(
-        security, lambda check, _: any_of_conditions([check, _as_workload_check(check, trust)])
-    )
-
-
-def for_egress(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
-    """Return the policies for the egress listener.
-
-    With enforcement, it denies every identity that an ingress listener would deny. It is stricter in one way:
-    the gateway's own certificate does not satisfy a wildcard, so `principals: ["*"]` needs a workload's.
-    """
-    if trust is None or not trust.enforce:
-        return security.for_unknown_caller()
-
-    def bind(check: AttributeMatch, match_allows: bool) -> AccessCondition:
-        gateway = (
-            NEVER
-            if match_allows and not names_gateway(check)
-            else replace(check, attribute=RequestAttribute.GATEWAY)
-        )
-        return any_of_conditions([gateway, _as_workload_check(check, trust)])
-
-    bound = replace_identity_checks(security, bind).for_unknown_caller()
-    anonymous = AccessPolicy(_STRICT, Not(AttributeMatch(RequestAttribute.WORKLOAD, "present")))
-    return replace(bound, deny=(anonymous, *bound.deny)) if security.strict_mtls else bound
 
 
 def needs_workload_identity(security: ServiceSecurity) -> bool:

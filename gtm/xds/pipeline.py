@@ -40,6 +40,7 @@ from gtm.xds.internal_hops import InternalHopInserter
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.removed_hosts import RemovedHosts
 from gtm.xds.resource import XdsSnapshot
+from gtm.xds.resources.cluster.checked_connections import CheckAnnouncer
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
 from gtm.xds.resources.names import INTERNAL_LISTENERS
 
@@ -89,6 +90,7 @@ class ReplicaPipeline:
     link_checks: LinkCheckInserter | None = None
     """Only for an Envoy whose xDS server hands out link checks."""
     removed_hosts: RemovedHosts = field(default_factory=RemovedHosts)
+    check_announcer: CheckAnnouncer = field(default_factory=CheckAnnouncer)
 
     def adapt(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
         for step in self.steps():
@@ -98,6 +100,8 @@ class ReplicaPipeline:
     def steps(self) -> tuple[Callable[[XdsSnapshot, AbstractSet[str]], XdsSnapshot], ...]:
         """Return the passes in order. Each takes the Envoy's extensions, and does only what they support."""
         return (
+            # Gates wrap the sockets that this changes.
+            self._announce_checks,
             # Gates need the endpoints' real addresses, which internal hops replace.
             self._add_gates,
             capabilities.remove_missing_loggers,
@@ -119,6 +123,9 @@ class ReplicaPipeline:
     ) -> XdsSnapshot:
         """This follows the phased update, because only the published routes show which domains are free."""
         return self.removed_hosts.apply(snapshot, now_s) if can_count_responses(extensions) else snapshot
+
+    def _announce_checks(self, snapshot: XdsSnapshot, _extensions: AbstractSet[str]) -> XdsSnapshot:
+        return self.check_announcer.apply(snapshot)
 
     def _add_gates(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
         if {INTERNAL_LISTENERS, LOG_CONTROL} <= extensions:

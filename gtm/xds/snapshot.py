@@ -32,6 +32,7 @@ from gtm.xds.resource import (
 )
 from gtm.xds.resources import federation, names
 from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.http_filters.first_gateway import decide_gateway_checks
 from gtm.xds.resources.listener import listeners, tcp_proxy, upgrades, workload_identity
 from gtm.xds.resources.listener._revoked_chains import with_revocations
 from gtm.xds.resources.listener.drain import drained_listener
@@ -277,19 +278,23 @@ def _resources_without_endpoints(
         host for parts in services if catalog.partners for host in parts.service.hosts.domains
     )
     partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
-    tcp_ports = [port for parts in services for port in parts.tcp_listeners]
+    gateway = catalog.trust_bundles.gateway_spiffe_id(cluster)
+    tcp_ports = [port.at(gateway) for parts in services for port in parts.tcp_listeners]
     egress_listener = memo.call("", listeners.build_egress_listener, cluster, service_security, telemetry)
     public_listener = memo.call(
         "", listeners.build_public_listener, cluster, catalog.client_localities, public_security, telemetry
     )
     all_listeners = [
-        tcp_proxy.with_filter_chains(egress_listener, _egress_fragments(catalog, cluster, tcp_ports)),
+        tcp_proxy.with_filter_chains(egress_listener, _egress_fragments(gateway, tcp_ports)),
         tcp_proxy.with_filter_chains(public_listener, [port.public_listener_fragment for port in tcp_ports]),
         *(port.dedicated_listener for port in tcp_ports if port.dedicated_listener is not None),
     ]
     route_configs = [
         memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, partner_hosts),
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
+    ]
+    route_configs = [
+        memo.call(routes.name, decide_gateway_checks, routes, gateway) for routes in route_configs
     ]
     if catalog.trust_bundles.fleet_pem_by_domain:
         all_listeners.append(_ingress_listener(catalog, cluster, exported, service_security))
@@ -335,10 +340,7 @@ def _resources_without_endpoints(
     }
 
 
-def _egress_fragments(
-    catalog: Catalog, cluster: ClusterName, tcp_ports: list[tcp_proxy.TcpListenerParts]
-) -> list[bytes]:
-    gateway = names.gateway_id(catalog.trust_bundles.trust_domains.get(cluster, ""), cluster)
+def _egress_fragments(gateway: str, tcp_ports: list[tcp_proxy.TcpListenerParts]) -> list[bytes]:
     return [port.egress_listener_fragment + port.identity_fragments.get(gateway, b"") for port in tcp_ports]
 
 

@@ -30,9 +30,11 @@ def output_without(case, step_name):
 
 @pytest.mark.parametrize("step_name", STEP_NAMES)
 def test_leaving_out_a_replica_pass_changes_a_golden_file(step_name):
-    case = {"_add_gates": "single-active-closed", "remove_missing_loggers": "agent-to-envoy"}.get(
-        step_name, "base"
-    )
+    case = {
+        "_add_gates": "single-active-closed",
+        "_announce_checks": "tcp-denied-address",
+        "remove_missing_loggers": "agent-to-envoy",
+    }.get(step_name, "base")
     assert output_without(case, None) == outputs(case)[1]
     assert output_without(case, step_name) != outputs(case)[1]
 

@@ -1,14 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An egress listener denies only the requests that an ingress would deny for every caller."""
+"""An ingress listener admits every caller that the first gateway has admitted and reported."""
 
-from collections.abc import Iterator
-from itertools import combinations
+import re
 
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gtm.model.caller_checks import (
+    ADDRESS_HEADER,
+    REPORT_MARK,
+    for_egress,
+    for_external,
+    for_ingress,
+    needs_first_gateway,
+)
 from gtm.model.security import (
-    AccessCondition,
     AccessPolicy,
     All,
     AnyOf,
@@ -17,64 +23,57 @@ from gtm.model.security import (
     RequestAttribute,
     ServiceSecurity,
 )
-from gtm.xds.resources.names import CALLER_HEADER
-
-OF_CALLER = (
-    AttributeMatch(RequestAttribute.HEADER, "present", "", (CALLER_HEADER,)),
-    AttributeMatch(RequestAttribute.IDENTITY, "prefix", "spiffe://a"),
-    AttributeMatch(RequestAttribute.PEER_ADDRESS, "exact", "10.0.0.0/8"),
-    AttributeMatch(RequestAttribute.HEADER, "exact", "eu", ("x-gtm-source",)),
+from gtm.model.workload_identity import WorkloadTrust
+from gtm.policy.translate.authorization_matchers import (
+    match_header,
+    match_namespace,
+    match_principal,
+    match_trust_domain,
 )
-OF_REQUEST = (
-    AttributeMatch(RequestAttribute.PATH, "prefix", "/admin"),
-    AttributeMatch(RequestAttribute.HEADER, "exact", "red", ("x-team",)),
-    AttributeMatch(RequestAttribute.CLAIM, "exact", "ann", ("sub",)),
-    AttributeMatch(RequestAttribute.CLIENT_ADDRESS, "exact", "10.0.0.0/8"),
+
+GATEWAY, WORKLOAD = "spiffe://us.test/gtm/gateway/us", "spiffe://us.test/ns/shop/sa/orders"
+CHECKS = (
+    *map(match_principal, ("*", "us.test/*", "us.test/gtm/gateway/us", "eu.test/gtm/gateway/eu")),
+    *map(match_trust_domain, ("*", "us.test")),
+    match_namespace("shop"),
+    *(match_header("x-gtm-source", cluster) for cluster in ("eu", "us")),
+    *(match_header(name, "*") for name in ("x-gtm-hops", "x-forwarded-client-cert", "x-team")),
+    *(AttributeMatch(RequestAttribute.PEER_ADDRESS, "exact", peer) for peer in ("caller", "gateway")),
 )
-CALLERS = [set(each) for count in range(len(OF_CALLER) + 1) for each in combinations(OF_CALLER, count)]
 
 
-def _nested(inner: st.SearchStrategy[AccessCondition]) -> st.SearchStrategy[AccessCondition]:
+def _nested(inner):
     parts = st.lists(inner, max_size=3).map(tuple)
     return st.one_of(inner.map(Not), parts.map(All), parts.map(AnyOf))
 
 
-CONDITIONS = st.recursive(st.sampled_from(OF_CALLER + OF_REQUEST), _nested, max_leaves=6)
+CONDITIONS = st.recursive(st.sampled_from(CHECKS), _nested, max_leaves=6)
 POLICIES = st.lists(st.builds(AccessPolicy, st.just("one"), CONDITIONS), max_size=2).map(tuple)
 
 
-def fits(condition: AccessCondition, true: set[AttributeMatch]) -> bool:
-    if isinstance(condition, AttributeMatch):
-        return condition in true
+def holds(condition, facts):
+    """`facts` has the value of each header by its name, and of each other attribute."""
     if isinstance(condition, Not):
-        return not fits(condition.condition, true)
-    return (all if isinstance(condition, All) else any)(fits(part, true) for part in condition.conditions)
+        return not holds(condition.condition, facts)
+    if not isinstance(condition, AttributeMatch):
+        combine = all if isinstance(condition, All) else any
+        return combine(holds(part, facts) for part in condition.conditions)
+    value = facts.get(next(iter(condition.header_or_claim_path), condition.attribute))
+    literal = re.escape(condition.match_value)
+    patterns = {"exact": literal, "suffix": f".*{literal}", "present": ".*", "regex": condition.match_value}
+    return value is not None and re.fullmatch(patterns[condition.match_type], value) is not None
 
 
-def admission(held: ServiceSecurity) -> AccessCondition:
-    allowed = All() if held.allow is None else AnyOf(tuple(each.condition for each in held.allow))
-    return All((allowed, *(Not(each.condition) for each in held.deny)))
-
-
-def signs(condition: AccessCondition, sign: int = 1) -> Iterator[tuple[AttributeMatch, int]]:
-    if isinstance(condition, AttributeMatch):
-        yield condition, sign
-    elif isinstance(condition, Not):
-        yield from signs(condition.condition, -sign)
-    else:
-        for part in condition.conditions:
-            yield from signs(part, sign)
-
-
-@given(POLICIES, st.none() | POLICIES, st.sets(st.sampled_from(OF_REQUEST)))
-def test_egress_admits_a_request_if_the_ingress_would_admit_it_from_some_caller(
-    deny: tuple[AccessPolicy, ...], allow: tuple[AccessPolicy, ...] | None, asked: set[AttributeMatch]
-) -> None:
-    held = ServiceSecurity(deny=deny, allow=allow)
-    ingress, egress = admission(held), admission(held.for_unknown_caller())
-    assert not any(check in OF_CALLER for check, _ in signs(egress))
-    if any(fits(ingress, asked | caller) for caller in CALLERS):
-        assert fits(egress, asked)
-    elif not any({(check, 1), (check, -1)} <= set(signs(ingress)) for check in OF_CALLER):
-        # What speaks both for and against a caller is taken in his favour both times.
-        assert not fits(egress, asked)
+@given(POLICIES, st.none() | POLICIES, st.sampled_from(["external", "no trust", "plaintext", "workload"]))
+def test_the_ingress_admits_whom_the_first_gateway_admits(deny, allow, caller):
+    security = ServiceSecurity(deny=deny, allow=allow)
+    trust = None if caller == "no trust" else WorkloadTrust(enforce=True)
+    first = for_external(security) if caller == "external" else for_egress(security, trust)
+    both = {RequestAttribute.WORKLOAD: WORKLOAD if caller == "workload" else None, "x-team": "red"}
+    at_first = both | {RequestAttribute.GATEWAY: GATEWAY, RequestAttribute.PEER_ADDRESS: "caller"}
+    at_ingress = both | {RequestAttribute.IDENTITY: GATEWAY, RequestAttribute.PEER_ADDRESS: "gateway"}
+    at_ingress |= {"x-gtm-source": "us", "x-gtm-hops": "x", "x-forwarded-client-cert": f"URI={GATEWAY}"}
+    if needs_first_gateway(security):
+        at_ingress |= {"x-gtm-service": f"web.shop.global{REPORT_MARK}", ADDRESS_HEADER: "caller"}
+    if holds(first.admission, at_first):
+        assert holds(for_ingress(security, trust).admission, at_ingress)

@@ -15,9 +15,12 @@ from gtm.control.preview.losses import Loss, LossKind
 from gtm.control.preview.plans import PlannedChange, PlannedState
 from gtm.control.preview.reachability import CLIENTS, Callers, Reachability
 from gtm.control.writes.route_coverage import route_destinations
+from gtm.model.caller_checks import for_egress
+from gtm.model.connection_access import denies_everyone
 from gtm.model.ids import ServiceKey
 from gtm.model.syntax.humanize import join_names
 from gtm.model.traffic import Destination, DestinationPort, HttpRoutingRule
+from gtm.model.workload_identity import needs_workload_identity
 from gtm.policy.analysis.shadowed_matches import MatchIndex
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import host_covers
@@ -26,6 +29,7 @@ from gtm.xds.ir.service import Service
 
 _NOBODY: Callers = frozenset()
 _PUBLIC: Callers = frozenset({CLIENTS})
+_NO_IDENTITY = "the port's policies admit only workloads, and there would be no WorkloadIdentity"
 
 
 class _Rule(NamedTuple):
@@ -187,10 +191,21 @@ def _outcome(fleet: Reachability, key: ServiceKey, port_number: int, host: str) 
         views.append((service, entries, True))
     for view, callers, is_public in views:
         port = next(each for each in view.ports if each.number == port_number)
+        if _lacks_identities(view, port):
+            outcome.failures.append((None, _NO_IDENTITY, _PUBLIC if is_public else callers))
+            continue
         is_open = port.is_public or not is_public or host in service.hosts.attached
         for rule in _rules(view, port, host, is_public=is_public) if callers and is_open else ():
             _add_rule(outcome, rule, fleet, callers, is_public=is_public)
     return outcome
+
+
+def _lacks_identities(service: Service, port: ServicePortConfig) -> bool:
+    """Return whether a TCP or TLS port admits only workloads, although no caller can have an identity."""
+    security = port.security.connections
+    if port.protocol == "http" or service.callers.workload_trust or not needs_workload_identity(security):
+        return False
+    return denies_everyone(for_egress(security, None))
 
 
 def _add_rule(

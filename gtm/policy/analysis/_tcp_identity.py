@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reports the callers and routes that security policies unexpectedly exclude or admit on TCP ports. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from gtm.model.connection_access import (
     OTHER_WORKLOADS,
@@ -15,7 +15,6 @@ from gtm.model.ids import ServiceKey
 from gtm.model.security import ALWAYS, NEVER, ServiceSecurity
 from gtm.model.traffic import ConnectionRule
 from gtm.model.workload_identity import WorkloadTrust
-from gtm.policy.analysis._tcp_failover import check_failover_addresses
 from gtm.policy.analysis.lockouts import PortPolicies, ProtectedPort, with_only_rule
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import HostIndex
@@ -23,8 +22,6 @@ from gtm.policy.translate.authorization import security_of
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service_tcp import ServicePortKey, Services, connection_rules
-
-_ADDRESS_HINT = "name callers by serviceAccounts under enforce: true, or limit them with a NetworkPolicy"
 
 
 def _precondition(resources: DocumentSet) -> str:
@@ -50,29 +47,8 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             # check_connection_policies reports the HTTP fields of the other services.
             if port.service.service in with_http_port and OTHER_WORKLOADS not in dict(port.access.callers):
                 yield from _check_http_rules(port, port.access)
-        if not port.access and not port.service.spec.hosts:
-            for policy, index in _unchecked_address_rules(port):
-                message = f"gateways check no addresses of local callers, so all of them pass to {port}"
-                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, _ADDRESS_HINT)
-        if not port.access and port.service.spec.hosts:
-            yield from check_failover_addresses(port, resources)
         if port.service.spec.bound_to and not lockouts:
             yield from _check_shared_policies(port, prefix)
-
-
-def _unchecked_address_rules(port: ProtectedPort) -> Iterator[tuple[AuthorizationPolicy, int]]:
-    """Yield the ALLOW and DENY rules on addresses, unless the port denies all local callers anyway."""
-    if denies_everyone(port.security.for_unknown_caller(is_tcp_proxy=True)):
-        return
-    for policy in port.policies:
-        for index, rule in enumerate(policy.spec.rules):
-            if _tests_addresses(port.security_of(with_only_rule(policy, rule))):
-                yield policy, index
-
-
-def _tests_addresses(security: ServiceSecurity) -> bool:
-    rest = assume_identity(security, is_favourable=True)
-    return any(part.condition not in (ALWAYS, NEVER) for part in (*rest.deny, *(rest.allow or ())))
 
 
 def _check_http_rules(port: ProtectedPort, access: ConnectionAccess) -> Iterator[Finding]:
@@ -117,13 +93,6 @@ def _check_conditions(port: ProtectedPort, policies: PortPolicies, prefix: str) 
             )
             hint = "write cluster.local/ns/NAMESPACE/sa/ACCOUNT"
             yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
-        for index, rule in enumerate(policy.spec.rules):
-            if _tests_addresses(port.security_of(with_only_rule(policy, rule))):
-                message = (
-                    f"{port} checks addresses only between clusters, where it sees the calling gateway's"
-                )
-                hint = "a failover can change who is admitted; name callers without addresses"
-                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, hint)
 
 
 def _check_callers(port: ProtectedPort, access: ConnectionAccess, prefix: str) -> Iterator[Finding]:
@@ -164,17 +133,7 @@ def check_identity_routes(
     prefix = _precondition(resources)
     ports = list(PortPolicies(resources).ports(resources.proxied))
     accesses = {str(port): port.access for port in ports if port.access}
-    # A private port's own finding already says that it checks no addresses.
-    public_with_addresses = {
-        str(port)
-        for port in ports
-        if port.service.spec.hosts and not port.access and any(_unchecked_address_rules(port))
-    }
     for route, rules_by_port in routes:
-        for source, target in _private_routes(rules_by_port, services):
-            if target in public_with_addresses:
-                message = f"local callers of {source} pass to {target}, whatever addresses its policies name"
-                yield finding_on(Severity.WARNING, route, "spec", message, _ADDRESS_HINT)
         problems = (
             problem
             for (service, number), rules in rules_by_port.items()
@@ -183,20 +142,6 @@ def check_identity_routes(
         )
         for message, hint in dict.fromkeys(problems):
             yield finding_on(Severity.WARNING, route, "spec", prefix + message, hint)
-
-
-def _private_routes(
-    rules_by_port: Mapping[ServicePortKey, tuple[ConnectionRule, ...]], services: Services
-) -> Iterable[tuple[str, str]]:
-    """Return each port of a service without public hosts, with each port that it routes to."""
-    return dict.fromkeys(
-        (f"{service}:{number}", _port_name(key, destination.port.number, services))
-        for (service, number), rules in rules_by_port.items()
-        if not services[service].spec.hosts
-        for rule in rules
-        for destination in rule.destinations
-        if (key := destination.service)
-    )
 
 
 def _port_name(service: ServiceKey, port_id: int, services: Services) -> str:

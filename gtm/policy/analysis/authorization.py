@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 
+from gtm.model.caller_checks import for_egress
 from gtm.model.document import (
     AuthorizationPolicy,
     GlobalService,
@@ -17,7 +18,7 @@ from gtm.model.document.gateway_api.http_route import FilterPart
 from gtm.model.document.istio.http_route_fields import HeaderOperationsPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
-from gtm.model.workload_identity import WorkloadTrust, for_egress
+from gtm.model.workload_identity import WorkloadTrust
 from gtm.policy.finding import Severity
 from gtm.policy.index.hosts import HostIndex
 from gtm.policy.translate.authorization import by_target, security_of

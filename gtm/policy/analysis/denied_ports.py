@@ -7,6 +7,7 @@ Unlike a lockout, such a port need not be a mistake. But no move or recovery can
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 
+from gtm.model.caller_checks import for_egress
 from gtm.model.connection_access import assume_identity, connection_access, denies_everyone
 from gtm.model.document import AuthorizationPolicy, Federation, GlobalService
 from gtm.model.ids import ClusterName, Sentence, ServiceName
@@ -97,6 +98,9 @@ class _Callers:
         """Return whether no caller can pass, whatever its identity."""
         port, security = service.spec.ports[0], _security(service, policies)
         if denies_everyone(assume_identity(security, is_favourable=True)):
+            return True
+        admits_partners = port.is_http and self._partner_domains
+        if self._trust is None and not admits_partners and denies_everyone(for_egress(security, None)):
             return True
         if port.is_http:
             return any(check_wildcard_denies(policies))

@@ -54,7 +54,10 @@ def _identity_policies(
 
 
 def unenforced_policy_alerts(world: World) -> list[str]:
-    """Return an alert if enforcement is off and a policy needs the identity of local callers."""
+    """Return an alert if local callers pass a policy that needs their identity.
+
+    Without a WorkloadIdentity, only STRICT is not enforced.
+    """
     settings = world.workload_identity()
     if settings is not None and settings.spec.enforce:
         return []
@@ -62,7 +65,7 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     if not documents:
         return []
     ordered = [documents[key] for key in sorted(documents, key=lambda key: (world.created.get(key, 0), key))]
-    policies = [document for document in ordered if isinstance(document, AuthorizationPolicy)]
+    policies = [document for document in ordered if settings and isinstance(document, AuthorizationPolicy)]
     peers = [document for document in ordered if isinstance(document, PeerAuthentication)]
     services = [service for service in world.global_services().values() if service.spec.ports]
     keys = sorted({str(policy.key) for policy in _identity_policies(services, policies, peers)})

@@ -3,6 +3,7 @@
 
 from collections.abc import Callable, Iterator
 
+from gtm.policy.closed_access.caller_rules import find_caller_rules
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
@@ -21,6 +22,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_unmet_tls,
     find_restricted_hosts,
     find_source_denials,
+    find_caller_rules,
 )
 
 

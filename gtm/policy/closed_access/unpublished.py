@@ -25,7 +25,7 @@ def find_private_ports(resources: DocumentSet) -> Iterator[ClosedAccess]:
         for service in resources.proxied
         if service.spec.hosts and len(service.spec.ports) > 1 and service.marked_public_ports is None
     ]
-    public_ports = _translate(resources).public_ports if services else {}
+    public_ports = translate_all_routes(resources).public_ports if services else {}
     for service in services:
         public = public_ports.get(service.service)
         private = [
@@ -57,7 +57,7 @@ def find_private_routes(resources: DocumentSet) -> Iterator[ClosedAccess]:
     documents = {route.key: route for route in (*resources.virtual_services, *resources.connection_routes)}
     if not documents:
         return
-    routes = _translate(resources)
+    routes = translate_all_routes(resources)
     skipped: dict[tuple[DocumentKey, str, bool], tuple[set[ServiceKey], set[str]]] = {}
     for service in resources.proxied:
         for rule, port_id, is_shared in _public_rules(service, routes):
@@ -108,7 +108,7 @@ def _public_rules(
                     yield rule, port.port if index else 0, False
 
 
-def _translate(resources: DocumentSet) -> TranslatedRoutes:
+def translate_all_routes(resources: DocumentSet) -> TranslatedRoutes:
     services = {service.service: service for service in resources.proxied}
     services |= translate_service_entries(
         resources.service_entries, resources.proxied, resources.destination_rules

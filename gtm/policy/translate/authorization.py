@@ -391,9 +391,6 @@ def _check_workload_identities(
                     f"and clients have none: {local[0]} {effect if is_positive else negated_effect} except "
                     "those that a Federation lists"
                 )
-                admits = policy.action == ("ALLOW" if is_positive else "DENY")
-                if admits and not selects_ingress_gateway(policy):
-                    message += " and all callers within the same cluster"
                 yield policy, f"spec.rules[{index}].{path}", message, hint
 
 

@@ -18,7 +18,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.telemetry import IstioMetrics
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources import names
-from gtm.xds.resources.listener._caller_chains import caller_alpn
+from gtm.xds.resources.listener._caller_chains import caller_alpn, checked_alpn
 from gtm.xds.resources.listener.tcp_handshakes import terminates_tls
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.single_active import forwarded_tcp_name
@@ -81,7 +81,12 @@ def _read_listener(resource: Resource) -> tuple[Resource, dict[str, _Chain]] | N
             settings.append(msgspec.json.decode(metadata.fields["json"].string_value, type=TcpMetricSettings))
             del listener.filter_chains[index]
     reporters = {entry.service: entry.reporters for entry in settings}
-    callers = {caller_alpn(caller): caller for entry in settings for caller in entry.callers}
+    callers = {
+        alpn(caller): caller
+        for entry in settings
+        for caller in entry.callers
+        for alpn in (caller_alpn, checked_alpn)
+    }
     trust_domain = max((entry.trust_domain for entry in settings), default="")
     for chain in listener.filter_chains:
         if not chain.filters or not chain.filters[-1].config_discovery.default_config.Is(TcpProxy.DESCRIPTOR):

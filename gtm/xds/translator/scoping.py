@@ -174,7 +174,7 @@ def scope_catalog(
         if for_callers is full_catalog
         else read_subset_splits(for_callers, plan, None).virtual_hosts_in(cluster)
     )
-    services = {}
+    services, gateway = {}, full_catalog.trust_bundles.gateway_spiffe_id(cluster)
     for key, parts in full_catalog.services.items():
         if key in needed:
             caller_parts = for_callers.services[key]
@@ -185,7 +185,9 @@ def scope_catalog(
             )
             tcp_listeners = tuple(
                 _scoped_tcp_listeners(
-                    listener, caller_listener if key in visible else None, keep_public_routes=key in public
+                    listener.at(gateway),
+                    caller_listener.at(gateway) if key in visible else None,
+                    keep_public_routes=key in public,
                 )
                 for listener, caller_listener in zip(
                     parts.tcp_listeners, caller_parts.tcp_listeners, strict=True

@@ -5,6 +5,7 @@ import shutil
 import ssl
 import subprocess
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -20,6 +21,7 @@ from gtm.store import keys
 from gtm.store.protocol import Delete
 from gtm.xds.resource import ENDPOINT
 from gtm.xds.resources import names
+from gtm.xds.resources.listener._caller_chains import checked_alpn
 from gtm.xds.resources.single_active import forwarded_tcp_name, update_decisions
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from tests.integration.agent.two_clusters import DB, two_clusters
@@ -28,6 +30,7 @@ from tests.support.gateway_world import policy_document
 from tests.support.ports import free_port
 from tests.support.skips import not_applicable
 from tests.support.tcp_backend import TcpBackend, answers, dial
+from tests.support.tcp_identity import service_policy
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
@@ -303,6 +306,20 @@ async def test_a_passive_cluster_forwards_a_connection_once_and_applies_the_poli
     await eventually(lambda: is_denied(*passive, from_eu, sni), "the first gateway denies eu")
     await eventually(lambda: is_denied(*active, from_eu, forwarded_tcp_name(sni)), "the second denies eu")
     assert not await is_denied(*passive, from_us, sni)
+
+
+async def test_an_address_rule_holds_through_a_gate_and_a_detour(fleet, stack):
+    policy = policy_document(service_policy("db", {"ipBlocks": ["127.0.0.8"]}))
+    await fleet.apply(policy)
+    stack.push_async_callback(fleet.manager.store.commit, (), [Delete(keys.document(policy.key))])
+    sni, from_eu = names.tcp_host(DB, fleet.db_port), as_gateway(fleet, "eu")
+    for site in (fleet.eu, fleet.us):
+        await eventually(partial(is_denied, site.address, site.ingress, from_eu, sni), "the policy applies")
+    call = partial(answers, fleet.us.address, fleet.db_port)
+    await eventually(partial(call, source="127.0.0.8"), "an allowed caller reaches the other cluster")
+    assert await call(source="127.0.0.9") == ""
+    from_eu.set_alpn_protocols([checked_alpn("")])
+    assert await answers(fleet.us.address, fleet.us.ingress, from_eu, sni) == "eu"
 
 
 async def test_connections_between_clusters_use_tcp_keepalive(fleet, stack):

@@ -58,24 +58,16 @@ async def test_a_rule_that_denies_every_caller_also_applies_within_a_cluster(mes
     for action, rules, wanted in (
         ("ALLOW", "[]", [403] * 4),
         ("DENY", f"[{{{ADMIN}}}]", [200, 403, 403, 403]),
-        ("ALLOW", f"[{{from: [{{source: {{principals: ['*']}}}}], {ADMIN}}}]", [403, 200, 200, 200]),
+        (
+            "ALLOW",
+            f"[{{from: [{{source: {{principals: ['*/gateway/eu', '*/gateway/us']}}}}], {ADMIN}}}]",
+            [403, 200, 200, 200],
+        ),
         ("DENY", "[{from: [{source: {remoteIpBlocks: [127.0.0.0/8]}}]}]", [403] * 4),
     ):
         await hold(mesh, access(rules, action))
         for site in mesh.sites.values():
             assert [await as_written(site, path) for path in paths] == wanted, rules
-
-
-async def test_only_the_ingress_evaluates_conditions_on_the_caller(mesh: Mesh) -> None:
-    for action, rule, across in (
-        ("ALLOW", "from: [{source: {principals: ['us.*']}}]", 200),
-        ("DENY", "from: [{source: {notPrincipals: ['us.*']}}]", 200),
-        ("ALLOW", "when: [{key: 'request.headers[x-forwarded-client-cert]', values: ['*']}]", 200),
-        ("ALLOW", "from: [{source: {notPrincipals: ['us.*']}}]", 403),
-        ("DENY", "from: [{source: {ipBlocks: [127.0.0.0/8]}}]", 403),
-    ):
-        await hold(mesh, access(f"[{{{rule}}}]", action))
-        assert [await as_written(mesh.sites[name], "/") for name in ("eu", "us")] == [200, across], rule
 
 
 async def test_jwts_are_validated_for_local_and_remote_callers(
@@ -108,6 +100,6 @@ async def test_another_services_route_or_mirror_cannot_bypass_policies(mesh: Mes
     paths = ("/admin", "/web/admin", "/web/a")
     assert [await as_written(eu, path, host="front.open.global") for path in paths] == [200, 403, 200]
     assert await arrived() == 1, "no copy of the first"
-    await hold(mesh, policy_document(LED), access("[{from: [{source: {principals: ['us.*']}}]}]", "DENY"))
+    await hold(mesh, policy_document(LED), access("[{from: [{source: {namespaces: [billing]}}]}]", "DENY"))
     assert await as_written(eu, "/", host="front.open.global") == 200
-    await eventually(copied, "a copy where policies only ask who calls")
+    await eventually(copied, "a copy where the policies deny no local caller")

@@ -12,6 +12,7 @@ import pytest
 import pytest_asyncio
 
 from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.model.caller_checks import ADDRESS_HEADER, REPORT_MARK
 from gtm.model.document import Document, Federation, WorkloadIdentity
 from gtm.model.document.federation import federated_server_name
 from gtm.model.reason import Reason
@@ -310,3 +311,13 @@ async def test_a_forwarded_call_keeps_its_workload_identity(fleets: Fleets, tmp_
 async def test_a_drained_cluster_forwards(fleets: Fleets) -> None:
     fleets.acme.publish(drained=("eu",), routes={"shop/web": (route("eu", {"us": 100}),)})
     await fleets.expect("us")
+
+
+@pytest.mark.parametrize("cluster", ["eu", "us"])
+async def test_address_rules_see_a_partners_gateway_whatever_it_reports(fleets: Fleets, cluster: str) -> None:
+    report = {"x-gtm-service": f"web.shop.global{REPORT_MARK}", ADDRESS_HEADER: "192.0.2.8"}
+    await fleets.serve_from(cluster, access("[{from: [{source: {ipBlocks: [127.0.0.1]}}]}]"))
+    await fleets.expect(cluster)
+    await fleets.serve_from(cluster, access("[{from: [{source: {ipBlocks: [192.0.2.8]}}]}]"))
+    await fleets.expect(403)
+    assert await fleets.call_ingress(fleets.pki.gateway("lab"), report) == (403, {})

@@ -278,8 +278,8 @@ async def test_an_authorization_policy_denies_only_the_port_that_it_names(mesh: 
         assert (await call(eu, side)).endswith(":rpc")
 
 
-async def test_the_ingress_applies_a_caller_condition_only_to_the_named_port(mesh: Mesh) -> None:
-    rules = "[{from: [{source: {principals: ['*']}}], to: [{operation: {ports: ['8081']}}]}]"
+async def test_a_caller_condition_applies_only_to_the_named_port(mesh: Mesh) -> None:
+    rules = "[{from: [{source: {principals: ['eu.*']}}], to: [{operation: {ports: ['8081']}}]}]"
     mesh.publish(policies=(access(rules, "DENY"),))
     mesh.route(WEB, *AWAY)
     await mesh.settle()

@@ -5,6 +5,7 @@ import base64
 import json
 import ssl
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -168,16 +169,15 @@ async def test_an_ingress_policy_also_applies_to_websockets(
 ) -> None:
     """Envoy builds a separate filter chain for an upgrade, in which the route must enable RBAC too."""
     from_us = access("[{from: [{source: {trustDomains: [us.cluster.gtm.internal]}}]}]", "DENY")
-    mesh.publish(
-        policies=(from_us,), routes={"shop/web": (route("us", {"eu": 100}), route("eu", {"eu": 100}))}
-    )
+    mesh.route("shop/web", route("us", {"eu": 100}), route("eu", {"eu": 100}))
+    mesh.sites["eu"].publish(replace(mesh.fleet, policies=(from_us,)))  # us would deny the caller itself
     await mesh.settle()
     upgrade = {"connection": "upgrade", "upgrade": "websocket"}
     code, headers, _ = await ask(session, mesh.sites["us"], headers=upgrade)
     assert (code, headers["x-gtm-cluster"]) == (403, "eu")
 
 
-async def test_the_principal_at_an_ingress_is_the_calling_gateway(
+async def test_without_workload_identity_the_principal_is_the_callers_gateway(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:
     us = mesh.sites["us"]
@@ -186,7 +186,7 @@ async def test_the_principal_at_an_ingress_is_the_calling_gateway(
     for source, wanted in (
         (f"principals: [{principal}]", 200),
         ("principals: ['us.cluster.gtm.internal/*']", 200),
-        ("principals: ['*']", 200),
+        ("principals: ['*']", 403),
         ("principals: [eu.cluster.gtm.internal/gtm/gateway/eu]", 403),
         (f"notPrincipals: [{principal}]", 403),
         ("namespaces: [shop]", 403),

@@ -178,15 +178,17 @@ async def test_policies_on_principals_addresses_and_ports_apply_to_connections(t
     assert not await passes(policies=(access("ALLOW", get),))
     assert not await passes(policies=(access("DENY", get),))
     within = {DB: (route("eu", {"eu": 100}), route("us", {"us": 100}))}
-    assert not await passes(policies=(access("DENY", here),)), "by the ingress, which knows the address"
-    assert await passes(routes=within), "addresses are taken in own callers' favour"
-    assert await passes(policies=(access("ALLOW", gateway_of("us")),))
+    assert not await passes(policies=(access("DENY", here),))
+    assert not await passes(routes=within)
+    assert not await passes(policies=(access("ALLOW", gateway_of("us")),))
+    assert await passes(policies=(access("ALLOW", gateway_of("eu")),))
     assert not await passes(policies=(access("ALLOW", "[]"),))
     assert not await passes(policies=(access("DENY", get),))
     assert not await passes(services=public)
     assert await passes(policies=(access("ALLOW", here),))
     assert not await passes(policies=(access("DENY", here),))
-    assert await passes(policies=(access("DENY", gateway_of("eu")),)), "clients have no identity"
+    assert not await passes(policies=(access("DENY", gateway_of("eu")),))
+    assert not await passes(policies=(access("ALLOW", gateway_of("eu")),)), "it admits no external client"
 
 
 ROUTES = """

@@ -5,12 +5,14 @@ import asyncio
 import contextlib
 import ssl
 from functools import partial
+from itertools import product
 
 import pytest
 import pytest_asyncio
 
 from gtm.federation.ca.authority import Authority
 from gtm.model.ids import ServiceKey
+from gtm.xds.resources.listener._caller_chains import checked_alpn
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, tcp_host
 from tests.integration.gateways.mesh import apply, running_mesh
@@ -81,7 +83,17 @@ class Gateways:
         await eventually(has_drained, "no listener is warming or draining")
         assert self.mesh.refusals == []
 
-    async def call(self, service, source=FRIEND, *, site="eu", listener="public", proxied=""):
+    async def apply_in_eu(self, *manifests):
+        """us keeps a configuration without policies, in which it neither checks callers nor vouches."""
+        self.mesh.publish(policies=())
+        await self.mesh.settle()
+        us = self.mesh.sites.pop("us")
+        try:
+            await self.apply(*manifests)
+        finally:
+            self.mesh.sites["us"] = us
+
+    async def call(self, service, source=FRIEND, *, site="eu", listener="public", proxied="", alpn=""):
         """Return the name of the server that answers a query, or ''."""
         gateway, is_tls = self.mesh.sites[site], service in TLS_SERVICES
         port = gateway.ports[listener] if is_tls else self.ports[service]
@@ -92,7 +104,9 @@ class Gateways:
                 writer.write(f"PROXY TCP4 {proxied} {address} 1 {port}\r\n".encode())
             if is_tls:
                 host = f"{service}.example.com" if listener == "public" else f"{service}.shop.global"
-                await writer.start_tls(client_context(), server_hostname=host)
+                context = client_context()
+                context.set_alpn_protocols([alpn] if alpn else [])
+                await writer.start_tls(context, server_hostname=host)
             name = await reader.readline()
             writer.write(b"select\n")
             return name.decode().strip() if await reader.readline() else ""
@@ -166,22 +180,56 @@ async def test_a_destination_in_another_cluster_denies_the_client_behind_an_allo
 
 
 @pytest.mark.parametrize("field", ["ipBlocks", "remoteIpBlocks", "notRemoteIpBlocks"])
-async def test_an_allowed_client_reaches_another_cluster_once_the_policy_names_the_gateways(gateways, field):
-    """This is the advice of `gtm analyze`."""
+async def test_an_allow_list_admits_the_same_clients_in_every_cluster(gateways, field):
+    """us has no servers, as after a drain. Naming the gateways admits no further client."""
     principals = [f"{cluster_trust_domain(site)}/gtm/gateway/{site}" for site in ("eu", "us")]
     services, source = ("db", "broker"), {field: [FRIEND]}
     action = "DENY" if field.startswith("not") else "ALLOW"
-    await gateways.apply(*(service_policy(name, source, action) for name in services))
-    for name in services:
-        assert (await gateways.call(name), await gateways.call(name, site="us")) == (name, "")
-    sources = [source, {"principals": principals}]
+    with_gateways = [source, {"principals": principals}]
     if action == "DENY":
-        sources = [source | {"notPrincipals": principals}]
-    await gateways.apply(*(service_policy(name, sources[0], action, *sources[1:]) for name in services))
-    for name in services:
-        for site in ("eu", "us"):
+        with_gateways = [source | {"notPrincipals": principals}]
+    for first, *others in ([source], with_gateways):
+        await gateways.apply(*(service_policy(name, first, action, *others) for name in services))
+        for name, site in product(services, ("eu", "us")):
             assert await gateways.call(name, site=site) == name
             await gateways.assert_dropped(name, STRANGER, site=site)
+
+
+@pytest.mark.parametrize(("action", "source"), ONLY_FRIEND)
+async def test_a_private_port_checks_local_callers_addresses_in_every_cluster(gateways, action, source):
+    routed = tcp_route("old-private", "private")
+    await gateways.apply(routed, *(service_policy(name, source, action) for name in ("private", "broker")))
+    for (dialled, server), site in product(
+        [("private", "private"), ("old-private", "private"), ("broker", "broker")], ("eu", "us")
+    ):
+        assert await gateways.call(dialled, site=site, listener="egress") == server
+        await gateways.assert_dropped(dialled, STRANGER, site=site, listener="egress")
+
+
+@pytest.mark.parametrize(
+    ("source", "admitted_at"),
+    [
+        ({"namespaces": ["shop"]}, ()),
+        ({"principals": ["*"]}, ()),
+        ({"notNamespaces": ["shop"]}, ("eu", "us")),
+        ({"notPrincipals": ["*"]}, ("eu", "us")),
+        ({"principals": [f"{cluster_trust_domain('us')}/gtm/gateway/us"]}, ("us",)),
+    ],
+    ids=str,
+)
+async def test_a_local_caller_has_only_its_gateways_identity(gateways, source, admitted_at):
+    await gateways.apply(service_policy("private", source))
+    for site in ("eu", "us"):
+        assert await gateways.call("private", site=site) == ("private" if site in admitted_at else "")
+
+
+async def test_a_gateway_that_does_not_vouch_is_checked_by_its_own_address(gateways):
+    await gateways.apply_in_eu(service_policy("private", {"ipBlocks": [FRIEND]}))
+    await gateways.assert_dropped("private", site="us")
+    await gateways.apply_in_eu(service_policy("broker", {"ipBlocks": [FRIEND]}))
+    await gateways.assert_dropped("broker", site="us", alpn=checked_alpn(""))
+    await gateways.apply_in_eu(service_policy("private", {"ipBlocks": ["127.0.0.0/8"]}))
+    assert await gateways.call("private", site="us") == "private"
 
 
 async def test_denied_silent_clients_hold_no_server_connection(gateways):
@@ -223,8 +271,8 @@ async def test_a_port_that_denies_everyone_drops_local_callers(gateways, owners)
         tcp_route("old-private", "private"),
         tcp_route("old-broker", "broker", sni_hosts=["old-broker.shop.global"]),
     )
-    await gateways.apply(*routes, *(service_policy(name, {"ipBlocks": ["192.0.2.0/24"]}) for name in owners))
-    assert await gateways.call("old-private") == "private", "local callers' addresses are not checked"
+    await gateways.apply(*routes, *(service_policy(name, {"ipBlocks": [FRIEND]}) for name in owners))
+    assert await gateways.call("old-private") == "private"
     assert await gateways.call("old-broker", listener="egress") == "broker"
     await gateways.apply(*routes, *(service_policy(name, None, action="DENY") for name in owners))
     for dialled in {"old-private", "old-broker", *owners}:
@@ -234,7 +282,7 @@ async def test_a_port_that_denies_everyone_drops_local_callers(gateways, owners)
 async def test_a_denied_gateway_causes_no_connection_and_ejects_no_peer(gateways):
     if CONNECTS_BEFORE_HANDSHAKE in gateways.mesh.sites["eu"].extensions:
         pytest.skip(not_applicable("needs Envoy 1.37"))
-    await gateways.apply(service_policy("private", {"ipBlocks": ["192.0.2.0/24"]}))
+    await gateways.apply_in_eu(service_policy("private", {"ipBlocks": ["192.0.2.0/24"]}))
     for _ in range(4):
         await gateways.assert_dropped("private", site="us")
     await assert_no_ejection(gateways)
@@ -244,7 +292,7 @@ async def test_an_envoy_that_cannot_wait_for_the_handshake_keeps_rbac_and_is_not
     eu = gateways.mesh.sites["eu"]
     extensions, eu.extensions = eu.extensions, eu.extensions | {CONNECTS_BEFORE_HANDSHAKE}
     try:
-        await gateways.apply(service_policy("private", {"ipBlocks": ["192.0.2.0/24"]}))
+        await gateways.apply_in_eu(service_policy("private", {"ipBlocks": ["192.0.2.0/24"]}))
         assert {await gateways.call("private", site="us") for _ in range(20)} == {""}
     finally:
         eu.extensions = extensions
@@ -300,7 +348,7 @@ async def test_rbac_decides_if_only_the_certificate_tells_gateways_apart(gateway
     principal = f"{cluster_trust_domain('us')}/gtm/gateway/us"
     await gateways.apply(service_policy("private", {"principals": [principal]}))
     assert await gateways.call("private", site="us") == "private"
-    await gateways.apply(service_policy("private", {"principals": [principal]}, action="DENY"))
+    await gateways.apply_in_eu(service_policy("private", {"principals": [principal]}, action="DENY"))
     assert await gateways.call("private", site="us") == ""
 
 

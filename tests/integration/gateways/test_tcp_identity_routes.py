@@ -28,6 +28,7 @@ PROTOCOLS = {
     "named": "TCP",
     "unnamed": "TCP",
 }
+FRIEND, STRANGER = "127.0.0.8", "127.0.0.9"
 OTHER_NETWORK = {"ipBlocks": ["10.9.0.0/16"]}
 
 
@@ -76,18 +77,18 @@ async def lab(tmp_path_factory, pki):
             allow(
                 "named",
                 accounts("catalog") | OTHER_NETWORK,
-                accounts("orders") | {"ipBlocks": ["127.0.0.0/16"]},
+                accounts("orders") | {"ipBlocks": [FRIEND]},
             ),
-            allow("unnamed", OTHER_NETWORK),
+            allow("unnamed", {"ipBlocks": [FRIEND]}),
             networking("VirtualService", hosts=["alias"], tcp=[{"route": split}]),
             networking("DestinationRule", host="encrypted", trafficPolicy={"tls": origination}),
         ]
         await apply(mesh, "\n---\n".join(manifests))
         contexts = {account: workload_context(ca, account) for account in ("orders", "catalog")}
 
-        async def call(cluster, account, service):
+        async def call(cluster, account, service, source=FRIEND):
             site, sni = mesh.sites[cluster], names.tcp_host(ServiceKey("shop", service), ports[service])
-            return await answers(site.address, site.ports["egress"], contexts[account], sni)
+            return await answers(site.address, site.ports["egress"], contexts[account], sni, source=source)
 
         yield SimpleNamespace(call=call, servers=servers, server_names=server_names, sites=mesh.sites)
         assert mesh.refusals == []
@@ -119,11 +120,13 @@ async def test_a_tls_port_gets_no_connection_from_other_callers_or_public_client
     assert lab.servers["broker"].connections == before + 1
 
 
-@pytest.mark.parametrize(("service", "permitted_cluster"), [("named", "us"), ("unnamed", "eu")])
-async def test_a_denied_address_causes_no_connection_and_no_ejection(lab, service, permitted_cluster):
-    await eventually(lambda: lab.call(permitted_cluster, "orders", service), "orders connects")
+@pytest.mark.parametrize("cluster", ["eu", "us"])
+@pytest.mark.parametrize("service", ["named", "unnamed"])
+async def test_a_denied_address_causes_no_connection_and_no_ejection(lab, service, cluster):
+    await eventually(lambda: lab.call(cluster, "orders", service), "orders connects")
     before = lab.servers[service].connections
-    assert {await lab.call("us", "catalog", service) for _ in range(10)} == {""}
-    assert await lab.call(permitted_cluster, "orders", service) == service
+    assert {await lab.call(cluster, "orders", service, STRANGER) for _ in range(10)} == {""}
+    assert await lab.call(cluster, "catalog", "named") == ""
+    assert await lab.call(cluster, "orders", service) == service
     assert lab.servers[service].connections == before + 1
     assert not any((await lab.sites["us"].envoy.counters("ejections_enforced_total")).values())

@@ -115,7 +115,7 @@ async def test_forbidden_sessions_end_even_if_they_are_silent(sessions):
     warnings = await sessions.edit(
         sources("DENY", "principals", f"{cluster_trust_domain('eu')}/gtm/gateway/eu")
     )
-    assert "sessions of shop/db between clusters," in warnings
+    assert "sessions of shop/db at gateways and between clusters," in warnings
     assert await remote.ended()
     assert await local.echo("select")
 

@@ -18,7 +18,6 @@ from tests.support import standby_fleet
 from tests.support.lockouts import GET, NAMESPACE, ORDERS, STRICT, database, identity, policy, with_manifests
 from tests.support.pki import make_pki
 from tests.support.single_active_fleet import failing, fleet
-from tests.support.tcp_identity import tcp_route
 
 ADDRESSES = "{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}"
 OTHER_PORT = "{from: [{source: {namespaces: [shop]}}], to: [{operation: {ports: ['80']}}]}"
@@ -129,30 +128,6 @@ def test_callers_that_lose_access_get_a_warning(pki):
     assert "addresses alone" not in findings(identity(pki), STRICT, policy(ADDRESSES))
 
 
-@pytest.mark.parametrize("protocol", ["TCP", "TLS"])
-@pytest.mark.parametrize("action", ["ALLOW", "DENY"])
-def test_addresses_on_a_private_port_get_a_warning(protocol, action):
-    found = findings(database(protocol=protocol), policy(OTHER_PORT, ADDRESSES, action=action))
-    assert (
-        "rules[1]: gateways check no addresses of local callers, so all of them pass to shop/db:5432" in found
-    )
-    assert "rules[0]: gateways check" not in found
-
-
-def test_addresses_get_no_warning_if_they_apply_or_admit_nobody():
-    assert "check no addresses" not in findings(database("hosts: [db.example.com]"), policy(ADDRESSES))
-    assert not findings(policy(ADDRESSES, action="AUDIT"))
-    assert "check no addresses" not in findings(policy(ADDRESSES), policy("{}", action="DENY", name="closed"))
-
-
-def test_a_private_route_to_a_public_port_with_addresses_gets_a_warning():
-    manifests = database("hosts: [db.example.com]"), policy(ADDRESSES), tcp_route("old", "db")
-    found = findings(database(name="old", port=5433), *manifests)
-    assert "local callers of shop/old:5433 pass to shop/db:5432" in found
-    found = findings(database("hosts: [old.example.com]", name="old", port=5433), *manifests)
-    assert "local callers" not in found
-
-
 def test_routes_that_cannot_work_get_a_warning(pki):
     def route(host, match=""):
         return f"""{{apiVersion: networking.istio.io/v1, kind: VirtualService,
@@ -221,12 +196,6 @@ def test_a_principal_that_no_pod_can_have_is_never_silent(pki, value):
     assert "spec.rules[0].from[0].source.principals" in incident.summary
     assert not incidents(identity(pki), policy(ORDERS, rule))
     assert "matches no injected pod" in findings(identity(pki), policy(ORDERS, rule))
-
-
-@pytest.mark.parametrize("action", ["ALLOW", "DENY"])
-def test_an_address_condition_warns_that_it_skips_local_callers(pki, action):
-    assert "only between clusters" in findings(identity(pki), STRICT, policy(ADDRESSES, action=action))
-    assert "only between clusters" not in findings(identity(pki), STRICT, policy(ORDERS))
 
 
 def test_a_recovery_run_warns_that_the_port_stays_closed():

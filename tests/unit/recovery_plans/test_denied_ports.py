@@ -26,6 +26,7 @@ from tests.support.pki import make_pki
 from tests.support.single_active_fleet import DB, failing
 
 SINGLE_ACTIVE = "group: data, routing: {singleActive: manual}"
+MIGRATION = "{apiVersion: gtm.internal/v1alpha1, kind: WorkloadIdentity, metadata: {name: a}, spec: {}}"
 DENY_ALL = policy("{}", action="DENY")
 
 
@@ -77,8 +78,11 @@ def test_a_closed_port_makes_the_plan_and_the_site_not_ready(protocol, name, spe
         [policy(port(5432))],
         [policy(port(80), action="DENY")],
         [policy(action="DENY")],
-        [policy(ORDERS)],
-        [policy(principal("cluster.local/ns/shop/sa/orders"), principal("typo.test/ns/shop/sa/orders"))],
+        [policy(ORDERS), MIGRATION],
+        [
+            policy(principal("cluster.local/ns/shop/sa/orders"), principal("typo.test/ns/shop/sa/orders")),
+            MIGRATION,
+        ],
         [policy(principal("typo.test/ns/shop/sa/orders"), action="DENY")],
         [policy(), policy(port(5432), name="other")],
         [policy("{}", action="AUDIT")],
@@ -92,6 +96,10 @@ def test_a_closed_port_makes_the_plan_and_the_site_not_ready(protocol, name, spe
 def test_a_port_that_some_caller_can_use_stays_ready(manifests):
     plan, site = status(state(*manifests))
     assert (plan.reasons, plan.warnings, site.state) == ((), (), "ready")
+
+
+def test_a_port_for_workloads_is_closed_without_a_workload_identity():
+    assert denied_ports(state(policy(ORDERS)), ["shop/db"], "us")
 
 
 def test_a_gateway_principal_counts_only_if_the_gateway_exists():

@@ -152,7 +152,7 @@ class SourcePart(Part):
     """Matches the caller. All set fields must match. Values are exact, `abc*`, `*abc`, or `*` for any."""
 
     principals: tuple[Text, ...] = ()
-    """SPIFFE IDs of callers, without `spiffe://`. At the ingress listener, this is the calling gateway."""
+    """SPIFFE IDs of callers, without `spiffe://`. A gateway's ID names its cluster's callers."""
     not_principals: tuple[Text, ...] = ()
     """Negated form of `principals`."""
     request_principals: tuple[Text, ...] = ()
@@ -168,11 +168,11 @@ class SourcePart(Part):
     not_service_accounts: tuple[Text, ...] = ()
     """Negated form of `serviceAccounts`."""
     trust_domains: tuple[Text, ...] = ()
-    """Trust domains of callers. At the ingress listener, this is the calling gateway's trust domain."""
+    """Trust domains of callers with a certificate. A rule that denies one also denies its gateways."""
     not_trust_domains: tuple[Text, ...] = ()
     """Negated form of `trustDomains`."""
     ip_blocks: tuple[IpOrCidrText, ...] = ()
-    """Source addresses of the connection. At the ingress listener, this is the calling gateway."""
+    """Addresses of the first gateway's direct peer. For a federation partner, this is its gateway."""
     not_ip_blocks: tuple[IpOrCidrText, ...] = ()
     """Negated form of `ipBlocks`."""
     remote_ip_blocks: tuple[IpOrCidrText, ...] = ()

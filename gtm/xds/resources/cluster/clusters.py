@@ -22,6 +22,7 @@ from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, Resource, make_resource, resource_from_bytes
 from gtm.xds.resources import names, service_entries, wildcard_hosts
 from gtm.xds.resources.cluster import destination_rule
+from gtm.xds.resources.cluster.checked_connections import CHECKS_CALLERS, checks_callers
 from gtm.xds.resources.cluster.circuit_breakers import add_retry_budget, default_circuit_breakers
 from gtm.xds.resources.cluster.outlier_detection import (
     configure_error_responses,
@@ -108,6 +109,8 @@ def _build_egress_cluster(
     cluster.MergeFromString(_local_socket_match(*_endpoint_settings(service, port, subset)))
     # Concatenating serialised messages merges them, which avoids parsing.
     socket_matches = [_peer_socket_match(peer, protocols, sni_override) for peer in peers]
+    if checks_callers(port.security.connections, service.callers.workload_trust) and port.protocol != "http":
+        cluster.metadata.filter_metadata.get_or_create(CHECKS_CALLERS)
     return resource_from_bytes(
         CLUSTER, name, [*socket_matches, cluster.SerializeToString(deterministic=True)]
     )

@@ -410,7 +410,7 @@ def _predicate_input(attribute: RequestAttribute, header_or_claim_path: tuple[st
     """Serialise a partial predicate that holds only its input."""
     predicate = _Predicate()
     match_input = predicate.single_predicate.input
-    if attribute is RequestAttribute.PEER_ADDRESS:
+    if attribute is RequestAttribute.PEER_ADDRESS and not header_or_claim_path:
         _set_extension_config(match_input, "address", network_inputs_pb2.DirectSourceIPInput())
     elif attribute is RequestAttribute.CLIENT_ADDRESS:
         _set_extension_config(match_input, "address", network_inputs_pb2.SourceIPInput())

@@ -11,13 +11,14 @@ from functools import lru_cache, partial
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
+from gtm.model.caller_checks import for_egress, for_external, for_ingress, needs_first_gateway
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
-from gtm.model.workload_identity import WorkloadTrust, for_egress, for_ingress
+from gtm.model.workload_identity import WorkloadTrust
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources import names
-from gtm.xds.resources.http_filters import jwt_authn_rbac
+from gtm.xds.resources.http_filters import first_gateway, jwt_authn_rbac
 from gtm.xds.resources.http_filters.feature import (
     ALL_LISTENERS,
     HostContext,
@@ -53,6 +54,15 @@ def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: Hos
         _secure_outbound_host(host, context)
     if service.destinations.mirror_security:
         route_actions.remove_forbidden_mirrors(host, partial(may_mirror, context))
+    if has_security_policy(service, port):
+        first_gateway.report_callers(host, partial(_needs_report, context))
+
+
+def _needs_report(context: HostContext, envoy_cluster_name: str) -> bool:
+    destination = names.service_of(envoy_cluster_name)
+    mirror_security = dict(context.service.destinations.mirror_security).get(destination, _NO_SECURITY)
+    security = _destination_security(context, destination, envoy_cluster_name)
+    return needs_first_gateway(security) or needs_first_gateway(mirror_security)
 
 
 def _secure_ingress_host(
@@ -130,7 +140,8 @@ def outbound_security(
     if context.listener is ListenerName.PUBLIC:
         gateway_security = context.port.security.ingress_gateway
         if rewrite:
-            return rewrite.for_original_request(security).combined_with(gateway_security).for_clients()
+            external = rewrite.for_original_request(for_external(security))
+            return external.combined_with(gateway_security).for_clients()
         return _public_security(security, gateway_security)
     trust = context.service.callers.workload_trust
     if rewrite:
@@ -185,7 +196,8 @@ def _public_security(
     destination_security: ServiceSecurity, gateway_security: ServiceSecurity
 ) -> ServiceSecurity:
     """Return the policies for unmodified public requests. Cached, because every route needs them."""
-    return UNCHANGED.for_original_request(destination_security).combined_with(gateway_security).for_clients()
+    external = UNCHANGED.for_original_request(for_external(destination_security))
+    return external.combined_with(gateway_security).for_clients()
 
 
 @lru_cache(maxsize=1 << 6)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Limits a TCP filter chain to one calling workload, and passes its identity on (ADR 0053). Pure."""
+"""Limits a TCP filter chain to one calling workload, and vouches for it to the next hop (ADR 0053). Pure."""
 
 import hashlib
 import re
@@ -16,12 +16,20 @@ from gtm.xds.resources.tls import transport_socket
 
 IDENTITY_METADATA = "gtm.needs_identity"
 """Marks an ingress chain whose denied callers must cause no connection. The agent removes the mark."""
-_CALLER_FILTER = "gtm.caller"
+_CALLER_FILTER, _CHECKED_FILTER = "gtm.caller", "gtm.checked"
 
 
 def caller_alpn(caller: str) -> str:
     """A path can be too long for an ALPN value, and the ClientHello is not encrypted."""
     return f"gtm-{hashlib.sha256(caller.encode()).hexdigest()[:32]}"
+
+
+def checked_alpn(caller: str) -> str:
+    """Return the ALPN by which a gateway says that the policies admit this caller's address.
+
+    A caller cannot choose a gateway's upstream ALPN, and only the fleet's gateways pass the handshake.
+    """
+    return f"{caller_alpn(caller)}-checked"
 
 
 def require_certificate(chain: FilterChain, server_name: str, caller: str) -> None:
@@ -34,16 +42,26 @@ def require_certificate(chain: FilterChain, server_name: str, caller: str) -> No
     chain.filters.insert(0, single_workload_filter())
 
 
-def relay_caller(chain: FilterChain, port: ServicePortConfig, caller: str) -> None:
-    """Make a chain match the caller's ALPN, and offer it to the next gateway or sidecar."""
-    if caller == OTHER_WORKLOADS:
-        return
-    chain.filter_chain_match.application_protocols.append(caller_alpn(caller))
+def match_caller(chain: FilterChain, caller: str, *, is_checked: bool = False) -> None:
+    """Make a chain match the caller's ALPN. A connection without a known one is from the other workloads."""
+    if is_checked or caller != OTHER_WORKLOADS:
+        alpn = checked_alpn(caller) if is_checked else caller_alpn(caller)
+        chain.filter_chain_match.application_protocols.append(alpn)
+
+
+def relay_caller(chain: FilterChain, port: ServicePortConfig, caller: str, *, is_checked: bool) -> None:
+    """Make a chain offer the caller's ALPN to the next gateway or sidecar, which takes the first it knows."""
     # The list replaces the ALPN of every upstream socket. A web server rejects a list without its protocol.
-    is_application_tls = port.backend.tls_modes & {"SIMPLE", "MUTUAL"}
-    for_endpoints = "http/1.1" if is_application_tls else f"{AUTHORIZED_ALPN},istio"
-    offered = f"{caller_alpn(caller)},{for_endpoints}"
-    relay = state_filter(_CALLER_FILTER, "envoy.network.application_protocols", offered)
+    if caller != OTHER_WORKLOADS:
+        is_application_tls = port.backend.tls_modes & {"SIMPLE", "MUTUAL"}
+        for_endpoints = ["http/1.1"] if is_application_tls else [AUTHORIZED_ALPN, "istio"]
+        checked = [checked_alpn(caller), caller_alpn(caller), checked_alpn(OTHER_WORKLOADS)]
+        name, offered = _CALLER_FILTER, [*(checked if is_checked else [caller_alpn(caller)]), *for_endpoints]
+    elif is_checked:
+        name, offered = _CHECKED_FILTER, [checked_alpn(caller), "istio", "http/1.1"]
+    else:
+        return
+    relay = state_filter(name, "envoy.network.application_protocols", ",".join(offered))
     chain.filters.insert(len(chain.filters) - 1, relay)
 
 

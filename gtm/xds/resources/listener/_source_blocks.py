@@ -133,7 +133,7 @@ def source_blocks(
 def _admitted_blocks(
     block: Network, conditions: _Conditions, attributes: frozenset[RequestAttribute]
 ) -> Iterator[tuple[Network, _Conditions]]:
-    if any(_tests_any(condition, attributes) for condition in conditions):
+    if any(tests_any(condition, attributes) for condition in conditions):
         for half in block.subnets():
             if half not in _PRIVATE:
                 yield from _admitted_blocks(half, _within(half, conditions, attributes), attributes)
@@ -162,11 +162,11 @@ def _contains(outer: Network, inner: Network) -> bool:
     return outer.prefixlen <= inner.prefixlen and inner.network_address in outer
 
 
-def _tests_any(condition: AccessCondition, attributes: frozenset[RequestAttribute]) -> bool:
+def tests_any(condition: AccessCondition, attributes: Collection[RequestAttribute]) -> bool:
     if isinstance(condition, AttributeMatch):
         return condition.attribute in attributes
     operands = (condition.condition,) if isinstance(condition, Not) else condition.conditions
-    return any(_tests_any(operand, attributes) for operand in operands)
+    return any(tests_any(operand, attributes) for operand in operands)
 
 
 def _substitute(

@@ -5,18 +5,20 @@ Envoy's RBAC filter decides at the caller's first byte, after the proxy has conn
 destination that denies all callers of a chain is therefore replaced by the black hole. RBAC decides the rest.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
+from gtm.model.caller_checks import at_gateway, for_checked_connection, for_egress, for_external
 from gtm.model.security import (
     ALWAYS,
     NEVER,
     AccessCondition,
+    RequestAttribute,
     ServiceSecurity,
     all_of_conditions,
-    any_of_conditions,
-    negate_condition,
 )
+from gtm.model.workload_identity import WorkloadTrust, checks_of
 
 
 class Admission(NamedTuple):
@@ -26,12 +28,37 @@ class Admission(NamedTuple):
     """The condition that RBAC enforces for the other clusters."""
 
 
-def port_condition(security: ServiceSecurity, *, is_public_listener: bool) -> AccessCondition:
-    """Return what a port's policies require at the first gateway, which ignores local callers' addresses."""
-    known = security.for_clients() if is_public_listener else security.for_unknown_caller(is_tcp_proxy=True)
-    denied = any_of_conditions(policy.condition for policy in known.deny)
-    allowed = ALWAYS if known.allow is None else any_of_conditions(policy.condition for policy in known.allow)
-    return all_of_conditions([negate_condition(denied), allowed])
+class FirstGateway(NamedTuple):
+    """The gateway and the kind of caller for which a filter chain is built."""
+
+    spiffe_id: str
+    trust: WorkloadTrust | None
+    is_public_listener: bool = False
+
+    def bind(self, security: ServiceSecurity) -> ServiceSecurity:
+        """Return a port's policies for callers without a certificate. Only checks of addresses remain."""
+        if self.is_public_listener:
+            return at_gateway(for_external(security), self.spiffe_id)
+        return at_gateway(for_egress(replace(security, strict_mtls=False), self.trust), self.spiffe_id)
+
+    def must_vouch(self, destinations: Collection[ServiceSecurity]) -> bool:
+        """Return whether a chain must tell the next gateway that it has checked the caller.
+
+        It need not if the policies admit this gateway from any address.
+        """
+        return any(
+            has_checked_chain(security) and at_gateway(security, self.spiffe_id).admission != ALWAYS
+            for security in destinations
+        )
+
+
+def has_checked_chain(security: ServiceSecurity) -> bool:
+    """Return whether an ingress listener treats the connections that a gateway has checked differently."""
+    return for_checked_connection(security).admission != security.admission
+
+
+def tests_identities(security: ServiceSecurity) -> bool:
+    return any(check.attribute is RequestAttribute.IDENTITY for check in checks_of(security))
 
 
 def for_route(dialled_port: AccessCondition, destination: AccessCondition) -> AccessCondition:

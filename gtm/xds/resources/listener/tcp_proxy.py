@@ -20,9 +20,9 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.type.v3 import hash_policy_pb2
 from google.protobuf.message import Message
 
+from gtm.model.caller_checks import at_gateway, for_checked_connection
 from gtm.model.connection_access import OTHER_WORKLOADS, assume_identity
-from gtm.model.ids import ServiceKey
-from gtm.model.security import ALWAYS, NEVER, AccessCondition, AccessPolicy, ServiceSecurity, negate_condition
+from gtm.model.security import ALWAYS, NEVER, AccessPolicy, ServiceSecurity, negate_condition
 from gtm.model.telemetry import WorkloadMode
 from gtm.model.traffic import Destination
 from gtm.xds.ir.port import ServicePortConfig
@@ -35,12 +35,19 @@ from gtm.xds.resources.http_filters import jwt_authn_rbac, peer_rbac
 from gtm.xds.resources.listener import http_limits
 from gtm.xds.resources.listener._caller_chains import (
     IDENTITY_METADATA,
+    match_caller,
     relay_caller,
     require_certificate,
     state_filter,
 )
 from gtm.xds.resources.listener._source_blocks import DESTINATION_RULE_PREFIX
-from gtm.xds.resources.listener._tcp_admission import decide, for_route, port_condition
+from gtm.xds.resources.listener._tcp_admission import (
+    FirstGateway,
+    decide,
+    for_route,
+    has_checked_chain,
+    tests_identities,
+)
 from gtm.xds.resources.listener._tcp_routes import route_matches
 from gtm.xds.resources.proto import pack, proto_duration, uint32
 from gtm.xds.resources.single_active import forwarded_tcp_name
@@ -57,6 +64,9 @@ GTM_FILTER_PREFIX = "gtm."
 BLACKHOLE_CLUSTER = "-"
 """An Envoy cluster that never exists. A connection routed to it is closed."""
 
+_DENY_ALL, _NO_SECURITY = ServiceSecurity(allow=()), ServiceSecurity()
+_PoliciesByPort = Mapping[ServiceKeyAndPortId, ServiceSecurity]
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TcpListenerParts:
@@ -68,6 +78,11 @@ class TcpListenerParts:
     ingress_listener_fragment: bytes = b""
     identity_fragments: Mapping[str, bytes] = field(default_factory=dict, hash=False)
     """The egress listener's chains for callers with a certificate, by the gateway's SPIFFE ID."""
+    by_gateway: Mapping[str, "TcpListenerParts"] = field(default_factory=dict, hash=False)
+    """The parts for each gateway that the policies single out, by its SPIFFE ID."""
+
+    def at(self, gateway_spiffe_id: str) -> "TcpListenerParts":
+        return self.by_gateway.get(gateway_spiffe_id, self)
 
 
 def build_tcp_listeners(
@@ -89,17 +104,41 @@ def build_tcp_listeners(
         if passes_tls_through(service, port, subset):
             ingress_chains.append(_passthrough_chain(service, port, subset))
     ingress_chains += _metric_settings(service, port, WorkloadMode.SERVER)
-    egress_chains, public_chains = [], []
-    if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
-        egress_chains = _routing_chains(service, port, service.hosts.domains, is_public_listener=False)
-    if port.protocol == "tls" and port.is_public and "public" not in port.listeners_without_sni:
-        public_chains = _routing_chains(service, port, service.hosts.public, is_public_listener=True)
-    return TcpListenerParts(
-        dedicated_listener=_port_listener(service, port) if port.gateway_port else None,
-        egress_listener_fragment=_serialise_chains(*egress_chains),
-        public_listener_fragment=_serialise_chains(*public_chains),
+    shared = TcpListenerParts(
         ingress_listener_fragment=_serialise_chains(*ingress_chains),
         identity_fragments=dict(_identity_fragments(service, port, gateway_spiffe_ids)),
+    )
+    policies = [port.security.connections, *dict(service.destinations.connection_security).values()]
+    variants: dict[tuple[ServiceSecurity, ...], TcpListenerParts] = {}
+
+    def parts_at(gateway: str) -> TcpListenerParts:
+        if (variant := tuple(at_gateway(security, gateway) for security in policies)) not in variants:
+            variants[variant] = _with_first_gateway(shared, service, port, gateway)
+        return variants[variant]
+
+    default = parts_at("")
+    if not any(map(tests_identities, policies)):
+        return default
+    return replace(default, by_gateway={gateway: parts_at(gateway) for gateway in gateway_spiffe_ids})
+
+
+def _with_first_gateway(
+    parts: TcpListenerParts, service: Service, port: ServicePortConfig, gateway_spiffe_id: str
+) -> TcpListenerParts:
+    """Add the listener and chains that callers without a certificate use at one cluster's gateways."""
+    local = FirstGateway(gateway_spiffe_id, service.callers.workload_trust)
+    egress_chains, public_chains = [], []
+    if port.protocol == "tls" and "egress" not in port.listeners_without_sni:
+        egress_chains = _routing_chains(service, port, service.hosts.domains, local)
+    if port.protocol == "tls" and port.is_public and "public" not in port.listeners_without_sni:
+        public_chains = _routing_chains(
+            service, port, service.hosts.public, local._replace(is_public_listener=True)
+        )
+    return replace(
+        parts,
+        dedicated_listener=_port_listener(service, port, local) if port.gateway_port else None,
+        egress_listener_fragment=_serialise_chains(*egress_chains),
+        public_listener_fragment=_serialise_chains(*public_chains),
     )
 
 
@@ -121,13 +160,15 @@ def _serialise_chains(*chains: FilterChain) -> bytes:
     return body
 
 
-def _port_listener(service: Service, port: ServicePortConfig) -> Resource:
+def _port_listener(service: Service, port: ServicePortConfig, local: FirstGateway) -> Resource:
     """Build a service's dedicated listener. The IP address is a placeholder, but the port is real."""
     name = names.port_listener(port.gateway_port)
     listener = listener_pb2.Listener(
         name=name,
         address=socket_address("0.0.0.0", port.gateway_port),  # noqa: S104  # the agent binds it
-        filter_chains=_routing_chains(service, port, ("",), is_public_listener=port.is_public),
+        filter_chains=_routing_chains(
+            service, port, ("",), local._replace(is_public_listener=port.is_public)
+        ),
         per_connection_buffer_limit_bytes=uint32(http_limits.CONNECTION_BUFFER_BYTES),
         # Tells the agent whether the port is public or only for local callers.
         traffic_direction=base_pb2.INBOUND if port.is_public else base_pb2.OUTBOUND,
@@ -137,10 +178,10 @@ def _port_listener(service: Service, port: ServicePortConfig) -> Resource:
 
 
 def _routing_chains(
-    service: Service, port: ServicePortConfig, sni_names: Sequence[str], *, is_public_listener: bool
+    service: Service, port: ServicePortConfig, sni_names: Sequence[str], gateway: FirstGateway
 ) -> list[FilterChain]:
     """Build the chains of callers without a certificate, for these server names ("" means no SNI)."""
-    denied_ports = service.destinations.closed_ports
+    denied_ports, is_public_listener = service.destinations.closed_ports, gateway.is_public_listener
     if is_public_listener and sni_names != ("",):
         # No local caller uses these chains, and STRICT does not apply to public clients.
         denied_ports = frozenset(
@@ -148,11 +189,15 @@ def _routing_chains(
             for key, access in service.destinations.identity_ports
             if OTHER_WORKLOADS not in dict(access.callers)
         )
+    bound = {key: gateway.bind(security) for key, security in _policies_by_port(service, port).items()}
+    bound |= dict.fromkeys(denied_ports, _DENY_ALL)
     chains: list[FilterChain] = []
     for match, rule in route_matches(service, port, sni_names, is_public_listener=is_public_listener):
-        destinations, security = _admitted_route(
-            service, port, rule.destinations, denied_ports, is_public_listener=is_public_listener
-        )
+        destinations, security = _admitted_route((service.key, port.id), rule.destinations, bound)
+        if is_public_listener:
+            own = gateway.bind(port.security.connections)
+            rules = (policy for policy in security.deny if policy.name.startswith(DESTINATION_RULE_PREFIX))
+            security = replace(own, deny=(*own.deny, *rules))
         filters = [
             *_rbac_filters(security),
             *_wildcard_filters(service, port, destinations),
@@ -192,42 +237,62 @@ def _identity_fragments(
     used = {(target.service, target.port.number) for rule in port.tcp_routes for target in rule.destinations}
     used.add((service.key, port.id))
     accesses = [(key, access) for key, access in service.destinations.identity_ports if key in used]
-    fragments: dict[tuple[frozenset[str], ...], bytes] = {}
+    policies = _policies_by_port(service, port)
+    fragments: dict[tuple[object, ...], bytes] = {}
     for gateway in gateway_spiffe_ids:
-        admitted = {key: access.admitted_at(gateway) for key, access in accesses}
-        if (variant := tuple(admitted.values())) not in fragments:
-            fragments[variant] = _serialise_chains(*_identity_chains(service, port, admitted))
+        admitted = {
+            key: {caller: dict(access.callers)[caller] for caller in sorted(access.admitted_at(gateway))}
+            for key, access in accesses
+        }
+        callers = (entry for by_caller in admitted.values() for entry in by_caller.items())
+        variant = tuple(
+            (name, at_gateway(security, gateway)) for name, security in (*policies.items(), *callers)
+        )
+        if (variant := (*variant, *map(tuple, admitted.values()))) not in fragments:
+            first = FirstGateway(gateway, service.callers.workload_trust)
+            fragments[variant] = _serialise_chains(*_identity_chains(service, port, admitted, first))
         settings = _metric_settings(service, port, WorkloadMode.CLIENT, trust_domain=gateway.split("/")[2])
         yield gateway, fragments[variant] + _serialise_chains(*settings)
 
 
 def _identity_chains(
-    service: Service, port: ServicePortConfig, admitted: Mapping[ServiceKeyAndPortId, frozenset[str]]
+    service: Service,
+    port: ServicePortConfig,
+    admitted: Mapping[ServiceKeyAndPortId, Mapping[str, ServiceSecurity]],
+    gateway: FirstGateway,
 ) -> Iterator[FilterChain]:
     """A denied caller also completes its handshake, so that logs and metrics can name it."""
     sni_names = service.hosts.domains[:1] if port.protocol == "tls" else ("",)
     for caller in sorted({OTHER_WORKLOADS}.union(*admitted.values())):
-        open_ports = {key for key, callers in admitted.items() if callers & {caller, OTHER_WORKLOADS}}
+        policies = _policies_by_port(service, port)
+        bound = {key: gateway.bind(security) for key, security in policies.items()}
+        for key in service.destinations.closed_ports:
+            callers = admitted.get(key, {})
+            policies[key] = callers.get(caller, callers.get(OTHER_WORKLOADS, _DENY_ALL))
+            bound[key] = at_gateway(policies[key], gateway.spiffe_id)
+        is_denied = bound[service.key, port.id].admission == NEVER
         for index, (match, rule) in enumerate(
             route_matches(service, port, sni_names, is_public_listener=False)
         ):
             # Envoy matches the destination address before the SNI, so it would capture other services' calls.
             if match.prefix_ranges:
                 continue
-            destinations, _ = _admitted_route(
-                service,
-                port,
-                rule.destinations if (service.key, port.id) in open_ports else [Destination(service=None)],
-                service.destinations.closed_ports - open_ports,
-                is_public_listener=False,
-            )
+            routed = [Destination(service=None)] if is_denied else rule.destinations
+            destinations, security = _admitted_route((service.key, port.id), routed, bound)
+            proxy = _proxy_to_destinations(service, port, destinations, is_public_listener=False)
             chain = FilterChain(
                 name=f"{_chain_label(service, port)} from {caller or 'other workloads'} {index}",
                 filter_chain_match=match,
-                filters=[_proxy_to_destinations(service, port, destinations, is_public_listener=False)],
+                filters=[proxy],
             )
             require_certificate(chain, names.tcp_host(service.key, port.number), caller)
-            relay_caller(chain, port, caller)
+            for address_rules in _rbac_filters(security):
+                chain.filters.insert(0, address_rules)  # Agents divide a chain by its first RBAC filter.
+            match_caller(chain, caller)
+            if caller != OTHER_WORKLOADS:
+                # This replaces the cluster's ALPN, so it must repeat that the address is checked.
+                is_checked = gateway.must_vouch(_policies_of(destinations, policies))
+                relay_caller(chain, port, caller, is_checked=is_checked)
             yield chain
 
 
@@ -272,22 +337,27 @@ def _authorized_ingress_chains(
     callers = dict(access.callers) if access else {OTHER_WORKLOADS: port.security.connections}
     for sni in (host, forwarded_tcp_name(host)) if service.single_active else (host,):
         for caller in sorted({OTHER_WORKLOADS, *callers}):
-            security = callers.get(caller, ServiceSecurity(allow=()))
+            security = callers.get(caller, _DENY_ALL)
             if caller != OTHER_WORKLOADS and sni != host:
                 # The peer is not the caller's gateway, and has already checked the caller's cluster.
                 security = assume_identity(security, is_favourable=True)
             cluster = names.local_tcp_name(sni) if caller in callers else BLACKHOLE_CLUSTER
-            filters = [
-                _gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security)),
-                _gtm_network_filter("tcp_proxy", _tcp_proxy_config(str(service.key), cluster)),
-            ]
-            chain = _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
-            if access and caller in callers:
-                chain.metadata.filter_metadata.get_or_create(IDENTITY_METADATA)
-            if caller != OTHER_WORKLOADS:
-                chain.name = f"{service.key} {sni} from {caller}"
-                relay_caller(chain, port, caller)
-            yield chain
+            for is_checked in (False, True) if has_checked_chain(security) else (False,):
+                rbac = jwt_authn_rbac.build_network_rbac(
+                    for_checked_connection(security) if is_checked else security
+                )
+                proxy = _tcp_proxy_config(str(service.key), cluster)
+                filters = [_gtm_network_filter("rbac", rbac), _gtm_network_filter("tcp_proxy", proxy)]
+                chain = _peer_gateway_chain(sni, gateway_spiffe_ids, filters)
+                if access and caller in callers:
+                    chain.metadata.filter_metadata.get_or_create(IDENTITY_METADATA)
+                if caller != OTHER_WORKLOADS:
+                    chain.name = f"{service.key} {sni} from {caller}"
+                chain.name += " checked" if is_checked else ""
+                match_caller(chain, caller, is_checked=is_checked)
+                # Only a single-active service's ingress listener forwards connections.
+                relay_caller(chain, port, caller, is_checked=is_checked and service.single_active)
+                yield chain
 
 
 @lru_cache(maxsize=2)
@@ -329,44 +399,43 @@ def _rbac_filters(security: ServiceSecurity) -> list[Filter]:
     return [_gtm_network_filter("rbac", jwt_authn_rbac.build_network_rbac(security))]
 
 
+def _policies_by_port(
+    service: Service, port: ServicePortConfig
+) -> dict[ServiceKeyAndPortId, ServiceSecurity]:
+    """Return the policies of the dialled port and of its routes' destinations."""
+    return {
+        **dict(service.destinations.connection_security),
+        (service.key, port.id): port.security.connections,
+    }
+
+
+def _policies_of(destinations: Iterable[Destination], policies: _PoliciesByPort) -> list[ServiceSecurity]:
+    return [policies.get((to.service, to.port.number), _NO_SECURITY) for to in destinations if to.service]
+
+
 def _admitted_route(
-    service: Service,
-    port: ServicePortConfig,
-    destinations: Sequence[Destination],
-    closed_ports: Collection[ServiceKeyAndPortId],
-    *,
-    is_public_listener: bool,
+    dialled_port: ServiceKeyAndPortId, destinations: Sequence[Destination], bound: _PoliciesByPort
 ) -> tuple[list[Destination], ServiceSecurity]:
-    """Return the destinations with the black hole in place of the denied ones, and the policies for RBAC."""
-
-    def condition_of(key: tuple[ServiceKey | None, int], security: ServiceSecurity | None) -> AccessCondition:
-        if key in closed_ports:
-            return NEVER
-        return port_condition(security, is_public_listener=is_public_listener) if security else ALWAYS
-
-    dialled = condition_of((service.key, port.id), port.security.connections)
-    policies = dict(service.destinations.connection_security)
+    """Return the destinations with the black hole in place of the denied ones, and the rules for RBAC."""
+    dialled = bound[dialled_port].admission
     conditions = {
-        _destination_cluster(target): condition_of(key, policies.get(key))
+        _destination_cluster(target): bound.get((target.service, target.port.number), _NO_SECURITY).admission
         for target in destinations
-        if target.service and (key := (target.service, target.port.number))
+        if target.service
     }
     denied = decide({name: for_route(dialled, own) for name, own in conditions.items()}).denied_clusters
     admitted = [
         replace(target, service=None) if _destination_cluster(target) in denied else target
         for target in destinations
     ]
-    if not is_public_listener:
-        # The policies admit all local callers or none, so nothing is left for RBAC.
-        return admitted, ServiceSecurity()
     # Changing a filter chain closes its connections, so omit the rules that would deny nobody else.
-    destination_rules = (
+    rules = tuple(
         AccessPolicy(DESTINATION_RULE_PREFIX + name, negate_condition(own))
         for name, own in conditions.items()
         if name not in denied and own not in (ALWAYS, dialled)
     )
-    security = port.security.connections.for_clients()
-    return admitted, replace(security, deny=(*security.deny, *destination_rules))
+    own_rules = _NO_SECURITY if dialled in (ALWAYS, NEVER) else bound[dialled_port]
+    return admitted, replace(own_rules, deny=(*own_rules.deny, *rules))
 
 
 def _proxy_to_local(service: Service, port: ServicePortConfig, subset: str) -> Filter:

@@ -33,6 +33,7 @@ from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import TcpProxy
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
+from gtm.model.caller_checks import ADDRESSES
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -53,6 +54,7 @@ from gtm.xds.resources.listener._source_blocks import (
     read_admission,
     source_blocks,
     take_destination_rules,
+    tests_any,
 )
 from gtm.xds.resources.listener._tcp_admission import decide, for_route
 from gtm.xds.resources.listener.drain import without_drain_prefix
@@ -321,8 +323,9 @@ def _blocks(
     conditions: tuple[AccessCondition, ...],
     routed_by_source: set[str],
 ) -> Collection[tuple[Network | None, tuple[AccessCondition, ...]]]:
-    """Policies ignore local callers' addresses, and blocks would override routes that match the source."""
-    if listener.name == names.ListenerName.EGRESS or listener.traffic_direction == OUTBOUND:
+    """Local callers get blocks only under address rules. Blocks would override routes by source."""
+    is_local = listener.name == names.ListenerName.EGRESS or listener.traffic_direction == OUTBOUND
+    if is_local and not any(tests_any(condition, ADDRESSES) for condition in conditions):
         return [(None, conditions)]
     if has_named_caller(chain):
         # Adding a cluster must not drain the chain. The first gateway ends a removed cluster's sessions.

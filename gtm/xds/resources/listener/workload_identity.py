@@ -157,6 +157,7 @@ def _read_certificate(
 ) -> None:
     """Record the path of the client's SPIFFE ID under the cluster's trust domain, and the gateway's ID."""
     pattern = f"^(?:({_DOMAIN})(;){_DOMAIN}({_PATH})|{_REST})$"
+    # While a gateway changes managers, its routes can be older than its listener, and read this ID.
     gateway_rule = _Rule(header=WORKLOAD_HEADER)
     gateway_rule.on_header_present.metadata_namespace = CALLER_METADATA
     gateway_rule.on_header_present.key = names.GATEWAY_KEY

@@ -18,6 +18,7 @@ from envoy.config.route.v3.route_components_pb2 import Route, VirtualHost
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
 from envoy.extensions.filters.http.header_to_metadata.v3 import header_to_metadata_pb2
 
+from gtm.model.caller_checks import for_ingress
 from gtm.model.document.federation import spiffe_trust_domain
 from gtm.model.security import (
     AccessCondition,
@@ -32,7 +33,7 @@ from gtm.model.security import (
     resolve_unknown_checks,
 )
 from gtm.model.traffic import HttpRoutingRule, Match
-from gtm.model.workload_identity import for_ingress, replace_identity_checks
+from gtm.model.workload_identity import replace_identity_checks
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resources import names

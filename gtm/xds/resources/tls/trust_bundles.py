@@ -33,6 +33,9 @@ class GatewayTrustBundles:
     gateway_spiffe_ids: tuple[str, ...] = ()
     """The SPIFFE IDs of all clusters' gateways."""
 
+    def gateway_spiffe_id(self, cluster: ClusterName) -> str:
+        return names.gateway_id(self.trust_domains.get(cluster, ""), cluster)
+
 
 def read_gateway_trust_bundles(world: World) -> GatewayTrustBundles:
     """Return the current trust bundles.

@@ -57,6 +57,9 @@ Cluster:
         ads: {}
         resource_api_version: V3
     ignore_health_on_host_removal: true
+    metadata:
+      filter_metadata:
+        gtm.checks_callers: {}
     name: shop/db|egress
     outlier_detection:
       base_ejection_time: 1s
@@ -90,6 +93,8 @@ Cluster:
         typed_config:
           '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext
           common_tls_context:
+            alpn_protocols:
+            - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
             tls_certificate_sds_secret_configs:
             - name: gateway:certificate
               sds_config:
@@ -237,6 +242,290 @@ ClusterLoadAssignment:
 Listener:
   ingress:
     filter_chains:
+      '[10]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: 172.16.0.0
+            prefix_len: 12
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked 2e54da57f336
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
+      '[11]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: 192.168.0.0
+            prefix_len: 16
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked d2f95321ac29
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
+      '[12]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: 0.0.0.0
+            prefix_len: 0
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked e52356afbf9f
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
+      '[13]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: '::'
+            prefix_len: 0
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked 184f00ad15ad
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
       '[2]':
         filter_chain_match:
           server_names:
@@ -650,6 +939,148 @@ Listener:
             - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
           name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal/c5ed66b0c017/proxy
         name: 5432._.db.shop.tcp.gtm.internal caea3ba39c92
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
+      '[8]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: 10.0.0.0
+            prefix_len: 8
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked e51e736ac36f
+        transport_socket:
+          name: envoy.transport_sockets.tls
+          typed_config:
+            '@type': type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+            common_tls_context:
+              tls_certificate_sds_secret_configs:
+              - name: gateway:certificate
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+              tls_params:
+                tls_maximum_protocol_version: TLSv1_3
+                tls_minimum_protocol_version: TLSv1_3
+              validation_context_sds_secret_config:
+                name: trust:gateways
+                sds_config:
+                  ads: {}
+                  resource_api_version: V3
+            disable_stateful_session_resumption: true
+            disable_stateless_session_resumption: true
+            require_client_certificate: true
+        transport_socket_connect_timeout: 5s
+      '[9]':
+        filter_chain_match:
+          application_protocols:
+          - gtm-e3b0c44298fc1c149afbf4c8996fb924-checked
+          server_names:
+          - 5432._.db.shop.tcp.gtm.internal
+          source_prefix_ranges:
+          - address_prefix: 127.0.0.0
+            prefix_len: 8
+        filters:
+        - config_discovery:
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              rules: {}
+              stat_prefix: gateways.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.peers
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: 5432._.db.shop.tcp.gtm.internal|local
+              idle_timeout: 0s
+              max_connect_attempts: 12
+              max_early_data_bytes: 0
+              stat_prefix: unconfigured
+              upstream_connect_mode: ON_DOWNSTREAM_TLS_HANDSHAKE
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+        name: 5432._.db.shop.tcp.gtm.internal checked 50e9642b26d4
         transport_socket:
           name: envoy.transport_sockets.tls
           typed_config:
@@ -1269,6 +1700,68 @@ RouteConfiguration:
           route:
             cluster: shop/old|egress
 TypedExtensionConfig:
+  gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access:
+    name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+      matcher:
+        on_no_match:
+          action:
+            name: nothing-fits
+            typed_config:
+              '@type': type.googleapis.com/envoy.config.rbac.v3.Action
+              name: nothing-fits
+      shadow_rules_stat_prefix: audit_
+      stat_prefix: access.
+  gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy:
+    name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/proxy
+    typed_config:
+      '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+      access_log:
+      - filter:
+          log_type_filter:
+            types:
+            - TcpPeriodic
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: events
+              tags:
+              - name: gtm_detail_series
+                value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+              - name: gtm_event
+                value_format: open_connection
+            value_fixed: '1'
+          stat_prefix: gtm_backends
+      - filter:
+          log_type_filter:
+            exclude: true
+            types:
+            - TcpPeriodic
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: events
+              tags:
+              - name: gtm_detail_series
+                value_format: east-west:%UPSTREAM_CLUSTER_RAW%
+              - name: gtm_event
+                value_format: ended
+            value_fixed: '1'
+          stat_prefix: gtm_backends
+      access_log_options:
+        access_log_flush_interval: 2.500s
+      backoff_options:
+        base_interval: 0.010s
+        max_interval: 0.100s
+      cluster: '-'
+      idle_timeout: 0s
+      max_connect_attempts: 12
+      stat_prefix: shop/db
   gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal/c5ed66b0c017/access:
     name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal/c5ed66b0c017/access
     typed_config:

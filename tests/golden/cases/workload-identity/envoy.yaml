@@ -1312,20 +1312,13 @@ RouteConfiguration:
                         - or_matcher:
                             predicate:
                             - single_predicate:
-                                custom_match:
-                                  name: identity
-                                  typed_config:
-                                    '@type': type.googleapis.com/envoy.extensions.matching.input_matchers.metadata.v3.Metadata
-                                    value:
-                                      string_match:
-                                        exact: spiffe://us.cluster.gtm.internal/gtm/gateway/us
                                 input:
-                                  name: identity
+                                  name: never
                                   typed_config:
-                                    '@type': type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.DynamicMetadataInput
-                                    filter: gtm.caller
-                                    path:
-                                    - key: gateway
+                                    '@type': type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput
+                                    header_name: :method
+                                value_match:
+                                  exact: ' '
                             - single_predicate:
                                 custom_match:
                                   name: identity

@@ -69,9 +69,10 @@ def findings(*texts: str, protocol: str = "HTTP") -> str:
 )
 @pytest.mark.parametrize("protocol", ["HTTP", "TCP"])
 def test_a_policy_that_is_not_enforced_raises_an_alert(policy: str, alerts: bool, protocol: str) -> None:
-    for off in ((), (settings(),)):
+    # Without a WorkloadIdentity, gateways enforce an AuthorizationPolicy against anonymous callers.
+    for off, is_expected in (((), alerts and policy == STRICT), ((settings(),), alerts)):
         found = unenforced_policy_alerts(fleet(policy, *off, protocol=protocol).world())
-        assert [str(policy_document(policy).key) in each for each in found] == [True] * alerts
+        assert [str(policy_document(policy).key) in each for each in found] == [True] * is_expected
     assert unenforced_policy_alerts(fleet(policy, settings("enforce: true"), protocol=protocol).world()) == []
 
 

@@ -224,7 +224,8 @@ def test_workload_identities_are_reported_with_their_effect(rule: str, path: str
         else ("allows no callers", "blocks no callers")
     )
     for action, effect in zip(("ALLOW", "DENY"), effects, strict=True):
-        (found,) = told(text("AuthorizationPolicy", f"{{action: {action}, rules: [{{{rule}}}]}}"))
+        findings = told(text("AuthorizationPolicy", f"{{action: {action}, rules: [{{{rule}}}]}}"))
+        (found,) = (each for each in findings if each.startswith("spec.rules["))
         assert found.startswith(f"spec.rules[0].{path}: east-west callers have their gateway's identity")
         assert effect in found
 
@@ -372,6 +373,6 @@ spec: {trustDomain: eu.test, locality: {region: eu}}
 def test_callers_are_judged_by_the_trust_domains_that_there_are(source: str, message: str) -> None:
     policy = text("AuthorizationPolicy", f"{{rules: [{{from: [{{source: {{{source}}}}}]}}]}}")
     findings = analyze([*load(policy, CLUSTER), sample_document("Federation", "partner")])
-    found = [each.message for each in findings if each.document.startswith("AuthorizationPolicy")]
+    found = [each.message for each in findings if each.path.startswith("spec.rules[")]
     assert [message in each for each in found] == ([True] if message else [])
     assert not any("has trust domain" in each.message for each in analyze(load(policy)))
