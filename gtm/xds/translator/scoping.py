@@ -187,10 +187,13 @@ def scope_catalog(
                 _scoped_tcp_listeners(
                     listener.at(gateway),
                     caller_listener.at(gateway) if key in visible else None,
-                    keep_public_routes=key in public,
+                    keep_public_routes=key in public and port.is_public,
                 )
-                for listener, caller_listener in zip(
-                    parts.tcp_listeners, caller_parts.tcp_listeners, strict=True
+                for port, listener, caller_listener in zip(
+                    (port for port in parts.service.ports if port.proxies_connections),
+                    parts.tcp_listeners,
+                    caller_parts.tcp_listeners,
+                    strict=True,
                 )
             )
             # Public clients share the egress clusters with local callers, and keep every DestinationRule.

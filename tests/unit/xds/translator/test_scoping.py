@@ -180,6 +180,13 @@ def test_export_to_hides_a_service_from_callers_but_not_from_clients(base, expor
     assert set(hosts(snapshot, "public")) == set(hosts(snapshot, "ingress")) == {"pay/api"}
 
 
+def test_export_to_hides_a_private_tcp_port_of_a_public_service(base):
+    ports = [{"name": f"tcp-{number}", "port": number, "protocol": "TCP"} for number in (5432, 5433)]
+    service = service_document("pay/db", ["db.example.com"], spec={"ports": ports, "exportTo": ["~"]})
+    listeners = assignment(fleet(base, eu(), services=[service], exported=["pay/db"])).of(LISTENER)
+    assert [name for name in listeners if name.startswith("port:")] == ["port:5432"]
+
+
 def test_a_host_that_several_namespaces_declare_is_visible_through_any_of_them(base):
     spec = f"hosts: [a.test], {PORT}, exportTo: [.]"
     entries = [istio("ServiceEntry", key, spec) for key in ("hr/a", "pay/a")]
