@@ -7,7 +7,7 @@ rejects a request depends on the request, so those are not evaluated.
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -238,13 +238,18 @@ def _rules(service: Service, port: ServicePortConfig, host: str, *, is_public: b
     for group in port.http_routes:
         rules = list(_reachable(group.rules, port, is_public=is_public)) if host in group.hosts else []
         for http_rule in rules:
+            # A rule that gains or loses a listener still matches the same requests on this one.
+            matches = tuple(
+                replace(match, on_egress_listener=True, on_public_listener=True)
+                for match in http_rule.matches
+            )
             if http_rule.redirect is None and http_rule.direct_response is None:
                 weighted = [each for each in http_rule.destinations if each.weight]
-                yield _Rule(http_rule.matches, weighted or default.destinations)
+                yield _Rule(matches, weighted or default.destinations)
             elif (
                 http_rule.direct_response is None or http_rule.direct_response.status < HTTPStatus.BAD_REQUEST
             ):
-                yield _Rule(http_rule.matches, ())
+                yield _Rule(matches, ())
         if rules:
             return
     if host in service.hosts.domains:  # an attached host exists only through its rules
