@@ -16,7 +16,6 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from gtm.federation.bundle import Bundle
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import (
     chains_to_anchor,
@@ -26,6 +25,7 @@ from gtm.federation.svid import (
     load_certificate,
     load_pem_chain,
 )
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import WireError
 from gtm.model.ids import PemText
 

@@ -133,6 +133,7 @@ PURE = (
         "gtm.federation.spiffe_id",
         "gtm.federation.svid",
         "gtm.federation.bundle",
+        "gtm.federation.trust_bundle",
         "gtm.federation.bundles.record",
     ),
     *(

@@ -11,8 +11,8 @@ from dataclasses import replace
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Side

@@ -13,7 +13,7 @@ from typing import Self
 import structlog
 from aiohttp import web
 
-from gtm.federation.bundle import Bundle, render_bundle
+from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
 

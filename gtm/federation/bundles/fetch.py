@@ -13,9 +13,10 @@ from urllib.parse import urljoin
 
 import aiohttp
 
-from gtm.federation.bundle import MAX_DOCUMENT_BYTES, MAX_REFRESH_S, Bundle, parse_bundle
+from gtm.federation.bundle import MAX_DOCUMENT_BYTES, parse_bundle
 from gtm.federation.mtls.ssl_context import bundle_endpoint_context
 from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.trust_bundle import MAX_REFRESH_S, Bundle
 from gtm.files.web_pki import web_pki_context
 from gtm.model.errors import GtmError, WireError
 from gtm.retry import parse_retry_after

@@ -8,8 +8,9 @@ every manager, survives restarts, and increases with every change, even if etcd 
 from dataclasses import replace
 from functools import lru_cache
 
-from gtm.federation.bundle import Bundle, parse_bundle
+from gtm.federation.bundle import parse_bundle
 from gtm.federation.bundles.record import parse_stored_bundle
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import WireError
 from gtm.model.world import World
 from gtm.store import keys

@@ -9,7 +9,8 @@ import json
 from dataclasses import dataclass
 from functools import lru_cache
 
-from gtm.federation.bundle import Bundle, parse_bundle, render_bundle
+from gtm.federation.bundle import parse_bundle
+from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.model.ids import BundleUrlOrOrigin, PlanTime
 
 _MEMBER = "gtm"

@@ -9,16 +9,10 @@ import hashlib
 from dataclasses import dataclass
 from datetime import datetime
 
-from gtm.federation.bundle import (
-    MIN_REFRESH_S,
-    Bundle,
-    BundleUpdate,
-    bundle_from_pem,
-    classify_bundle_update,
-    parse_bundle,
-)
+from gtm.federation.bundle import BundleUpdate, classify_bundle_update, parse_bundle
 from gtm.federation.bundles.record import SOURCE_MANUAL, StoredBundle
 from gtm.federation.svid import certificate_trust_domains, load_certificate
+from gtm.federation.trust_bundle import MIN_REFRESH_S, Bundle, bundle_from_pem
 from gtm.model.document.federation import is_pem
 from gtm.model.errors import WireError
 from gtm.retry import Backoff

@@ -10,10 +10,10 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from functools import lru_cache
 
-from gtm.federation.bundle import Bundle
 from gtm.federation.bundles.published import served_bundles
 from gtm.federation.bundles.record import parse_stored_bundle
 from gtm.federation.svid import load_certificate
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.document import Federation
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.errors import WireError

@@ -17,7 +17,6 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.bundle import DEFAULT_REFRESH_HINT_S, Bundle, render_bundle
 from gtm.federation.ca import root_rotation
 from gtm.federation.ca.certificates import (
     BACKDATE_S,
@@ -33,6 +32,7 @@ from gtm.federation.ca.root_rotation import AuthorityMetadata, RootRotation
 from gtm.federation.key_files import swap_files
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import check_leaf
+from gtm.federation.trust_bundle import DEFAULT_REFRESH_HINT_S, Bundle, render_bundle
 from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.expiry import format_date

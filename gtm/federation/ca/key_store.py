@@ -13,11 +13,11 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from gtm.federation.bundle import Bundle, bundle_from_pem
 from gtm.federation.ca.certificates import CertificateKeyPair
 from gtm.federation.ca.root_rotation import AuthorityMetadata
 from gtm.federation.key_files import lock_directory, require_private
 from gtm.federation.svid import load_pem_chain
+from gtm.federation.trust_bundle import Bundle, bundle_from_pem
 from gtm.files.changes import file_change_stamp
 from gtm.files.owned_directory import open_directory
 from gtm.model.errors import ConfigError, WireError

@@ -8,7 +8,7 @@ whichever is longer. The old root is removed when its last SVID has expired (Tru
 
 import msgspec
 
-from gtm.federation.bundle import DEFAULT_REFRESH_HINT_S
+from gtm.federation.trust_bundle import DEFAULT_REFRESH_HINT_S
 from gtm.model.ids import UnixTime
 
 FETCHES_BEFORE_USE = 5

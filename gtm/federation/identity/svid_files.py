@@ -16,7 +16,6 @@ from time import monotonic
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from gtm.federation.bundle import Bundle, bundle_from_pem
 from gtm.federation.key_files import require_private, resolve_data_directory
 from gtm.federation.spiffe_id import OPERATOR, PERSON, SpiffeId
 from gtm.federation.svid import (
@@ -27,6 +26,7 @@ from gtm.federation.svid import (
     load_certificate,
     load_pem_chain,
 )
+from gtm.federation.trust_bundle import Bundle, bundle_from_pem
 from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.expiry import RENEW_ADVICE

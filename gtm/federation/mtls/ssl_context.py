@@ -14,10 +14,10 @@ from typing import Self
 
 from cryptography import x509
 
-from gtm.federation.bundle import Bundle
 from gtm.federation.identity.svid_files import Identity, IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId, allow_exactly, gateway_id, gateway_server_name
 from gtm.federation.svid import check_leaf, check_validity, load_certificate
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, WireError
 
 __all__ = [

@@ -17,7 +17,6 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.federation.bundle import Bundle, render_bundle
 from gtm.federation.bundles import status
 from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
 from gtm.federation.bundles.published import served_bundles
@@ -33,6 +32,7 @@ from gtm.federation.bundles.refresh_schedule import (
 )
 from gtm.federation.bundles.status import TrustBundleState, TrustBundleStatus, trust_bundle_statuses
 from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.model.document import Federation
 from gtm.model.errors import StaleWrite, StoreUnavailable, WireError
 from gtm.model.ids import MonotonicTime

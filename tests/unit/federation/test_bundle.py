@@ -13,18 +13,15 @@ from spiffe import JwtBundle, TrustDomain, X509Bundle
 from gtm.federation.bundle import (
     MAX_DOCUMENT_BYTES,
     MAX_KEYS,
-    Bundle,
     BundleUpdate,
-    bundle_from_pem,
     classify_bundle_update,
     parse_bundle,
     parse_bundle_map,
-    render_bundle,
-    render_bundle_map,
 )
 from gtm.federation.ca.authority import Authority
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import load_pem_chain
+from gtm.federation.trust_bundle import Bundle, bundle_from_pem, render_bundle, render_bundle_map
 from gtm.model.errors import WireError
 
 DOMAIN = "a.test"

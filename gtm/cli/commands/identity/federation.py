@@ -25,9 +25,10 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.federation.bundle import Bundle, parse_bundle
+from gtm.federation.bundle import parse_bundle
 from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
 from gtm.federation.spiffe_id import SpiffeId
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
 
 if TYPE_CHECKING:

@@ -13,14 +13,7 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
-from gtm.federation.bundle import (
-    Bundle,
-    BundleUpdate,
-    classify_bundle_update,
-    parse_bundle,
-    parse_bundle_map,
-    render_bundle,
-)
+from gtm.federation.bundle import BundleUpdate, classify_bundle_update, parse_bundle, parse_bundle_map
 from gtm.federation.bundles.record import parse_stored_bundle, render_stored_bundle
 from gtm.federation.bundles.refresh_schedule import (
     apply_fetched_bundle,
@@ -34,6 +27,7 @@ from gtm.federation.bundles.status import TrustBundleState, trust_bundle_status
 from gtm.federation.ca.authority import Authority
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import check_authority, check_leaf, load_pem_chain
+from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.model.document import Federation
 from gtm.model.errors import WireError
 from tests.support.pki import Leaf, forge

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from cryptography import x509
 
-from gtm.federation.bundle import Bundle, parse_bundle
+from gtm.federation.bundle import parse_bundle
 from gtm.federation.ca.authority import Authority, IssuedSvid, write_identity
 from gtm.federation.ca.operations import (
     KINDS,
@@ -20,6 +20,7 @@ from gtm.federation.ca.operations import (
 from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.federation.spiffe_id import SpiffeId
 from gtm.federation.svid import chains_to_anchor, check_leaf, load_certificate, load_pem_chain
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import ConfigError
 
 DOMAIN = "a.test"

@@ -14,7 +14,6 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from gtm.federation.bundle import Bundle
 from gtm.federation.ca.authority import Authority, write_identity
 from gtm.federation.ca.operations import issue_identity
 from gtm.federation.mtls.grpc_credentials import (
@@ -31,6 +30,7 @@ from gtm.federation.mtls.ssl_context import (
     server_ssl_context,
 )
 from gtm.federation.spiffe_id import SpiffeId, allow_exactly, allow_kinds, gateway_server_name
+from gtm.federation.trust_bundle import Bundle
 from gtm.model.errors import ConfigError
 from tests.support.pki import CONTROL, LabPki, Leaf, cluster_trust_domain, forge, make_pki
 
