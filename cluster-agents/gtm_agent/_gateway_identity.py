@@ -7,12 +7,12 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from gtm.federation.ca.authority import identity_file_contents
-from gtm.federation.envoy_support import envoy_problem
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.key_files import replace_files_atomically
-from gtm.federation.svid import BUNDLE_FILE, load_pem_chain
-from gtm.federation.trust_bundle import bundle_from_pem
+from gtm.identity.ca.authority import identity_file_contents
+from gtm.identity.envoy_support import envoy_problem
+from gtm.identity.key_files import replace_files_atomically
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
+from gtm.identity.svid import BUNDLE_FILE, load_pem_chain
+from gtm.identity.trust_bundle import bundle_from_pem
 from gtm.model.errors import ConfigError, WireError
 
 

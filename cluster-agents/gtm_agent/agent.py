@@ -11,8 +11,8 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
+from gtm.identity.sources.file_watcher import IdentityMetrics, watch_identity
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Mapping
 
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
-from gtm.federation.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
+from gtm.identity.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import OPERATOR, SpiffeId, allow_kinds, gateway_id
 from gtm.model.ids import ServiceKey
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Loads the agent's SPIFFE identities: for the control plane, for its xDS server, and for its gateways."""
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
-from gtm.federation.spiffe_id import AGENT, GATEWAY, gateway_id
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.sources.workload_api import WorkloadSource, own_svid_selector
+from gtm.identity.spiffe_id import AGENT, GATEWAY, gateway_id
 from gtm.model.errors import ConfigError
 from gtm_agent._gateway_identity import GatewayIdentityFiles
 from gtm_agent.settings import AgentSettings

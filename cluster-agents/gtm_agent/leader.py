@@ -10,8 +10,8 @@ from functools import partial
 import structlog
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.expiry import public_dates
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.sources.expiry import public_dates
 from gtm.model.expiry import CertificateDates
 from gtm.model.hosts.host_services import host_service_name
 from gtm.model.ids import ServiceKey

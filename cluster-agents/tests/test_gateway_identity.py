@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.federation.identity import svid_files
+from gtm.identity.sources import svid_files
 from gtm.model.errors import ConfigError
 from gtm_agent._gateway_identity import GatewayIdentityFiles
 from tests.support.company_pki import CompanyPki

@@ -321,10 +321,10 @@ _NEVER_CONNECTED = (
 
 def _tls_context(identity: Path, *, has_token: bool) -> ssl.SSLContext:
     # lazy: a client of a local `gtm up` needs no certificate code
-    from gtm.federation.identity.svid_files import IdentityFiles
-    from gtm.federation.mtls.ssl_context import bundle_client_context, client_ssl_context
-    from gtm.federation.spiffe_id import DNS, MANAGER
-    from gtm.federation.svid import BUNDLE_FILE
+    from gtm.identity.mtls.ssl_context import bundle_client_context, client_ssl_context
+    from gtm.identity.sources.svid_files import IdentityFiles
+    from gtm.identity.spiffe_id import DNS, MANAGER
+    from gtm.identity.svid import BUNDLE_FILE
 
     if has_token:
         return bundle_client_context(identity / BUNDLE_FILE, MANAGER, DNS)

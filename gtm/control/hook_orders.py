@@ -31,7 +31,7 @@ from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store, Stor
 from gtm.waiting import cancel_and_wait
 
 if TYPE_CHECKING:
-    from gtm.federation.signed_text import SigningIdentity
+    from gtm.identity.signed_text import SigningIdentity
 
 _T = TypeVar("_T")
 _MAX_ORDERS = 1000
@@ -182,7 +182,7 @@ class HookOrders:
                 self._own_permits[stored.key] = (permit, expiry_s)
 
     def _sign(self, permit: HookPermit) -> bytes:
-        from gtm.federation.signed_text import sign  # `gtm up` does not load `cryptography`
+        from gtm.identity.signed_text import sign  # `gtm up` does not load `cryptography`
 
         identity = self._signer()
         if identity is None:

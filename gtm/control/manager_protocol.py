@@ -14,7 +14,7 @@ from gtm.store.protocol import Store
 from gtm.waiting import wait_for_event
 
 if TYPE_CHECKING:
-    from gtm.federation.identity.svid_files import Identity
+    from gtm.identity.sources.svid_files import Identity
 
 
 class Manager(Protocol):

@@ -13,9 +13,9 @@ from enum import StrEnum
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.spiffe_id import check_trust_domain
-from gtm.federation.svid import check_authority, load_certificate
-from gtm.federation.trust_bundle import DEFAULT_REFRESH_HINT_S, USE_X509, Bundle
+from gtm.identity.spiffe_id import check_trust_domain
+from gtm.identity.svid import check_authority, load_certificate
+from gtm.identity.trust_bundle import DEFAULT_REFRESH_HINT_S, USE_X509, Bundle
 from gtm.model.errors import WireError
 
 MAX_DOCUMENT_BYTES = 1 << 20

@@ -25,9 +25,9 @@ from gtm.api.client import (
     ResponseLost,
     StateEvent,
 )
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.files.atomic import write_file
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.installer.cluster import ClusterClient, InstallError, clean_up_on_sigterm
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.tunnel import port_forward

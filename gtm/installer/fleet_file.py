@@ -10,7 +10,7 @@ from pydantic import Field, ValidationInfo, field_validator, model_validator
 
 from gtm import __version__
 from gtm.bundled import IMAGE_PREFIX
-from gtm.federation.ca_file import read_ca_file
+from gtm.identity.ca_file import read_ca_file
 from gtm.model.document_base import CoordinatesPart, Label
 from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
 from gtm.settings.address import DialAddress

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from gtm.federation.ca.key_store import CaKeyStore
-from gtm.federation.envoy_support import envoy_problem
-from gtm.federation.svid import load_pem_chain
+from gtm.identity.ca.key_store import CaKeyStore
+from gtm.identity.envoy_support import envoy_problem
+from gtm.identity.svid import load_pem_chain
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.certificates.desired import (
     CaWithRotationState,

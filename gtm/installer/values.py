@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
+from gtm.identity.spiffe_id import ETCD_MEMBER_NAME
 from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.fleet_file import FleetCluster, FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER, ReleaseDefinition, merge_values

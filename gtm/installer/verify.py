@@ -13,7 +13,7 @@ from importlib.resources import files
 from gtm.api.client import ApiClient
 from gtm.dns.tools.client import QueryFailed, build_query, parse_reply
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.spiffe_id import gateway_id, gateway_server_name
+from gtm.identity.spiffe_id import gateway_id, gateway_server_name
 from gtm.installer.addresses import FleetAddresses, host_port
 from gtm.installer.cluster import ClusterClient, Progress, in_parallel
 from gtm.installer.delegation import describe_delegation

@@ -19,9 +19,9 @@ import msgspec
 
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.schemas.fleet import Status
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
-from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.lab.binaries import agent_environment, check_binaries, envoy_path
 from gtm.lab.context import LabContext, UnexpectedExitRecord, process_start_time, record_exit
 from gtm.lab.control import ControlServer

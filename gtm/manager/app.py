@@ -23,14 +23,14 @@ from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.arrays import load_numpy
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.geo.background import BackgroundGeography
-from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
-from gtm.federation.identity.expiry import public_dates
-from gtm.federation.identity.file_watcher import IdentityMetrics, watch_identity
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
-from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
-from gtm.federation.mtls.ssl_context import public_server_context, server_ssl_context
-from gtm.federation.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
+from gtm.federation.endpoint import ReloadingWebContext, bundle_application
+from gtm.identity.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.mtls.ssl_context import public_server_context, server_ssl_context
+from gtm.identity.sources.expiry import public_dates
+from gtm.identity.sources.file_watcher import IdentityMetrics, watch_identity
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
+from gtm.identity.sources.workload_api import WorkloadSource, own_svid_selector
+from gtm.identity.spiffe_id import AGENT, BUNDLE, DNS, MANAGER, SpiffeId
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.outage import OutageMonitor

@@ -25,9 +25,9 @@ from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient
 from gtm.api.roles import AuthMethod, Caller, Role
-from gtm.federation.identity.expiry import require_valid_etcd
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.spiffe_id import OPERATOR
+from gtm.identity.sources.expiry import require_valid_etcd
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
+from gtm.identity.spiffe_id import OPERATOR
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan

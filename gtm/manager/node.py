@@ -64,7 +64,7 @@ from gtm.witness.settings import witness_timing
 from gtm.witness.site_reports import SentReport
 
 if TYPE_CHECKING:
-    from gtm.federation.identity.svid_files import Identity, IdentityFiles
+    from gtm.identity.sources.svid_files import Identity, IdentityFiles
     from gtm.manager.outputs.xds import AssignmentOutput
 
 _log = structlog.get_logger()

@@ -7,7 +7,7 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.http.responses import Forbidden, peer_of
-from gtm.federation.spiffe_id import AGENT
+from gtm.identity.spiffe_id import AGENT
 from gtm.model.errors import ConfigError, RecordError
 from gtm.model.ids import ClusterName
 from gtm.witness.site_reports import MAX_REPORT_BYTES, SentReport

@@ -11,9 +11,9 @@ from typing import TypeVar
 import aiohttp
 import msgspec
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.federation.spiffe_id import DNS, MANAGER, allow_kinds
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.model.errors import GtmError
 from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.model.ids import Position

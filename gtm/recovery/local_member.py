@@ -17,8 +17,8 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gtm.federation.identity.expiry import file_dates, require_valid
 from gtm.files.atomic import replace_file, sync_to_disk
+from gtm.identity.sources.expiry import file_dates, require_valid
 from gtm.model.errors import ConfigError
 from gtm.recovery.data_dir import commit_log, database_path, inspect_log, log_files, set_aside
 from gtm.recovery.host import RecoveryError

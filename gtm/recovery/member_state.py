@@ -15,8 +15,8 @@ import msgspec
 from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.expiry import CertificateExpired, etcd_dates, require_valid
 from gtm.files.atomic import replacing, sync_to_disk
+from gtm.identity.sources.expiry import CertificateExpired, etcd_dates, require_valid
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.lineage import Lineage

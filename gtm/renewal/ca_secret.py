@@ -20,10 +20,10 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from gtm.federation.ca.authority import ROOT_LIFETIME_S
-from gtm.federation.ca.certificates import CertificateKeyPair, new_root
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import certificate_trust_domains, check_authority, load_pem_chain
+from gtm.identity.ca.authority import ROOT_LIFETIME_S
+from gtm.identity.ca.certificates import CertificateKeyPair, new_root
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import certificate_trust_domains, check_authority, load_pem_chain
 from gtm.model.errors import WireError
 
 BUNDLE = "ca.crt"

@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.key_files import replace_files_atomically
 from gtm.files.atomic import replace_files
+from gtm.identity.key_files import replace_files_atomically
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, PENDING_KEY, IdentitySecret

@@ -15,16 +15,16 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.ca.certificates import (
+from gtm.identity.ca.certificates import (
     BACKDATE_S,
     alternative_names,
     build_subject,
     is_reserved_name,
     new_leaf,
 )
-from gtm.federation.ca.operations import identity_request
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import SECRET_NAMES, chains_to_anchor, check_authority, check_leaf, load_pem_chain
+from gtm.identity.ca.operations import identity_request
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import SECRET_NAMES, chains_to_anchor, check_authority, check_leaf, load_pem_chain
 from gtm.model.errors import WireError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.renewal.ca_secret import CaSecret, key_pem, load_key

@@ -14,7 +14,7 @@ from typing import Protocol
 
 import structlog
 
-from gtm.federation.spiffe_id import DNS
+from gtm.identity.spiffe_id import DNS
 from gtm.model.errors import GtmError, StaleWrite, WireError
 from gtm.model.ids import DocumentKey
 from gtm.renewal import agent_request, tie_breaker_request

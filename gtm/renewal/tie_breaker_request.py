@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.spiffe_id import DNS, ETCD, SpiffeId
-from gtm.federation.svid import chains_to_anchor, check_leaf, load_pem_chain
+from gtm.identity.spiffe_id import DNS, ETCD, SpiffeId
+from gtm.identity.svid import chains_to_anchor, check_leaf, load_pem_chain
 from gtm.model.errors import WireError
 from gtm.renewal import agent_request
 from gtm.renewal.ca_secret import CaSecret

@@ -44,7 +44,7 @@ from gtm.witness.votes import (
 )
 
 if TYPE_CHECKING:
-    from gtm.federation.identity.svid_files import IdentityFiles
+    from gtm.identity.sources.svid_files import IdentityFiles
 
 _log = structlog.get_logger()
 
@@ -225,7 +225,7 @@ class WitnessLoop:
         """Return the dates of this process's certificates, and of their roots."""
         if self._identity is None:
             return []
-        from gtm.federation.identity.expiry import chain_dates, file_dates  # lazy: `gtm up` has none
+        from gtm.identity.sources.expiry import chain_dates, file_dates  # lazy: `gtm up` has none
 
         found: list[CertificateDates] = []
         for files in (self._identity, *self._other_identities):

@@ -14,9 +14,9 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.federation.spiffe_id import DNS, MANAGER, allow_kinds
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
 from gtm.store.known_lineages import KnownLineages

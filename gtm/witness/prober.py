@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import structlog
 
 from gtm.checks.tls_expiry import SeenCertificates
-from gtm.federation.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
+from gtm.identity.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import Side
 from gtm.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
@@ -18,7 +18,7 @@ from gtm.witness.targets import ListenerTarget, PeerWitnessTarget
 from gtm.witness.votes import WitnessProbeResult
 
 if TYPE_CHECKING:
-    from gtm.federation.identity.svid_files import IdentityFiles
+    from gtm.identity.sources.svid_files import IdentityFiles
 
 _log = structlog.get_logger()
 
@@ -127,7 +127,7 @@ class Prober:
         return self._identity
 
     def _peer_context(self) -> ssl.SSLContext:
-        from gtm.federation.mtls.ssl_context import client_ssl_context
+        from gtm.identity.mtls.ssl_context import client_ssl_context
 
         identity = self._required_identity()
         spiffe_id = identity.current().spiffe_id
@@ -135,7 +135,7 @@ class Prober:
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
         from gtm.federation.bundle import parse_bundle
-        from gtm.federation.mtls.ssl_context import gateway_probe_context
+        from gtm.identity.mtls.ssl_context import gateway_probe_context
 
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
         if not target.spiffe_bundle_json:

@@ -8,7 +8,7 @@ witnesses there that have a readiness address. With many witnesses, each probes 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from gtm.federation.spiffe_id import gateway_id, gateway_server_name
+from gtm.identity.spiffe_id import gateway_id, gateway_server_name
 from gtm.model.document import Cluster
 from gtm.model.ids import Side
 from gtm.model.report import Gateway

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import yaml
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.trust_bundle import render_bundle
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.trust_bundle import render_bundle
 from gtm.lab.lab import Lab
 from gtm.model.document import Federation
 from gtm.model.document_base import API_VERSION

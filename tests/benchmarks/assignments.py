@@ -24,7 +24,7 @@ from string import Template
 
 from msgspec.structs import replace
 
-from gtm.federation.ca.operations import bundle_json, init_trust_domain
+from gtm.identity.ca.operations import bundle_json, init_trust_domain
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map

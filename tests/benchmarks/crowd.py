@@ -18,8 +18,8 @@ from pathlib import Path
 
 import msgspec
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import gateway_id, gateway_server_name
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import gateway_id, gateway_server_name
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.model.document import GlobalService
 from gtm.model.errors import StoreUnavailable

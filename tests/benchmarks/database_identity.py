@@ -18,7 +18,7 @@ from statistics import median
 
 import yaml
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from gtm.model.document_base import API_VERSION
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService

@@ -8,10 +8,10 @@ from typing import ClassVar, NamedTuple
 
 import aiohttp
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import IdentityRequest
-from gtm.federation.identity.renewal import renew_due
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import IdentityRequest
+from gtm.identity.sources.renewal import renew_due
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.lab.lab import StartupMessageCallback
 from gtm.lab.topology import ClusterLayout
 from gtm.model.document_base import API_VERSION

@@ -18,10 +18,10 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import IdentityRequest
-from gtm.federation.identity.renewal import renew_due
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import IdentityRequest
+from gtm.identity.sources.renewal import renew_due
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
 from tests.benchmarks import mtls
 from tests.benchmarks.signal_overhead import cpu_s

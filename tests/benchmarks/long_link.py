@@ -25,10 +25,10 @@ import aiohttp
 import grpc
 from aiohttp import web
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import IdentityRequest
-from gtm.federation.identity.renewal import renew_due
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import IdentityRequest
+from gtm.identity.sources.renewal import renew_due
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.lab.long_link import LongLink
 from tests.benchmarks import mtls
 from tests.benchmarks.distance_lab import HTTP2_OPTIONS

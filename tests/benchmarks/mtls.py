@@ -21,11 +21,11 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import IdentityRequest, identity_request
-from gtm.federation.identity.renewal import renew_due
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import IdentityRequest, identity_request
+from gtm.identity.sources.renewal import renew_due
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId
 from tests.support.envoy import Backend, Envoy
 from tests.support.ports import free_port
 

@@ -28,8 +28,8 @@ from pathlib import Path
 import msgspec
 from prometheus_client import CollectorRegistry, ProcessCollector
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.health.write_order import rank_by_affinity
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.document import Witness
 from gtm.model.errors import GtmError
 from gtm.model.ids import Position, ServiceKey

@@ -10,8 +10,8 @@ import aiohttp
 import yaml
 
 from gtm.api.client import ApiUnreachable
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import GATEWAY, SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import GATEWAY, SpiffeId
 from gtm.lab.lab import Lab
 from gtm.lab.setup.config_files import IDENTITY_TTL_S, FreePorts
 from gtm.lab.setup.manifests import render_services

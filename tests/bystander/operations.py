@@ -10,7 +10,7 @@ from functools import partial
 
 import yaml
 
-from gtm.federation.spiffe_id import AGENT, GATEWAY
+from gtm.identity.spiffe_id import AGENT, GATEWAY
 from gtm.xds.listener_changes import LISTENER_KINDS
 from tests.bystander.fleet import DEADLINE_S, fetch, wait_until
 from tests.bystander.manifests import DATABASE, NOISY, REMOTE, SECURED, global_service, resource, resource_key

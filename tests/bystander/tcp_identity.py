@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.lab.setup.config_files import IDENTITY_TTL_S
 from gtm.lab.setup.sidecars import WORKLOAD_DOMAIN
 from gtm.xds.resources.listener._caller_chains import caller_alpn

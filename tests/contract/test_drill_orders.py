@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.signed_text import SignedText
+from gtm.identity.signed_text import SignedText
 from gtm.model.drill_order import ORDER_LIFETIME_S, DrillReport, FaultOrder, FaultOrderResult
 from gtm_agent.drills.verify import read_order
 from tests.support.pki import CONTROL

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.signed_text import SignedText, verify_signed_text
-from gtm.federation.spiffe_id import MANAGER, allow_kinds
-from gtm.federation.svid import load_pem_chain
+from gtm.identity.signed_text import SignedText, verify_signed_text
+from gtm.identity.spiffe_id import MANAGER, allow_kinds
+from gtm.identity.svid import load_pem_chain
 from gtm.model.hook import PERMIT_PURPOSE, HookOrder, HookPermit, HookResult, HookRole, HookState
 from gtm.store import hook_keys
 from gtm_agent.hooks.runner import execution_id

@@ -17,7 +17,7 @@ from pathlib import Path
 import yaml
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.lab.hooks import install_hook
 from gtm.lab.process import LAB_ID_VARIABLE
 from gtm.model.document_base import API_VERSION

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import yaml
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import KINDS, issue_identity
-from gtm.federation.spiffe_id import gateway_server_name
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import KINDS, issue_identity
+from gtm.identity.spiffe_id import gateway_server_name
 from gtm.lab.lab import Lab
 from gtm.lab.process import lab_process_pids
 from gtm.lab.setup.manifests import WEB_HOST

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import GATEWAY, SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import GATEWAY, SpiffeId
 from gtm.lab.topology import ClusterLayout
 from tests.e2e.world import CLIENTS, MARKS, World, eventually
 

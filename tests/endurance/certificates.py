@@ -22,9 +22,9 @@ from itertools import cycle
 import grpc
 
 from gtm.api.client import ApiClient
-from gtm.federation.key_files import replace_files_atomically
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
+from gtm.identity.key_files import replace_files_atomically
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.installer.certificates.consumers import find_outdated_gateway, is_mount_current
 from gtm.installer.certificates.inventory import ClusterSecretRef, managed_trust_domains
 from gtm.installer.certificates.rotation import rotate_roots

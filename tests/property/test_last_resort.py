@@ -16,8 +16,8 @@ from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
 from gtm.dns.answer import answer
 from gtm.dns.table import compile_table
-from gtm.federation.trust_bundle import render_bundle
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
+from gtm.identity.trust_bundle import render_bundle
 from gtm.model.document import Routing
 from gtm.model.ids import Position
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, OutOfRotation, ServiceLedger, Withdrawal

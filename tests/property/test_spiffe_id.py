@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from spiffe import SpiffeId as Oracle
 from spiffe.errors import PySpiffeError
 
-from gtm.federation.spiffe_id import MAX_TRUST_DOMAIN_BYTES, MAX_URI_BYTES, SpiffeId
+from gtm.identity.spiffe_id import MAX_TRUST_DOMAIN_BYTES, MAX_URI_BYTES, SpiffeId
 from gtm.model.errors import WireError
 
 trust_domains = st.text("abcz019._-", min_size=1, max_size=40)

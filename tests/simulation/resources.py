@@ -5,7 +5,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from gtm.model.document import (
     ClientMap,
     Cluster,

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from gtm.federation.ca.authority import identity_file_contents
-from gtm.federation.key_files import replace_files_atomically
+from gtm.identity.ca.authority import identity_file_contents
+from gtm.identity.key_files import replace_files_atomically
 from tests.support.pki import Leaf, _unsigned
 
 _rsa_key = cache(lambda bits, _owner: rsa.generate_private_key(65537, bits))

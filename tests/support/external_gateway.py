@@ -5,7 +5,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from gtm.federation.spiffe_id import gateway_server_name
+from gtm.identity.spiffe_id import gateway_server_name
 
 _TYPES = "type.googleapis.com/envoy.extensions"
 

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import grpc
 import pytest
 
-from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
+from gtm.federation.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.ids import ServiceKey

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from msgspec import UNSET
 
-from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.federation.record import StoredBundle, render_stored_bundle
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.locality import Locality

@@ -18,10 +18,10 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from gtm.federation.ca.authority import DEFAULT_TTL_S, Authority
-from gtm.federation.ca.operations import identity_request, init_trust_domain, issue_request
-from gtm.federation.mtls.ssl_context import IdentityFiles
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.ca.authority import DEFAULT_TTL_S, Authority
+from gtm.identity.ca.operations import identity_request, init_trust_domain, issue_request
+from gtm.identity.mtls.ssl_context import IdentityFiles
+from gtm.identity.trust_bundle import Bundle
 
 CONTROL = "control.gtm.internal"
 LOOPBACK = ("127.0.0.1",)

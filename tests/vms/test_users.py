@@ -48,8 +48,8 @@ RENEW = """
 cd /; umask 077
 runuser -u gtm -- /opt/gtm/bin/python -c '
 from pathlib import Path
-from gtm.federation.ca.authority import identity_file_contents
-from gtm.federation.key_files import replace_files_atomically
+from gtm.identity.ca.authority import identity_file_contents
+from gtm.identity.key_files import replace_files_atomically
 for path in Path("/etc/gtm/identity").iterdir():
     files = [(path / name).read_bytes() for name in ("svid.pem", "key.pem", "bundle.pem")]
     replace_files_atomically(path, identity_file_contents(*files))'

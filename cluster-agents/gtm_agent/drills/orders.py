@@ -15,7 +15,7 @@ import structlog
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.drill_order import ORDER_LIFETIME_S, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import UnixTime

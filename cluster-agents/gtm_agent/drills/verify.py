@@ -8,9 +8,9 @@ from typing import Annotated
 import msgspec
 import pydantic
 
-from gtm.federation.signed_text import SignedText, verify_signed_text
-from gtm.federation.spiffe_id import MANAGER, allow_kinds
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.signed_text import SignedText, verify_signed_text
+from gtm.identity.spiffe_id import MANAGER, allow_kinds
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.document.drill_plan import CutFault, DrillFault, agent_fault_name
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, FaultOrder
 from gtm.model.errors import GtmError

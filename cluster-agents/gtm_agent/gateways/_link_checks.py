@@ -10,8 +10,8 @@ from contextlib import suppress
 import grpc
 import structlog
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.health.link_checks import LinkChecks, peer_names, peers_to_check
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ClusterName
 from gtm.model.report import ClusterProfile

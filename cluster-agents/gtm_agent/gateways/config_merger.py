@@ -16,8 +16,8 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.metrics_core import Metric
 
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.private_ranges import Network

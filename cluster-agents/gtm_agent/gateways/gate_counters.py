@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 
 import grpc
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.xds.gates.control import METHOD, SEND_COUNTERS, SERVICE, parse_gate_poll
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of

@@ -15,7 +15,7 @@ import grpc
 import msgspec
 import structlog
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.log_levels import EnvoyLogLevels, GatewayLogLevels, LogOverride
 from gtm.store import keys
 from gtm.store.protocol import Entry, Listing, Store, StoreKeyChange

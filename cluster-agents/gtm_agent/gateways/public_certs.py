@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from gtm.federation.identity.file_watcher import POLL_S
+from gtm.identity.sources.file_watcher import POLL_S
 from gtm.model.errors import ConfigError
 from gtm.waiting import until_tick_s
 from gtm_agent.settings import GatewaySettings

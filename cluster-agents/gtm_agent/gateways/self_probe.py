@@ -11,9 +11,9 @@ from dataclasses import replace
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.trust_bundle import Bundle, render_bundle
 from gtm.health.hysteresis import RiseFallThresholds
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Side
 from gtm.model.report import Gateway

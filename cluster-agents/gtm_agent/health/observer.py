@@ -17,7 +17,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.checks.resolver import Resolver
 from gtm.checks.settings import CheckSettings
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import LeaderCheckPort
 from gtm.model.server_certificate import OverdueServerCertificate

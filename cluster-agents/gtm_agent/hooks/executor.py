@@ -18,9 +18,9 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.signed_text import SignedText, verify_signed_text
-from gtm.federation.spiffe_id import MANAGER, allow_kinds
+from gtm.identity.signed_text import SignedText, verify_signed_text
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import MANAGER, allow_kinds
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
 from gtm.model.hook import (
     PERMIT_PURPOSE,

@@ -16,7 +16,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from gtm.federation.identity.svid_files import Identity
+from gtm.identity.sources.svid_files import Identity
 from gtm.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings, SidecarAgentConnection
 from gtm.injection.resources import cpu_limit_for_quota
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError

@@ -4,7 +4,7 @@
 import ssl
 
 from gtm.checks.target import LocalCheckError
-from gtm.federation.identity.svid_files import Identity, IdentityFiles
+from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.xds.resources.names import AUTHORIZED_ALPN
 

@@ -18,8 +18,8 @@ from gtm.checks.local_errors import unexpected_errors_are_local
 from gtm.checks.scheduler import CheckOutcomeLabel, CheckScheduler
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
-from gtm.federation.identity.svid_files import IdentityFiles
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.document.health_check import CheckProtocol, HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted

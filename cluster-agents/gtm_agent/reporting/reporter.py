@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import RecordError, WireError
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import ClusterProfile, Gateway, GatewayStatus, Served, ServiceReport

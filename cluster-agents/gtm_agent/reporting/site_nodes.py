@@ -12,10 +12,10 @@ import msgspec
 import structlog
 
 from gtm.checks.resolver import Resolver
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.federation.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.files.atomic import replacing
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.model.ids import HostPortText
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.world import World

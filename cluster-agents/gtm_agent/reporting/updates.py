@@ -4,7 +4,7 @@
 import asyncio
 from collections.abc import Callable, Iterable
 
-from gtm.federation.identity.svid_files import Identity
+from gtm.identity.sources.svid_files import Identity
 from gtm.model.ids import ServiceKey
 from gtm_agent.reporting.reporter import ClusterReporter
 

@@ -16,8 +16,8 @@ from pathlib import Path
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.kubernetes.client import KubernetesApi
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey, UnixTime

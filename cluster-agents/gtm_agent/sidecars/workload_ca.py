@@ -15,19 +15,19 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from msgspec.structs import replace
 
-from gtm.federation.ca.authority import Authority, IssuedSvid
-from gtm.federation.ca.certificates import (
+from gtm.identity.ca.authority import Authority, IssuedSvid
+from gtm.identity.ca.certificates import (
     BACKDATE_S,
     CertificateKeyPair,
     alternative_names,
     build_subject,
     new_leaf,
 )
-from gtm.federation.identity.expiry import file_dates
-from gtm.federation.identity.svid_files import Identity
-from gtm.federation.key_files import require_private, resolve_data_directory
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import (
+from gtm.identity.key_files import require_private, resolve_data_directory
+from gtm.identity.sources.expiry import file_dates
+from gtm.identity.sources.svid_files import Identity
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import (
     SECRET_NAMES,
     certificate_trust_domains,
     chains_to_anchor,

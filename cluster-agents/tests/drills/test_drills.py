@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.signed_text import sign
+from gtm.identity.signed_text import sign
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder
 from gtm.store import keys
 from gtm.store.memory import MemoryStore

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm_agent.sidecars.tokens import WorkloadServiceAccount
 from gtm_agent.sidecars.workload_ca import ca_dates, issue_workload_svid, workload_trust_domain

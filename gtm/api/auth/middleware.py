@@ -17,7 +17,7 @@ from aiohttp import web
 from gtm.api.auth.tokens import PREFIX, AccessFileWatcher
 from gtm.api.http.responses import Forbidden, Handler, RateLimited, Unauthenticated, json_response, peer_of
 from gtm.api.roles import AuthMethod, Caller, Role
-from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, OPERATOR, PERSON, SpiffeId
+from gtm.identity.spiffe_id import AGENT, DNS, MANAGER, OPERATOR, PERSON, SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.xds.rate_limiter import AdmissionRate
 

@@ -120,7 +120,7 @@ class Doctor:
         self, request: web.Request, nodes: Sequence[NodeStatus]
     ) -> tuple[DoctorInput, list[str], dict[str, Risk]]:
         """Return the rules' input, the rules that ran, and their findings by name."""
-        from gtm.federation.bundles.status import trust_bundle_alerts
+        from gtm.federation.status import trust_bundle_alerts
 
         manager = self._manager
         fleet = DoctorInput(

@@ -19,7 +19,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
 
 if TYPE_CHECKING:
-    from gtm.federation.bundles.status import TrustBundleStatus
+    from gtm.federation.status import TrustBundleStatus
 
 
 class Federator(Protocol):
@@ -49,7 +49,7 @@ class FederationReads:
         """List the trust domains and the status of their bundles."""
         statuses = self._federator.bundle_statuses() if self._federator else []
         if statuses and self._manager:
-            from gtm.federation.bundles.status import with_failed_calls
+            from gtm.federation.status import with_failed_calls
 
             statuses = with_failed_calls(statuses, self._manager.world)
         return json_response([status.row() for status in statuses])
@@ -103,7 +103,7 @@ class FederationChanges:
 
     async def refresh(self, request: web.Request) -> web.Response:
         """Fetch a trust bundle now."""
-        from gtm.federation.bundles.fetch import FetchFailed
+        from gtm.federation.fetch import FetchFailed
 
         actor = actor_of(request, "")
         name = request.match_info["name"]

@@ -14,7 +14,7 @@ import structlog
 from aiohttp import web
 
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError, GuardRefused, NotSaved, RecordError, StaleWrite, StoreUnavailable
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -96,7 +96,7 @@ def peer_of(request: web.Request) -> SpiffeId:
     try:
         if ssl_object is None:
             raise PermissionError("the connection isn't encrypted")
-        from gtm.federation.mtls.ssl_context import peer_spiffe_id_from_ssl
+        from gtm.identity.mtls.ssl_context import peer_spiffe_id_from_ssl
 
         return peer_spiffe_id_from_ssl(ssl_object)
     except PermissionError as error:

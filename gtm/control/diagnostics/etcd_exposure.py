@@ -4,7 +4,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
+from gtm.identity.spiffe_id import ETCD_MEMBER_NAME
 from gtm.incidents.etcd_auth import AUTH_DISABLED, AUTH_DISABLED_FIX
 
 _PEER_PORT_FIX = (

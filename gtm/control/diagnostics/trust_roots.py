@@ -10,8 +10,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.envoy_support import is_root, missing_root
-from gtm.federation.svid import load_certificate
+from gtm.identity.envoy_support import is_root, missing_root
+from gtm.identity.svid import load_certificate
 from gtm.model.errors import WireError
 from gtm.model.expiry import RootOutlook
 from gtm.model.ids import ClusterName

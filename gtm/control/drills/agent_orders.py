@@ -17,7 +17,7 @@ from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.manager_protocol import Manager
 from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
-from gtm.federation.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id
+from gtm.identity.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import (
     CutFault,
@@ -35,7 +35,7 @@ from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Entry, Put
 
 if TYPE_CHECKING:
-    from gtm.federation.identity.svid_files import Identity
+    from gtm.identity.sources.svid_files import Identity
 
 _REPLY_TIMEOUT_S = 10.0
 _POLL_S = 0.1
@@ -203,7 +203,7 @@ def _with_blocked_callers(
 
 
 def _signed_order_put(order: FaultOrder, manager_identity: "Identity") -> Put:
-    from gtm.federation.signed_text import sign
+    from gtm.identity.signed_text import sign
 
     signed = sign(manager_identity, PURPOSE, msgspec.json.encode(order).decode())
     return Put(f"{keys.drill_orders(order.cluster)}{order.id}", msgspec.json.encode(signed))

@@ -12,9 +12,9 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor, commit
 from gtm.control.writes.version_gate import processes_without
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.bundles.record import parse_stored_bundle
-from gtm.federation.bundles.refresh_schedule import must_seed
-from gtm.federation.svid import load_certificate
+from gtm.federation.record import parse_stored_bundle
+from gtm.federation.refresh_schedule import must_seed
+from gtm.identity.svid import load_certificate
 from gtm.model.document import Cluster, Federation
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import DocumentKey

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from gtm.checks.secret_files import read_secret
-from gtm.federation.key_files import require_private
+from gtm.identity.key_files import require_private
 from gtm.model.errors import ConfigError
 
 _T = TypeVar("_T")

@@ -10,7 +10,7 @@ from functools import partial
 
 from gtm.api.client import ApiClient
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.svid import chains_to_anchor, load_certificate, load_pem_chain
+from gtm.identity.svid import chains_to_anchor, load_certificate, load_pem_chain
 from gtm.installer.certificates.existing_etcd import require_etcd_accepts
 from gtm.installer.certificates.injected_pods import SidecarRoots, list_fixed_bundles, update_injected_pods
 from gtm.installer.certificates.inventory import ClusterSecretRef, clusters_with_sidecars

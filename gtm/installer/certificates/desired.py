@@ -12,8 +12,8 @@ from typing import NamedTuple, Self
 
 from cryptography import x509
 
-from gtm.federation.envoy_support import missing_root
-from gtm.federation.svid import chains_to_anchor
+from gtm.identity.envoy_support import missing_root
+from gtm.identity.svid import chains_to_anchor
 from gtm.installer.certificates.inventory import CONTROL, ClusterSecretRef, IdentitySpec, ManagedTrustDomain
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.syntax.ip_prefix import is_address

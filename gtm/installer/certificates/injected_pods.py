@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from gtm.federation.svid import load_pem_chain
+from gtm.identity.svid import load_pem_chain
 from gtm.injection.config import (
     ADMIN_PORT,
     BUNDLE_ANNOTATION,

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 
-from gtm.federation.spiffe_id import ETCD_MEMBER_NAME
+from gtm.identity.spiffe_id import ETCD_MEMBER_NAME
 from gtm.installer.addresses import FleetAddresses
 from gtm.installer.fleet_file import FleetFile, HelmValues
 from gtm.installer.releases import AGENT, MANAGER

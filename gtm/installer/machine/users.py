@@ -15,7 +15,7 @@ from pathlib import Path
 import yaml
 from pydantic import BaseModel
 
-from gtm.federation.key_files import DNS_GROUP, GATEWAY_GROUP, has_service_group
+from gtm.identity.key_files import DNS_GROUP, GATEWAY_GROUP, has_service_group
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
 from gtm.settings.load import load_settings

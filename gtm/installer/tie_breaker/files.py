@@ -10,8 +10,8 @@ from pathlib import Path
 import yaml
 
 from gtm import __version__, bundled
-from gtm.federation.spiffe_id import DNS, ETCD, ETCD_MEMBER_NAME
 from gtm.files.atomic import replace_file
+from gtm.identity.spiffe_id import DNS, ETCD, ETCD_MEMBER_NAME
 from gtm.installer.addresses import host_port
 from gtm.installer.cluster import InstallError
 from gtm.installer.etcd_members import peer_url

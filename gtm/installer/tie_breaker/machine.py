@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gtm.federation.spiffe_id import ETCD
+from gtm.identity.spiffe_id import ETCD
 from gtm.installer.certificates.desired import stored_ca
 from gtm.installer.certificates.inventory import CONTROL, managed_trust_domains
 from gtm.installer.certificates.secret_store import SecretStore

@@ -10,7 +10,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from gtm.federation.identity.expiry import chain_dates
+from gtm.identity.sources.expiry import chain_dates
 from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError, in_parallel, stop_process
 from gtm.installer.etcd.reachability import probe_from_manager
 from gtm.installer.etcd_members import PEER_PORT

@@ -17,7 +17,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.lab.load import LoggedRequest
 from gtm.lab.setup.config_files import LabPaths
 from gtm.lab.topology import Topology

@@ -20,7 +20,7 @@ import msgspec
 import structlog
 
 from gtm.drill.report.measurements import GatewayCounts
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.lab.envoy_admin import count_requests
 from gtm.lab.faults.clock_skew import (
     clock_environment,

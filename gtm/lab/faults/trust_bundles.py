@@ -13,11 +13,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.ca.authority import write_identity
-from gtm.federation.ca.certificates import CertificateKeyPair, new_root
-from gtm.federation.ca.key_store import CaKeyStore
-from gtm.federation.identity.svid_files import Identity
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import write_identity
+from gtm.identity.ca.certificates import CertificateKeyPair, new_root
+from gtm.identity.ca.key_store import CaKeyStore
+from gtm.identity.sources.svid_files import Identity
+from gtm.identity.spiffe_id import SpiffeId
 
 
 def replace_trust_bundle(identity_dir: Path, identity: Identity, bundle_pem: bytes) -> None:

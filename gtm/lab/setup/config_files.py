@@ -13,9 +13,9 @@ import msgspec
 import yaml
 
 from gtm.api.auth.tokens import new_token
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import AGENT, DNS, ETCD, ETCD_MEMBER_NAME, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.files.atomic import replacing
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import AGENT, DNS, ETCD, ETCD_MEMBER_NAME, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.lab.load import FIRST_ATTEMPT_TIMEOUT_S, EgressCaller, ExternalClient, LoadConfig
 from gtm.lab.setup import manifests, sidecars
 from gtm.lab.topology import (

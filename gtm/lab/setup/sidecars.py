@@ -5,7 +5,7 @@ import hashlib
 import secrets
 from pathlib import Path
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.lab.topology import ClusterLayout, SidecarLayout, Topology
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
 from gtm.xds.sidecar.node import SidecarNodeMetadata

@@ -7,8 +7,8 @@ from typing import TypeAlias
 import grpc
 import msgspec
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.health.write_order import rank_by_affinity
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.manager.outputs.xds import assignment_view_name
 from gtm.model.ids import Position
 from gtm.xds.assignment.lineage_check import LINEAGE, ManagerLineage

@@ -9,8 +9,8 @@ import asyncio
 import structlog
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable, WireError
 from gtm.store import keys
 from gtm.store.follower import Follower

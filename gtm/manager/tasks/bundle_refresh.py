@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Refreshes federated trust bundles under `trust/<trust domain>`. Only the elected manager polls.
 
-gtm.federation.bundles.refresh_schedule evaluates the responses. This fleet's own trust domains are never
+gtm.federation.refresh_schedule evaluates the responses. This fleet's own trust domains are never
 changed, and a bundle is removed only when its Federation is deleted.
 """
 
@@ -17,11 +17,11 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.federation.bundles import status
-from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
-from gtm.federation.bundles.published import served_bundles
-from gtm.federation.bundles.record import StoredBundle, parse_stored_bundle, render_stored_bundle
-from gtm.federation.bundles.refresh_schedule import (
+from gtm.federation import status
+from gtm.federation.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
+from gtm.federation.published import served_bundles
+from gtm.federation.record import StoredBundle, parse_stored_bundle, render_stored_bundle
+from gtm.federation.refresh_schedule import (
     FIRST_RETRY_S,
     apply_fetched_bundle,
     interval_s,
@@ -30,9 +30,9 @@ from gtm.federation.bundles.refresh_schedule import (
     parse_spec_bundle,
     wait_s,
 )
-from gtm.federation.bundles.status import TrustBundleState, TrustBundleStatus, trust_bundle_statuses
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.federation.status import TrustBundleState, TrustBundleStatus, trust_bundle_statuses
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.document import Federation
 from gtm.model.errors import StaleWrite, StoreUnavailable, WireError
 from gtm.model.ids import MonotonicTime

@@ -6,7 +6,7 @@ import time
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.federation.identity.expiry import etcd_dates
+from gtm.identity.sources.expiry import etcd_dates
 from gtm.model.expiry import CertificateDates
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 

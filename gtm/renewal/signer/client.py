@@ -18,13 +18,13 @@ from pathlib import Path
 
 import msgspec
 
-from gtm.federation.ca.authority import identity_file_contents
-from gtm.federation.ca.certificates import is_from_builtin_ca
-from gtm.federation.ca.renewal_list import is_process_certificate, key_fingerprint
-from gtm.federation.key_files import swap_files
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES, load_pem_chain
 from gtm.files.encoding import decode_lines
 from gtm.files.owned_directory import OwnedDirectory, open_directory
+from gtm.identity.ca.authority import identity_file_contents
+from gtm.identity.ca.certificates import is_from_builtin_ca
+from gtm.identity.ca.renewal_list import is_process_certificate, key_fingerprint
+from gtm.identity.key_files import swap_files
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES, load_pem_chain
 from gtm.model.errors import ConfigError, WireError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.renewal.signer.offers import (

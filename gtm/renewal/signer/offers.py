@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.ca.authority import RESPONSE_CONTEXT
-from gtm.federation.svid import chains_to_anchor, check_leaf, check_validity, load_pem_chain
+from gtm.identity.ca.authority import RESPONSE_CONTEXT
+from gtm.identity.svid import chains_to_anchor, check_leaf, check_validity, load_pem_chain
 from gtm.model.errors import WireError
 from gtm.model.expiry import CertificateDates
 from gtm.renewal.identity_secret import IdentitySecret

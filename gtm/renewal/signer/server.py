@@ -10,9 +10,9 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.certificates import BACKDATE_S
-from gtm.federation.ca.renewal_list import key_fingerprint, listed_certificates
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.certificates import BACKDATE_S
+from gtm.identity.ca.renewal_list import key_fingerprint, listed_certificates
 from gtm.model.errors import GtmError
 from gtm.renewal.signer.protocol import (
     TIMEOUT_S,

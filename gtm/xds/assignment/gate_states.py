@@ -12,7 +12,7 @@ import grpc
 import msgspec
 import structlog
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.outage import GateState
 
 _SERVICE, _METHOD = "gtm.manager.v1.GateStates", "Report"

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePath
 
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.syntax.ip_prefix import is_address

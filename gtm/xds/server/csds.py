@@ -13,8 +13,8 @@ from envoy.service.status.v3 import csds_pb2, csds_pb2_grpc
 from envoy.type.matcher.v3.node_pb2 import NodeMatcher
 from google.protobuf import any_pb2
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials, peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials, peer_spiffe_ids_from_grpc
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import GtmError
 from gtm.xds.protocol.messages import PeerIdentity
 from gtm.xds.server.config_dump import ABSENT, ERROR, NOT_SENT, STALE, SYNCED, XdsResourceSyncStatus

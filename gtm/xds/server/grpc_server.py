@@ -19,7 +19,7 @@ import structlog
 from envoy.service.discovery.v3 import discovery_pb2
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.errors import ListenError, WireError
 from gtm.model.ids import Position
 from gtm.xds.protocol.client_status import ClientStatus, merge_statuses

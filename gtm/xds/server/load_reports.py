@@ -31,7 +31,7 @@ from opentelemetry.proto.collector.metrics.v1 import metrics_service_pb2
 from opentelemetry.proto.metrics.v1 import metrics_pb2
 from prometheus_client import CollectorRegistry, Counter
 
-from gtm.federation.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
+from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.ids import LocalityName, ServiceKey
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET

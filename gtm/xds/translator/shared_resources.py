@@ -8,7 +8,7 @@ a health change costs nothing here. Nothing in the catalog depends on the callin
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from gtm.federation.bundles.record import strip_fetch_metadata
+from gtm.federation.record import strip_fetch_metadata
 from gtm.model.changes import changed_keys
 from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey

@@ -13,7 +13,7 @@ import grpc
 import yaml
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_server_credentials
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality

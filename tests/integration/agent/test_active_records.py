@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.document import Witness
 from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage, Takeover

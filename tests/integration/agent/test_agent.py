@@ -14,7 +14,7 @@ import yaml
 from msgspec import UNSET
 
 from gtm.control.views.fleet import gateway_views
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.incidents.certificates import certificate_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.report import ServiceReport

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gtm.federation.identity.svid_files import Identity
-from gtm.federation.signed_text import SignedText, sign
+from gtm.identity.signed_text import SignedText, sign
+from gtm.identity.sources.svid_files import Identity
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder, FaultOrderResult
 from gtm.store import keys
 from gtm.store.protocol import Delete, Put, Store

@@ -12,7 +12,7 @@ import pytest
 from envoy.config.core.v3.health_check_pb2 import UNHEALTHY
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put

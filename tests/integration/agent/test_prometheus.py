@@ -12,9 +12,9 @@ import yaml
 from aiohttp import web
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.spiffe_id import SpiffeId
 from gtm.health.hysteresis import RiseFallThresholds
+from gtm.identity.ca.authority import Authority
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Served
 from gtm_agent.health.summary import evaluate_endpoints, summarize

@@ -9,7 +9,7 @@ import pytest
 
 from gtm.control.writes.revocations import plan_revocation, revoke
 from gtm.control.writes.transactions import Actor
-from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
+from gtm.federation.record import StoredBundle, render_stored_bundle
 from gtm.manager.tasks._partner_grants import grant_writes
 from gtm.model.document import Federation
 from gtm.model.document.federation import federated_server_name

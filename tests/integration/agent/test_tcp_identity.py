@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 import pytest_asyncio
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.interception import INJECTED_LABEL
 from gtm.xds.resources import names
 from gtm.xds.sidecar.node import SidecarNodeMetadata

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import yaml
 
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.document import Document
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality

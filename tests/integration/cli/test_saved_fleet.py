@@ -13,7 +13,7 @@ import pytest
 from aiohttp import web
 
 from gtm.api.client import ResponseLost
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.installer.connection import connect_fleet
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.saved_fleet import forget_fleet, load_saved_fleet, save_fleet, saved_fleet_path

@@ -12,7 +12,7 @@ import grpc
 import pytest
 from msgspec.structs import replace
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.report import GatewayStatus, Nack
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put

@@ -14,7 +14,7 @@ import yaml
 from msgspec.structs import replace
 
 from gtm.api.auth.tokens import new_token
-from gtm.federation.trust_bundle import render_bundle
+from gtm.identity.trust_bundle import render_bundle
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal, SignalReport, signal_shard
 from gtm.policy.load import load_documents

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm_agent.settings import AgentSettings
 from tests.support.command import Command
 from tests.support.envoy import get_envoy_path

@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack
 import pytest
 
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.errors import StoreUnavailable
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.etcd.exposure import members_with_open_peer_port

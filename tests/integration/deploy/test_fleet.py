@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
 from tests.support.command import Ran, finish
 from tests.support.etcd import EtcdCluster
 from tests.support.kubernetes import ControlPlane, needs, tool

@@ -9,8 +9,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.sources.svid_files import IdentityFiles
 from tests.integration.deploy.test_charts import mounted
 from tests.support.command import Command, finish, interrupt
 from tests.support.etcd import EtcdMember, scratch_dir

@@ -14,9 +14,9 @@ import pytest
 import yaml
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.key_files import replace_files_atomically
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.key_files import replace_files_atomically
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import DocumentKey
 from gtm.renewal.agent_request import certificate_exchange_key

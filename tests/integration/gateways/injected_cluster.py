@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import aiohttp
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import INJECTED_LABEL, CaptureRules, ExportedKubernetesService
 from gtm.xds.sidecar.node import SidecarNodeMetadata

@@ -19,8 +19,8 @@ from typing import Any
 import aiohttp
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_server_credentials
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality

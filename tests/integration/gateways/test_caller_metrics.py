@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveCluster
 from gtm.model.telemetry import ISTIO_COUNTER_LABELS

@@ -6,7 +6,7 @@ from dataclasses import replace
 import aiohttp
 import pytest
 
-from gtm.federation.trust_bundle import render_bundle
+from gtm.identity.trust_bundle import render_bundle
 from gtm.witness.prober import Prober
 from gtm.witness.targets import gateway_listener_targets
 from tests.integration.gateways.mesh import Mesh, ask

@@ -13,10 +13,10 @@ from typing import Any
 import aiohttp
 import pytest
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import load_certificate, load_pem_chain
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import load_certificate, load_pem_chain
 from gtm.model.ids import Side
 from gtm.model.reason import Reason
 from gtm.witness.prober import Prober

@@ -10,7 +10,7 @@ import pytest
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from google.protobuf.json_format import MessageToDict
 
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.document.health_check import HealthCheck
 from gtm.xds.leader.checks import check_cluster
 from tests.support.envoy import Envoy, eventually

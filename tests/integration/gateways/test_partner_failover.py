@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.caller_checks import ADDRESS_HEADER, REPORT_MARK
 from gtm.model.document import Document, Federation, WorkloadIdentity
 from gtm.model.document.federation import federated_server_name

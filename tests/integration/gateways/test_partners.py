@@ -10,8 +10,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.document import Federation
 from gtm.model.document.federation import federated_server_name
 from gtm.xds.resources.names import SUBSET_HEADER

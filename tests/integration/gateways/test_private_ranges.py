@@ -13,7 +13,7 @@ import pytest
 import pytest_asyncio
 from envoy.extensions.filters.network.tcp_proxy.v3.tcp_proxy_pb2 import TcpProxy
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources import names
 from tests.integration.gateways.mesh import apply, running_mesh

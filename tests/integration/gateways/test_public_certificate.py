@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from tests.integration.agent.stage import Stage, stage
 from tests.integration.gateways.test_partners import status_of
 from tests.support.envoy import eventually

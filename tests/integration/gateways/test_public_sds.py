@@ -16,7 +16,7 @@ from aioquic.asyncio.client import connect
 from aioquic.quic.configuration import QuicConfiguration
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from gtm.incidents.certificates import server_certificate_incidents
 from gtm.model.ids import Position
 from gtm.xds.resource import make_snapshot

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from gtm.policy.load import load_documents
 from gtm.xds.nack.recovery import reverted_resources
 from tests.integration.gateways.mesh import Mesh, apply, ask, running_mesh

@@ -9,7 +9,7 @@ import ssl
 
 import pytest
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from tests.integration.gateways.mesh import apply, ask, running_mesh
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import route, service_document

@@ -11,7 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from gtm.federation.ca.operations import init_trust_domain
+from gtm.identity.ca.operations import init_trust_domain
 from tests.integration.gateways import mesh as gateways
 from tests.integration.gateways.mesh import Mesh, Site, running_mesh, within
 from tests.support.gateway_world import policy_document, route, service_document

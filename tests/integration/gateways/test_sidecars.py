@@ -21,9 +21,9 @@ from typer.testing import CliRunner
 from yarl import URL
 
 from gtm.cli.app import app
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.key_files import replace_files_atomically
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.key_files import replace_files_atomically
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.xds.resource import LISTENER, SECRET
 from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER

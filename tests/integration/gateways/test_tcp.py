@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.document import Document, GlobalService
 from gtm.policy.load import load_documents
 from gtm.xds.resources.names import tcp_host

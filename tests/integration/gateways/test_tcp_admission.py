@@ -10,7 +10,7 @@ from itertools import product
 import pytest
 import pytest_asyncio
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources.listener._caller_chains import checked_alpn
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 import pytest_asyncio
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources import names
 from tests.integration.gateways.mesh import apply, running_mesh

@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
 from gtm.model.document import Document
 from gtm.model.document.federation import federated_server_name
 from gtm.policy.load import load_documents

@@ -11,8 +11,8 @@ import grpc.aio
 import pytest
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
-from gtm.federation.mtls.ssl_context import IdentityFiles
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.ssl_context import IdentityFiles
 from gtm.store.etcd.rbac import bootstrap_etcd
 from tests.support.etcd import EtcdCluster, EtcdTls
 from tests.support.pki import LabPki, make_pki

@@ -17,10 +17,10 @@ from typing import Any
 import aiohttp
 import yaml
 
-from gtm.federation.ca.operations import identity_request, init_trust_domain, issue_identity
-from gtm.federation.identity.renewal import renew_identities
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.ca.operations import identity_request, init_trust_domain, issue_identity
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.sources.renewal import renew_identities
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.locality import Locality
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd

@@ -11,8 +11,8 @@ import pytest
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
 from structlog.testing import capture_logs
 
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
-from gtm.federation.mtls.ssl_context import IdentityFiles
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.mtls.ssl_context import IdentityFiles
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
 from tests.integration.identity.conftest import TlsEtcd

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gtm.federation.ca.operations import init_trust_domain
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.ca.operations import init_trust_domain
+from gtm.identity.sources.svid_files import IdentityFiles
 from tests.support.envoy import eventually
 
 pytestmark = pytest.mark.integration

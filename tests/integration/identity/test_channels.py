@@ -16,11 +16,11 @@ import yaml
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.identity.file_watcher import watch_identity
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.federation.svid import load_certificate, load_pem_chain
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.file_watcher import watch_identity
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.svid import load_certificate, load_pem_chain
 from gtm.manager.app import ManagerApp
 from gtm.manager.settings import ManagerSettings
 from gtm.settings.load import load_settings

@@ -6,8 +6,8 @@ import json
 import aiohttp
 import pytest
 
-from gtm.federation.envoy_support import envoy_problem
-from gtm.federation.svid import load_pem_chain
+from gtm.identity.envoy_support import envoy_problem
+from gtm.identity.svid import load_pem_chain
 from tests.support.company_pki import CompanyPki
 from tests.support.envoy import Envoy, eventually
 from tests.support.ports import free_port

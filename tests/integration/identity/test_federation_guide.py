@@ -14,10 +14,10 @@ import pytest_asyncio
 import yaml
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.ca.authority import Authority
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.svid import chains_to_anchor, load_certificate, load_pem_chain
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.svid import chains_to_anchor, load_certificate, load_pem_chain
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.document.federation import federated_server_name
 from tests.integration.gateways.test_identity import client_context
 from tests.integration.gateways.test_partners import status_of

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
-from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.mtls.ssl_context import IdentityFiles, public_server_context
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.trust_bundle import Bundle
+from gtm.federation.endpoint import ReloadingWebContext, bundle_application
+from gtm.federation.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.mtls.ssl_context import IdentityFiles, public_server_context
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.trust_bundle import Bundle
 from tests.support.bundle_server import BundleServer, WebPki, bundle_server, make_web_pki
 from tests.support.tls_site import serving
 

@@ -16,9 +16,9 @@ import pytest_asyncio
 import yaml
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.spiffe_id import SpiffeId, gateway_server_name
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.spiffe_id import SpiffeId, gateway_server_name
 from gtm.manager.app import ManagerApp
 from gtm.manager.settings import ManagerSettings
 from gtm.settings.load import load_settings

@@ -11,8 +11,8 @@ import pytest
 from etcd3.etcdrpc import auth_pb2, rpc_pb2, rpc_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.authority import Authority
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.ca.authority import Authority
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World

@@ -16,12 +16,12 @@ import pytest
 from cryptography import x509
 from msgspec.structs import replace
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.ca.key_store import CaKeyStore
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.ca.renewal_list import PROCESS_KINDS, add_certificate, key_fingerprint
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.ca.key_store import CaKeyStore
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.ca.renewal_list import PROCESS_KINDS, add_certificate, key_fingerprint
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.renewal.signer.client import renew_machine
 from gtm.renewal.signer.protocol import Renewal, RenewalRequest, RenewalResponse, encode_line
@@ -37,8 +37,8 @@ _GTM = Path(sys.executable).parent / "gtm"
 _ISSUE = """
 import sys
 from pathlib import Path
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
-from gtm.federation.ca.renewal_list import PROCESS_KINDS, add_certificate
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.ca.renewal_list import PROCESS_KINDS, add_certificate
 ca, machine = Path(sys.argv[1], "eu/control"), Path(sys.argv[1], "machine")
 if not ca.exists():
     init_trust_domain(ca, "control.test")

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.bundles.endpoint import ReloadingWebContext, bundle_application
-from gtm.federation.bundles.fetch import BundleEndpointConfig, fetch_bundle
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.mtls.ssl_context import IdentityFiles, public_server_context
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import chains_to_anchor, check_leaf, load_certificate, load_pem_chain
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.federation.endpoint import ReloadingWebContext, bundle_application
+from gtm.federation.fetch import BundleEndpointConfig, fetch_bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.mtls.ssl_context import IdentityFiles, public_server_context
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import chains_to_anchor, check_leaf, load_certificate, load_pem_chain
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from tests.support.bundle_server import make_web_pki
 from tests.support.spire import DOMAIN, ENDPOINT_ID, Spire, find_spire, running_spire
 from tests.support.tls_site import serving

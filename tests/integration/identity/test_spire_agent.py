@@ -14,11 +14,11 @@ import yaml
 from aiohttp import web
 from cryptography import x509
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.identity.workload_api import WorkloadSource, own_svid_selector
-from gtm.federation.mtls.ssl_context import public_server_context
-from gtm.federation.spiffe_id import AGENT, MANAGER
-from gtm.federation.svid import load_pem_chain
+from gtm.identity.mtls.ssl_context import public_server_context
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.sources.workload_api import WorkloadSource, own_svid_selector
+from gtm.identity.spiffe_id import AGENT, MANAGER
+from gtm.identity.svid import load_pem_chain
 from gtm.model.locality import Locality
 from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap
 from gtm_agent.identities import AgentIdentityFiles, fetch_identities

@@ -11,8 +11,8 @@ import aiohttp
 import pytest
 from cryptography import x509
 
-from gtm.federation.bundles.status import trust_bundle_alerts, trust_bundle_statuses
-from gtm.federation.svid import load_pem_chain
+from gtm.federation.status import trust_bundle_alerts, trust_bundle_statuses
+from gtm.identity.svid import load_pem_chain
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.routing.compute import compute_plan

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gtm.federation.svid import SECRET_NAMES
+from gtm.identity.svid import SECRET_NAMES
 from gtm.installer.certificates.consumers import KubernetesConsumers
 from gtm.installer.certificates.inventory import ClusterSecretRef, operator_supplied_secrets
 from gtm.installer.certificates.secret_store import SecretStore

@@ -6,7 +6,7 @@ import json
 import grpc.aio
 import pytest
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.installer.etcd_members import connect_to_member
 from gtm.store.etcd.rbac import bootstrap_etcd
 from tests.support.etcd import EtcdCluster, EtcdMember, EtcdTls

@@ -9,8 +9,8 @@ import sys
 import pytest
 import yaml
 
-from gtm.federation.ca.operations import init_trust_domain
 from gtm.files.atomic import replace_file
+from gtm.identity.ca.operations import init_trust_domain
 from gtm.installer.cluster import cluster_clients
 from gtm.installer.etcd_users import remove_agent_job
 from gtm.installer.fleet_file import load_fleet_file

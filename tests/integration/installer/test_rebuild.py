@@ -15,7 +15,7 @@ import pytest
 import yaml
 from etcd3 import etcdrpc
 
-from gtm.federation.svid import SECRET_NAMES, SVID_FILE_NAMES
+from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.installer.cluster import cluster_clients
 from gtm.installer.etcd.survey import survey_members
 from gtm.installer.etcd_members import member_channel

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.injection.config import BUNDLE_ANNOTATION
 from gtm.injection.pod import inject_sidecar
 from gtm.installer.certificates.consumers import is_mount_current

@@ -12,7 +12,7 @@ import pytest_asyncio
 import yaml
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.injection.selection import OTHER_PROXIES, skip_reason
 from gtm.kubernetes.client import KubernetesApi
 from gtm.settings.load import load_settings

@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
-from gtm.federation.trust_bundle import render_bundle
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.trust_bundle import render_bundle
 from gtm.manager.app import ManagerApp
 from gtm.manager.settings import ManagerSettings
 from gtm.model.document import DnsZone, Document, GlobalService, Witness

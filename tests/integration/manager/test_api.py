@@ -14,8 +14,8 @@ import msgspec
 import pytest
 
 from gtm.api.client import ApiClient, ApiUnreachable
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
 from tests.integration.manager.stage import Node, Stage, running
 from tests.support.pki import make_pki

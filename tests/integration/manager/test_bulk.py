@@ -10,7 +10,7 @@ import dns.exception
 import pytest
 
 from gtm.control.writes import transactions
-from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.identity.mtls.ssl_context import client_ssl_context
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
 from gtm.store.bulk import stored_format

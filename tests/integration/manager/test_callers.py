@@ -19,8 +19,8 @@ import pytest_asyncio
 
 from gtm.api.auth.tokens import new_token
 from gtm.api.client import ApiClient
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.mtls.ssl_context import bundle_client_context
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.mtls.ssl_context import bundle_client_context
 from gtm.model.errors import ConfigError, GuardRefused
 from tests.integration.manager.stage import Node, Stage, open_stage, running
 from tests.support.command import Command

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from gtm.api.routes import ROUTES
-from gtm.federation.mtls.ssl_context import client_ssl_context
+from gtm.identity.mtls.ssl_context import client_ssl_context
 from tests.integration.manager.stage import Stage, running
 from tests.support.waiting import until_answered
 

@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from gtm.api.client import ApiUnreachable
-from gtm.federation.identity.expiry import etcd_dates
+from gtm.identity.sources.expiry import etcd_dates
 from gtm.manager.break_glass import BreakGlassClient
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.recovery.local_member import DirectMember

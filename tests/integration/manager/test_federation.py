@@ -13,11 +13,11 @@ import yaml
 
 from gtm.api.client import ApiClient
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.bundles.record import parse_stored_bundle
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import issue_identity
-from gtm.federation.mtls.ssl_context import IdentityFiles, public_server_context
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.federation.record import parse_stored_bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import issue_identity
+from gtm.identity.mtls.ssl_context import IdentityFiles, public_server_context
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import GtmError
 from gtm.store import keys
 from gtm.store.etcd.store import EtcdStore

@@ -7,8 +7,8 @@ from dataclasses import replace
 import grpc
 import pytest
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.health.write_order import rank_by_affinity
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.manager.outputs import xds
 from gtm.manager.outputs.sharding import live_managers
 from gtm.store import codec, keys

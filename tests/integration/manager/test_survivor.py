@@ -16,9 +16,9 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.mtls.ssl_context import client_ssl_context
-from gtm.federation.spiffe_id import MANAGER, allow_kinds
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
+from gtm.identity.mtls.ssl_context import client_ssl_context
+from gtm.identity.spiffe_id import MANAGER, allow_kinds
 from gtm.manager.outputs.local_answers import (
     NO_FAILURES,
     LocalCheckTracker,

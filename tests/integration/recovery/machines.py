@@ -8,8 +8,8 @@ from etcd3 import etcdrpc
 
 from gtm.cli.commands.recovery.sites import root_tls
 from gtm.control.writes.transactions import Actor, apply_documents
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.spiffe_id import ETCD_MEMBER_NAME, SpiffeId
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.spiffe_id import ETCD_MEMBER_NAME, SpiffeId
 from gtm.lab.process import ProcessSpec, ProcessTable
 from gtm.policy.load import load_documents
 from gtm.recovery import systemd

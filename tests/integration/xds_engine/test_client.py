@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials, grpc_server_credentials
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials, grpc_server_credentials
 from gtm.model.errors import RecordError
 from gtm.model.ids import Position
 from gtm.xds.assignment.client import AssignmentClient

@@ -9,7 +9,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from gtm.api.client import ApiClient, ApiUnreachable, _describe_connection_error
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.errors import StoreUnavailable
 from tests.support.pki import make_pki
 

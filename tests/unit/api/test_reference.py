@@ -18,7 +18,7 @@ from gtm.api.http.route import PREFIX
 from gtm.api.schemas.fleet import ClusterRow, GatewayRow, OverrideRow, ServiceRow, WitnessRow
 from gtm.api.schemas.responses import Fault
 from gtm.control.views import fleet
-from gtm.federation.identity.svid_files import Identity
+from gtm.identity.sources.svid_files import Identity
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan

@@ -9,7 +9,7 @@ import pytest
 from gtm.checks.checker import AddressChecker, SharedCheckResources
 from gtm.checks.settings import CheckSettings
 from gtm.checks.target import CheckTarget
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.document.health_check import HealthCheck
 from gtm_agent.probes._sidecar_tls import SidecarTlsContexts
 from tests.support.pki import make_pki

@@ -9,8 +9,8 @@ import pytest
 
 from gtm.control.drills.repository import DrillRepository
 from gtm.drill.scenarios.parser import read_drill_scenario
-from gtm.federation.identity.svid_files import Identity
-from gtm.federation.signed_text import SignedText
+from gtm.identity.signed_text import SignedText
+from gtm.identity.sources.svid_files import Identity
 from gtm.model.document.drill_plan import CutFault
 from gtm.model.drill_order import DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import GuardRefused

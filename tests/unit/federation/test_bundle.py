@@ -18,10 +18,10 @@ from gtm.federation.bundle import (
     parse_bundle,
     parse_bundle_map,
 )
-from gtm.federation.ca.authority import Authority
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.svid import load_pem_chain
-from gtm.federation.trust_bundle import Bundle, bundle_from_pem, render_bundle, render_bundle_map
+from gtm.identity.ca.authority import Authority
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.svid import load_pem_chain
+from gtm.identity.trust_bundle import Bundle, bundle_from_pem, render_bundle, render_bundle_map
 from gtm.model.errors import WireError
 
 DOMAIN = "a.test"

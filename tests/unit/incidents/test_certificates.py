@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from gtm.federation.identity.expiry import chain_dates
+from gtm.identity.sources.expiry import chain_dates
 from gtm.incidents.certificates import certificate_incidents, overdue_certificates
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.errors import ConfigError

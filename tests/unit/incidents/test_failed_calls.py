@@ -14,7 +14,7 @@ from rich.console import Console
 from gtm.api.handlers.federations import FederationReads
 from gtm.api.handlers.fleet import FleetHandlers
 from gtm.cli.commands.identity.federation import _print_bundles
-from gtm.federation.bundles.status import trust_bundle_statuses, with_failed_calls
+from gtm.federation.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.document import Federation

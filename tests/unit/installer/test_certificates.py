@@ -9,8 +9,8 @@ import pytest
 import yaml
 from cryptography import x509
 
-from gtm.federation.ca.certificates import build_subject, new_leaf
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.ca.certificates import build_subject, new_leaf
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
 from gtm.installer.addresses import ClusterAddresses
 from gtm.installer.certificates.consumers import is_mount_current
 from gtm.installer.certificates.desired import RootRotationStage, desired_secrets, stored_ca

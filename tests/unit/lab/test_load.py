@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from dnslib import DNSRecord
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.lab.backend import BackendBehavior, LabBackendServer
 from gtm.lab.load import (
     FIRST_ATTEMPT_TIMEOUT_S,

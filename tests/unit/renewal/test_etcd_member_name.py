@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from cryptography import x509
 
-from gtm.federation.ca.certificates import build_subject, new_leaf
-from gtm.federation.ca.operations import KINDS, init_trust_domain, issue_identity
+from gtm.identity.ca.certificates import build_subject, new_leaf
+from gtm.identity.ca.operations import KINDS, init_trust_domain, issue_identity
 from gtm.model.errors import ConfigError, WireError
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import IdentitySecret

@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.verification import VerificationError
 
-from gtm.federation.ca.certificates import alternative_names, build_subject
-from gtm.federation.ca.operations import init_trust_domain, issue_identity
-from gtm.federation.spiffe_id import SpiffeId
+from gtm.identity.ca.certificates import alternative_names, build_subject
+from gtm.identity.ca.operations import init_trust_domain, issue_identity
+from gtm.identity.spiffe_id import SpiffeId
 from gtm.model.errors import WireError
 from gtm.model.ids import DocumentKey
 from gtm.renewal.agent_request import (

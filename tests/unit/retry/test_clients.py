@@ -17,7 +17,7 @@ from gtm.api.http.responses import UpstreamError
 from gtm.api.settings import OidcSettings
 from gtm.cli import watch
 from gtm.dns.transfer.notify import Notifier
-from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
+from gtm.federation.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
 from gtm.manager.tasks import bundle_refresh
 from gtm.model.document import Federation
 from gtm.model.errors import GtmError, StoreUnavailable

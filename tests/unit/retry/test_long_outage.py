@@ -20,9 +20,9 @@ from gtm.dns.supervisor.alias_resolver import AliasResolver
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
 from gtm.dns.tools.client import QueryFailed
-from gtm.federation.ca.operations import identity_request
-from gtm.federation.identity import workload_api as identity_workload_api
-from gtm.federation.identity.renewal import renew_identities
+from gtm.identity.ca.operations import identity_request
+from gtm.identity.sources import workload_api as identity_workload_api
+from gtm.identity.sources.renewal import renew_identities
 from gtm.kubernetes import informer
 from gtm.kubernetes.kubeconfig import CredentialsError
 from gtm.kubernetes.plugins import CachedCredentialPlugin

@@ -10,10 +10,10 @@ from aiohttp import web
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from gtm.federation.ca.authority import Authority, write_identity
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.mtls.ssl_context import server_ssl_context
-from gtm.federation.spiffe_id import SpiffeId, gateway_id
+from gtm.identity.ca.authority import Authority, write_identity
+from gtm.identity.mtls.ssl_context import server_ssl_context
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.spiffe_id import SpiffeId, gateway_id
 from gtm.model.vote import GatewayReachability, Vantage, WitnessHeartbeat
 from gtm.store.codec import decode
 from gtm.store.memory import MemoryStore

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.trust_bundle import render_bundle
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.trust_bundle import render_bundle
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.witness.http_probe import PublicProbe

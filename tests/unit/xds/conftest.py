@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.trust_bundle import Bundle
 from tests.support.gateway_world import Fleet, gateway, route, service_document
 from tests.support.pki import CONTROL, cluster_trust_domain, make_pki
 

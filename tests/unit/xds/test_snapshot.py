@@ -16,7 +16,7 @@ from envoy.extensions.transport_sockets.tls.v3 import (
 from google.protobuf import wrappers_pb2
 from msgspec.structs import replace as change
 
-from gtm.federation.trust_bundle import Bundle
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.ids import ServiceKey
 from gtm.model.reason import Reason
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, XdsSnapshot

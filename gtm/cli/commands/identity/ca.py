@@ -20,17 +20,17 @@ from gtm.cli.output import (
     show,
     sync_command,
 )
-from gtm.federation.ca.authority import Authority
-from gtm.federation.ca.operations import (
+from gtm.identity.ca.authority import Authority
+from gtm.identity.ca.operations import (
     KINDS,
     bundle_json,
     identity_request,
     init_trust_domain,
     issue_identity,
 )
-from gtm.federation.ca.renewal_list import PROCESS_KINDS, add_certificate
-from gtm.federation.identity.renewal import renew_identities
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.ca.renewal_list import PROCESS_KINDS, add_certificate
+from gtm.identity.sources.renewal import renew_identities
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.renewal.signer.client import renew_machine

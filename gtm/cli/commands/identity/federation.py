@@ -26,9 +26,9 @@ from gtm.cli.output import (
     show,
 )
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.bundles.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
-from gtm.federation.spiffe_id import SpiffeId
-from gtm.federation.trust_bundle import Bundle
+from gtm.federation.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
+from gtm.identity.spiffe_id import SpiffeId
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
 
 if TYPE_CHECKING:
@@ -154,8 +154,8 @@ async def check(
 
 
 async def _check_federation(document: "Federation", endpoint_auth_bundle_json: str | None) -> Row:
-    from gtm.federation.bundles.refresh_schedule import parse_spec_bundle  # It loads the resource models.
-    from gtm.federation.bundles.status import trust_bundle_status
+    from gtm.federation.refresh_schedule import parse_spec_bundle  # It loads the resource models.
+    from gtm.federation.status import trust_bundle_status
 
     spec = document.spec
     name = document.metadata.name

@@ -8,9 +8,9 @@ import grpc
 import typer
 
 from gtm.cli.output import command, dial_address, duration_s, emit, invalid_value
-from gtm.federation.ca_file import read_ca_file
-from gtm.federation.identity.expiry import require_valid_etcd
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.ca_file import read_ca_file
+from gtm.identity.sources.expiry import require_valid_etcd
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
 from gtm.store.keys import DEFAULT_PREFIX

@@ -15,7 +15,7 @@ from gtm.api.auth.tokens import AccessFileWatcher
 from gtm.cli.output import Output, OutputOption, emit, print_stderr, show, sync_command
 from gtm.dns.ipc.state_dir import load_cookie_secrets, load_tsig_keys
 from gtm.dns.transport.tls import ReloadingCertificate
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
 from gtm.settings.load import LoadedSettings, check_files, ignored_variable_warnings, load_with_origins

@@ -82,7 +82,7 @@ async def _kubernetes_site(name: str, *, rejoining: bool) -> AsyncIterator[Recov
 
 def _environment_selects_another_fleet(fleet: FleetFile) -> bool:
     """An address alone identifies no fleet, and the manager behind it may be lost."""
-    from gtm.federation.identity.svid_files import IdentityFiles  # lazy: the lab does not need it
+    from gtm.identity.sources.svid_files import IdentityFiles  # lazy: the lab does not need it
 
     identity = os.environ.get("GTM_IDENTITY")
     if not identity or not os.environ.get("GTM_API"):
@@ -97,8 +97,8 @@ def root_tls(directory: Path | None) -> TlsFiles:
     """Raises ConfigError unless the directory holds a valid identity of etcd's user `root`."""
     from cryptography import x509  # lazy: the lab does not need it
 
-    from gtm.federation.ca.operations import ROOT, issue_identity
-    from gtm.federation.identity.svid_files import IdentityFiles
+    from gtm.identity.ca.operations import ROOT, issue_identity
+    from gtm.identity.sources.svid_files import IdentityFiles
 
     if directory is None and os.access(_SIGNER_CA, os.R_OK):
         # Nothing renews this identity, so an earlier one has usually expired.

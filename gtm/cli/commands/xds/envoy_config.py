@@ -25,7 +25,7 @@ from gtm.cli.output import (
     show,
     sync_command,
 )
-from gtm.federation.identity.svid_files import IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.locality import Locality
 from gtm.model.syntax.quantity import parse_bytes

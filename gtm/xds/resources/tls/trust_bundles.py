@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.bundles.record import parse_stored_bundle
-from gtm.federation.trust_bundle import Bundle
+from gtm.federation.record import parse_stored_bundle
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.errors import WireError
 from gtm.model.ids import ClusterName
 from gtm.model.world import World

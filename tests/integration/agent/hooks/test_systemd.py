@@ -12,8 +12,8 @@ import grpc
 import pytest
 import yaml
 
-from gtm.federation.ca.operations import identity_request, issue_request
-from gtm.federation.mtls.grpc_credentials import grpc_channel_credentials
+from gtm.identity.ca.operations import identity_request, issue_request
+from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.etcd.rbac import bootstrap_etcd
 from tests.integration.agent.hooks.site import AWKWARD_TEXT, Site, order

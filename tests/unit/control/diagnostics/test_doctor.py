@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks, find_suggestions
-from gtm.federation.trust_bundle import bundle_from_pem, render_bundle
+from gtm.identity.trust_bundle import bundle_from_pem, render_bundle
 from gtm.model.document import DnsZone
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, GatewayStatus

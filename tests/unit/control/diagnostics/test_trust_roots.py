@@ -8,7 +8,7 @@ import pytest
 
 from gtm.control.diagnostics.doctor import DoctorInput, bundles, identities
 from gtm.control.diagnostics.trust_roots import root_outlook
-from gtm.federation.trust_bundle import bundle_from_pem, render_bundle
+from gtm.identity.trust_bundle import bundle_from_pem, render_bundle
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World

@@ -13,7 +13,7 @@ import pytest
 
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.scenarios.parser import read_drill_scenario
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.lab.backend import BackendBehavior, LabBackendServer
 from gtm.lab.faults.drill_traffic import LabTraffic
 from gtm.lab.faults.injector import FaultServer, LabFaults

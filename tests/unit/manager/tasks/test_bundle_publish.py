@@ -10,9 +10,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.federation.bundle import parse_bundle
-from gtm.federation.ca.authority import Authority
-from gtm.federation.identity.svid_files import IdentityFiles
-from gtm.federation.trust_bundle import Bundle, render_bundle
+from gtm.identity.ca.authority import Authority
+from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.manager.tasks.bundle_publish import must_publish, publish_own_bundle
 from gtm.store import keys
 from gtm.store.follower import Follower

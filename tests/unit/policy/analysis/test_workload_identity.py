@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gtm.federation.ca.operations import identity_request
+from gtm.identity.ca.operations import identity_request
 from gtm.model.errors import ConfigError
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.analysis.workload_identity import unenforced_policy_alerts

@@ -4,8 +4,8 @@
 import json
 from dataclasses import replace
 
-from gtm.federation.bundles.record import StoredBundle, render_stored_bundle
-from gtm.federation.trust_bundle import Bundle
+from gtm.federation.record import StoredBundle, render_stored_bundle
+from gtm.identity.trust_bundle import Bundle
 from gtm.model.document import Federation
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from gtm.cli.app import app
 from gtm.cli.commands.resources import audit
 from gtm.cli.commands.resources.documents import show_related_findings
-from gtm.federation.mtls.ssl_context import server_ssl_context
+from gtm.identity.mtls.ssl_context import server_ssl_context
 from tests.support.pki import make_pki
 from tests.unit.cli.commands.resources.test_documents import SERVICE
 
