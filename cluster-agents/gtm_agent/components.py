@@ -11,11 +11,11 @@ from prometheus_client import CollectorRegistry
 from gtm.kubernetes.client import KubernetesApi, check_kubeconfig_or_in_cluster
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
+from gtm.monitor.witness.peer_lineages import PeerLineages
 from gtm.settings.client_options import etcd_options
 from gtm.settings.sections import EtcdSettings
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
-from gtm.witness.peer_lineages import PeerLineages
 from gtm_agent.addresses.gateway import egress_endpoints
 from gtm_agent.health.observer import ServiceDiscoverySource
 from gtm_agent.kubernetes.import_controller import Importer

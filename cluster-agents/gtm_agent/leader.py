@@ -16,13 +16,13 @@ from gtm.model.expiry import CertificateDates
 from gtm.model.hosts.host_services import host_service_name
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import GateState
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.registry import WitnessView
+from gtm.monitor.witness.settings import witness_timing
 from gtm.store import keys
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.waiting import until_tick_s, wait_for_event
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.registry import WitnessView
-from gtm.witness.settings import witness_timing
 from gtm.xds.assignment.gate_states import send_gate_states
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor

@@ -7,12 +7,12 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
-from gtm.checks.settings import CheckSettings
 from gtm.model.document.drill_plan import AgentFault
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document_base import Label, ValidPortNumber, raise_validation_errors
 from gtm.model.ids import GrpcServiceName, HttpPath
 from gtm.model.syntax.quantity import Duration
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import (

@@ -5,9 +5,9 @@ from typing import Annotated, Self
 
 from pydantic import Field, model_validator
 
-from gtm.checks.settings import Network
 from gtm.model.document_base import Label
 from gtm.model.syntax.quantity import Duration
+from gtm.monitor.checks.settings import Network
 from gtm.settings.address import ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import SettingsRelativePath

@@ -23,7 +23,7 @@ from gtm.installer.releases import AGENT
 from gtm.installer.values import agent_values
 from gtm.model.errors import GtmError
 from gtm.model.ids import PemText
-from gtm.witness.http_probe import READY_PATH
+from gtm.monitor.witness.http_probe import READY_PATH
 
 HexDnsMessage = str
 """A DNS message in wire format, as hexadecimal text."""

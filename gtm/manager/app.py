@@ -50,6 +50,9 @@ from gtm.manager.tasks.readiness import ReadinessChecks
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
 from gtm.model.lineage import Takeover
+from gtm.monitor.witness.peer_lineages import LINEAGES_PATH, PeerLineages
+from gtm.monitor.witness.settings import witness_timing
+from gtm.monitor.witness.site_reports import SITE_REPORT_PATH
 from gtm.settings.client_options import etcd_options
 from gtm.store import keys
 from gtm.store.etcd.compaction import EtcdMaintenance
@@ -61,9 +64,6 @@ from gtm.store.known_lineages import KnownLineages
 from gtm.store.leader_election import Election
 from gtm.supervision import Task
 from gtm.telemetry.process import register_process_metrics
-from gtm.witness.peer_lineages import LINEAGES_PATH, PeerLineages
-from gtm.witness.settings import witness_timing
-from gtm.witness.site_reports import SITE_REPORT_PATH
 from gtm.xds.assignment.gate_states import GateStateService
 from gtm.xds.assignment.lineage_check import ManagerLineage
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity

@@ -13,8 +13,8 @@ from gtm.manager.outputs.dns import AnswerOutput
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
 from gtm.model.process_alert import AlertKind, ProcessAlert
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.settings import witness_timing
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.settings import witness_timing
 
 
 class DnsService:

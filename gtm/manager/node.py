@@ -51,6 +51,9 @@ from gtm.manager.tracing.changes import make_traces
 from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.settings import witness_timing
+from gtm.monitor.witness.site_reports import SentReport
 from gtm.notify.notifier import Notifier
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
 from gtm.settings.address import ListenAddress
@@ -59,9 +62,6 @@ from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.protocol import Store
 from gtm.supervision import Task, TaskSupervisor
 from gtm.telemetry.process import LoopLag
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.settings import witness_timing
-from gtm.witness.site_reports import SentReport
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import Identity, IdentityFiles

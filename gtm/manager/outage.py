@@ -16,10 +16,10 @@ from gtm.model.incident import Incident
 from gtm.model.outage import ClusterChecks, MemberHealth
 from gtm.model.vote import AddressVote, TargetVotes, Vantage
 from gtm.model.world import World
+from gtm.monitor.witness.local_gateways import LocalGatewayProbes
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.settings import WitnessTiming
 from gtm.waiting import until_tick_s
-from gtm.witness.local_gateways import LocalGatewayProbes
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.settings import WitnessTiming
 
 _RECONNECT_S = 60.0
 """While etcd has a leader, a process may take this long to load its state before that is an outage."""

@@ -11,7 +11,6 @@ from typing import Literal, Self
 from pydantic import Field, field_validator, model_validator
 
 from gtm.api.settings import ApiSettings, RetentionSettings
-from gtm.checks.settings import CheckSettings
 from gtm.dns.config import (
     CookieOptions,
     EncryptedDnsOptions,
@@ -24,6 +23,7 @@ from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.model.document_base import Label
 from gtm.model.ids import Cidr
 from gtm.model.syntax.quantity import Duration
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.notify.settings import NotificationSettings
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart

@@ -10,7 +10,7 @@ from gtm.api.http.responses import Forbidden, peer_of
 from gtm.identity.spiffe_id import AGENT
 from gtm.model.errors import ConfigError, RecordError
 from gtm.model.ids import ClusterName
-from gtm.witness.site_reports import MAX_REPORT_BYTES, SentReport
+from gtm.monitor.witness.site_reports import MAX_REPORT_BYTES, SentReport
 
 
 async def handle_site_report(

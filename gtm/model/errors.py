@@ -9,7 +9,7 @@ GtmError
 ├── StaleWrite         a compare-and-swap failed; callers read again
 ├── FatalError         ends the process; every other error of a background task restarts that task
 │   ├── ListenError    an address cannot be bound (exit 2)
-│   └── TakenOver      a newer process has claimed this one's name (exit 1); in gtm.witness
+│   └── TakenOver      a newer process has claimed this one's name (exit 1); in gtm.monitor.witness
 ├── GuardRefused       a safety check rejected a change, with its forecast (exit 3)
 └── WireError          external input violates its protocol
 """

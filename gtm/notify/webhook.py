@@ -11,9 +11,9 @@ from typing import TypeVar
 import aiohttp
 from yarl import URL
 
-from gtm.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
-from gtm.checks.resolver import BlockingHostLookup, system_lookup
 from gtm.model.errors import GtmError
+from gtm.monitor.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
+from gtm.monitor.checks.resolver import BlockingHostLookup, system_lookup
 from gtm.notify.message import Notification, parse_webhook_secrets, signed_headers, slack_body, webhook_body
 from gtm.notify.settings import DestinationSettings, url_host
 from gtm.retry import parse_retry_after

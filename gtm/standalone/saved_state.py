@@ -15,10 +15,10 @@ from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.document import GlobalService
 from gtm.model.errors import NotSaved
 from gtm.model.vote import TargetVotes
+from gtm.monitor.witness.registry import target_votes_prefix
 from gtm.store import codec
 from gtm.store.plan_time import mark_plan_time
 from gtm.store.protocol import Put, Store
-from gtm.witness.registry import target_votes_prefix
 
 _SERVICES_PREFIX = "config/globalservice/"
 _VOTES_PER_COMMIT = 100

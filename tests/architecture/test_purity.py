@@ -145,10 +145,10 @@ PURE = (
     *(
         "gtm.settings.yaml_parser",
         "gtm.settings.validation_errors",
-        "gtm.witness.ingress_monitor",
-        "gtm.witness.ingress_results",
-        "gtm.witness.votes",
-        "gtm.witness.targets",
+        "gtm.monitor.witness.ingress_monitor",
+        "gtm.monitor.witness.ingress_results",
+        "gtm.monitor.witness.votes",
+        "gtm.monitor.witness.targets",
     ),
     *(
         "gtm.api.roles",
@@ -189,7 +189,7 @@ PURE = (
         "gtm_agent.reporting.reporter",
     ),
     *(
-        "gtm.checks.allow_list",
+        "gtm.monitor.checks.allow_list",
         "gtm_agent.probes.prometheus_result",
         "gtm_agent.sources.static_document",
         "gtm.kubernetes.objects",

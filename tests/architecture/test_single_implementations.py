@@ -17,7 +17,7 @@ RENAME = r"\bos\.(replace|rename)\(|\b\w*(temp|tmp|staged)\w*\.(replace|rename)\
         (r"\bos\.f(data)?sync\(", "gtm.files.atomic"),
         (r"\.st_[mc]time_ns\b", "gtm.files.changes"),
         (r"\binotify_\w+\(", "gtm.files.write_events"),
-        (r"\bAbstractResolver\b|\bCheckedAddresses\(", "gtm.checks.http_client"),
+        (r"\bAbstractResolver\b|\bCheckedAddresses\(", "gtm.monitor.checks.http_client"),
     ],
 )
 def test_only_one_module_uses_the_primitive(pattern, owner):

@@ -12,9 +12,9 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import Source, SourceKind
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
 from gtm.model.vote import WitnessHeartbeat
+from gtm.monitor.witness.settings import WitnessTiming
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm.witness.settings import WitnessTiming
 from gtm_agent.reporting import load
 from tests.support.ports import free_port
 from tests.support.records import report

@@ -39,7 +39,12 @@ def _select(job: Job, keywords: str) -> Job:
 # In each table, the longest jobs come first.
 _UNIT_JOBS = {
     # These tests mostly wait for timers, so they must start early or they leave both cores idle at the end.
-    "unit-agent-lab": ["cluster-agents/tests", "tests/unit/lab", "tests/unit/witness", "tests/unit/checks"],
+    "unit-agent-lab": [
+        "cluster-agents/tests",
+        "tests/unit/lab",
+        "tests/unit/monitor/witness",
+        "tests/unit/monitor/checks",
+    ],
     "unit-drill-sync": [f"tests/unit/{name}" for name in ("drill", "sync", "telemetry", "federation")],
     "unit": ["tests/unit"],
     "unit-dns-xds": [*(f"tests/unit/{name}" for name in ("dns", "policy", "xds", "api")), "tests/golden"],

@@ -11,8 +11,6 @@ from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.checker import HttpResult
-from gtm.checks.settings import CheckSettings
 from gtm.control.diagnostics.doctor import DoctorInput, balancers
 from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
 from gtm.model.document import GlobalService
@@ -20,11 +18,13 @@ from gtm.model.document.health_check import is_expected_status
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import HostOwner
 from gtm.model.report import ClusterProfile
+from gtm.monitor.checks.checker import HttpResult
+from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.witness.ingress_requests import TIMEOUT_S, outcome_of
+from gtm.monitor.witness.target_checker import TargetChecker
 from gtm.routing.compute import replan
 from gtm.routing.simulation.losses import after_loss
 from gtm.store import codec, keys
-from gtm.witness.ingress_requests import TIMEOUT_S, outcome_of
-from gtm.witness.target_checker import TargetChecker
 from tests.simulation import resources
 from tests.simulation.fleet import ControlPlane
 from tests.simulation.processes import Checker, Witness

@@ -8,9 +8,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.checker import timeout_reason
-from gtm.checks.settings import CheckSettings
-from gtm.checks.shared_failure import ConnectFailure
 from gtm.health.hysteresis import UNKNOWN, RiseFallThresholds, next_probe_state
 from gtm.model.check_failure import CheckFailure, FailureKind
 from gtm.model.document.gray_failure import GrayFailurePart
@@ -18,10 +15,13 @@ from gtm.model.ids import Side
 from gtm.model.report import Served
 from gtm.model.signals import signal_shard
 from gtm.model.vote import WitnessHeartbeat
+from gtm.monitor.checks.checker import timeout_reason
+from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.checks.shared_failure import ConnectFailure
+from gtm.monitor.witness.settings import WitnessTiming
+from gtm.monitor.witness.target_checker import TargetChecker
+from gtm.monitor.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round, restore_tally
 from gtm.store import keys
-from gtm.witness.settings import WitnessTiming
-from gtm.witness.target_checker import TargetChecker
-from gtm.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round, restore_tally
 from gtm_agent.reporting.load import LoadTracker
 from gtm_agent.reporting.reporter import _with_failure_times
 from gtm_agent.signals.gateways import GatewaySignals

@@ -12,7 +12,7 @@ from gtm.health.overlay import NO_OVERLAY
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.manager.outputs import overlay_sources
 from gtm.model.vote import AddressVote
-from gtm.witness import ingress_monitor
+from gtm.monitor.witness import ingress_monitor
 from tests.simulation.__main__ import parse_options
 from tests.simulation.generated_ingress import command, fleet
 from tests.simulation.generated_ingress.fleet import GeneratedFleet

@@ -6,17 +6,17 @@ import asyncio
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.registry import WitnessView
+from gtm.monitor.witness.settings import WitnessTiming
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.waiting import cancel_and_wait
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.registry import WitnessView
-from gtm.witness.settings import WitnessTiming
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.waiting import until_answered
-from tests.unit.witness.worlds import cluster, puts
+from tests.unit.monitor.witness.worlds import cluster, puts
 
 WEB, HOST, HERE = ServiceKey("shop", "web"), "www.shop.test", "127.0.0.1"
 QUICK = WitnessTiming(probe_interval_s=0.02, heartbeat_interval_s=0.05)

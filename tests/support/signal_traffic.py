@@ -13,8 +13,8 @@ from gtm import __version__
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import LATENCY_BOUNDS_MS, signal_shard
 from gtm.model.vote import WitnessHeartbeat
+from gtm.monitor.witness.settings import WitnessTiming
 from gtm.store import codec, keys
-from gtm.witness.settings import WitnessTiming
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad, LocalAttemptCounts
 from gtm_agent.reporting import load as load_reporting
 from gtm_agent.signals.gateways import GatewaySignals

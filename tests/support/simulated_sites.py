@@ -8,12 +8,12 @@ import random
 from collections import Counter, defaultdict
 from contextlib import asynccontextmanager
 
-from gtm.checks import checker
-from gtm.checks.scheduler import CheckScheduler
-from gtm.checks.settings import CheckSettings
-from gtm.checks.target import CheckTarget
-from gtm.checks.tls import TlsClient
 from gtm.model.document.health_check import HealthCheck
+from gtm.monitor.checks import checker
+from gtm.monitor.checks.scheduler import CheckScheduler
+from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.checks.target import CheckTarget
+from gtm.monitor.checks.tls import TlsClient
 
 FRA, NYC, SIN = SITES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 

@@ -5,7 +5,7 @@ import asyncio
 
 import structlog
 
-from gtm.checks.resolver import system_resolve
+from gtm.monitor.checks.resolver import system_resolve
 
 _log = structlog.get_logger()
 

@@ -13,7 +13,6 @@ from datetime import UTC, datetime
 
 import structlog
 
-from gtm.checks.tls_chain import ServerChain, parse_chain
 from gtm.kubernetes.client import CONFLICT, NOT_FOUND, UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import DecodedObjectT, KubernetesObject, ObjectChange
@@ -22,6 +21,7 @@ from gtm.model.document.health_check import pem_certificates
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.server_certificate import OverdueServerCertificate
+from gtm.monitor.checks.tls_chain import ServerChain, parse_chain
 from gtm.waiting import wait_for_event
 from gtm.xds.gateway.host_certificates import HostCertificate, HostKeyPair, hostname_error
 from gtm.xds.resource import XdsSnapshot

@@ -14,7 +14,7 @@ from gtm.model.document.drill_plan import (
     ProcessFault,
 )
 from gtm.model.ids import ServiceKey
-from gtm.witness.heartbeat_lease import HeartbeatLease
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds.gateway.drill_faults import abort_settings, delay_settings, partition_settings
 from gtm_agent.drills.pods import kill_pods
 from gtm_agent.drills.verify import OrderRejected

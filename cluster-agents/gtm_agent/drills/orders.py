@@ -19,9 +19,9 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.drill_order import ORDER_LIFETIME_S, DrillReport, FaultOrder, FaultOrderResult
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import UnixTime
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store import keys
 from gtm.store.protocol import Listing, Put, Store
-from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.verify import OrderRejected, read_fault, read_order
 from gtm_agent.reporting.etcd_writer import ReportPublisher

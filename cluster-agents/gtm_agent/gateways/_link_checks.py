@@ -16,10 +16,10 @@ from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ClusterName
 from gtm.model.report import ClusterProfile
 from gtm.model.world import World
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store import codec, keys
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
-from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds.link_checks import METHOD, SERVICE, CheckResult, parse_poll, poll_reply
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
 

@@ -14,8 +14,8 @@ import structlog
 
 from gtm.files.atomic import replace_file
 from gtm.model.private_ranges import Network, parse_ranges
+from gtm.monitor.witness.registry import WitnessView
 from gtm.waiting import until_tick_s, wait_for_event
-from gtm.witness.registry import WitnessView
 
 _log = structlog.get_logger()
 

@@ -17,9 +17,9 @@ from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Side
 from gtm.model.report import Gateway
-from gtm.witness.prober import Prober
-from gtm.witness.targets import ListenerTarget, gateway_listener_targets
-from gtm.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round
+from gtm.monitor.witness.prober import Prober
+from gtm.monitor.witness.targets import ListenerTarget, gateway_listener_targets
+from gtm.monitor.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round
 
 _log = structlog.get_logger()
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 
-from gtm.checks.allow_list import why_outside_allow_list
+from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
 
 MAX_PORTS = 64

@@ -8,9 +8,9 @@ from functools import partial
 
 import structlog
 
-from gtm.checks.allow_list import why_outside_allow_list
-from gtm.checks.resolver import HostResolution, Resolver
 from gtm.model.ids import ServiceKey
+from gtm.monitor.checks.allow_list import why_outside_allow_list
+from gtm.monitor.checks.resolver import HostResolution, Resolver
 from gtm_agent.health._saved_addresses import SavedAddresses
 from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices
 

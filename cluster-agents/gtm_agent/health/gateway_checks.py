@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from msgspec import UNSET
 
-from gtm.checks.allow_list import why_outside_allow_list
 from gtm.model.check_failure import FailureKind
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.document.single_active_rules import unsupported_by_gateways
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import NO_CHECK
+from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.leader.orders import CheckedEndpoint
 from gtm.xds.resources.cluster.endpoints import is_valid_endpoint

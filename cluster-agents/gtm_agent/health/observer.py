@@ -15,12 +15,12 @@ import structlog
 from msgspec import UNSET
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.resolver import Resolver
-from gtm.checks.settings import CheckSettings
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import LeaderCheckPort
 from gtm.model.server_certificate import OverdueServerCertificate
+from gtm.monitor.checks.resolver import Resolver
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.single_active import Decisions, update_decisions
 from gtm_agent.health._host_names import EndpointResolver

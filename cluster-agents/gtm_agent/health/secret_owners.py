@@ -13,10 +13,10 @@ from pathlib import Path
 
 from msgspec import UNSET
 
-from gtm.checks.settings import CheckSettings
 from gtm.model.check_secrets import ForeignSecret, foreign_secrets
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.codec import decode_or_none

@@ -3,9 +3,9 @@
 
 import ssl
 
-from gtm.checks.target import LocalCheckError
 from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
+from gtm.monitor.checks.target import LocalCheckError
 from gtm.xds.resources.names import AUTHORIZED_ALPN
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Schedules the agent's probes: endpoint checks through `gtm.checks`, and a Prometheus query per service."""
+"""Schedules the agent's probes: endpoint checks through `gtm.monitor.checks`, and a Prometheus query per service."""
 
 import asyncio
 import random
@@ -13,17 +13,17 @@ from typing import Self
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.checks.checker import AddressChecker, SharedCheckResources
-from gtm.checks.local_errors import unexpected_errors_are_local
-from gtm.checks.scheduler import CheckOutcomeLabel, CheckScheduler
-from gtm.checks.settings import CheckSettings
-from gtm.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.document.health_check import CheckProtocol, HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import is_port_intercepted
 from gtm.model.server_certificate import OverdueServerCertificate
+from gtm.monitor.checks.checker import AddressChecker, SharedCheckResources
+from gtm.monitor.checks.local_errors import unexpected_errors_are_local
+from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
+from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm_agent.probes._sidecar_tls import SidecarTlsContexts
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import NoData, ProbeInconclusive, evaluate_query_response

@@ -13,9 +13,9 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.retry import Backoff
 from gtm.store.protocol import Delete, Listing, Put, Store, count_fitting
-from gtm.witness.heartbeat_lease import HeartbeatLease
 
 _log = structlog.get_logger()
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 import structlog
 
-from gtm.checks.local_errors import unexpected_errors_are_local
-from gtm.checks.target import LocalCheckError
 from gtm.model.ids import ServiceKey
 from gtm.model.signals import Signal
+from gtm.monitor.checks.local_errors import unexpected_errors_are_local
+from gtm.monitor.checks.target import LocalCheckError
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.prometheus_result import ProbeInconclusive, read_series
 from gtm_agent.signal_settings import SignalQueries

@@ -10,10 +10,10 @@ from prometheus_client import CollectorRegistry
 
 from gtm.identity.signed_text import sign
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
-from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor
 from gtm_agent.reporting.etcd_writer import ReportPublisher

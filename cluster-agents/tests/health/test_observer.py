@@ -10,11 +10,11 @@ from dataclasses import replace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.resolver import Resolver
-from gtm.checks.settings import CheckSettings
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INJECTED_LABEL
 from gtm.model.single_active import ActiveCluster
+from gtm.monitor.checks.resolver import Resolver
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.xds.resource import ENDPOINT, make_snapshot, resource_from_bytes
 from gtm.xds.resources.names import egress_cluster
 from gtm.xds.resources.single_active import ActiveDecision, serialise_decision

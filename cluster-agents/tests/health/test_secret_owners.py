@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.settings import CheckSettings
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.memory import MemoryStore

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.kubernetes.client import CONFLICT, NOT_FOUND, KubernetesApi, KubernetesApiError
 from gtm.model.ids import ServiceKey
-from gtm.witness.heartbeat_lease import TakenOver
+from gtm.monitor.witness.heartbeat_lease import TakenOver
 from gtm_agent.kubernetes.leader_election import (
     LEADER_LABEL,
     LEASE_DURATION_S,

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.settings import CheckSettings
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
+from gtm.monitor.checks.settings import CheckSettings
 from gtm_agent.kubernetes.core_types import KubeService
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler, check_target

@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.grpc_health import CHECK, ServingStatus, decode_response, encode_request
 from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.check_failure import FailureKind, kind_of, stored_failure
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
+from gtm.monitor.checks.grpc_health import CHECK, ServingStatus, decode_response, encode_request
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.probes.scheduler import ProbeScheduler, open_check
 from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, ProbeKind, ProbeSpec, ServiceEndpointKey

@@ -7,9 +7,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import RecordError, StoreUnavailable
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Committed, Compare, Delete, Listing, Put, WriteOperation
-from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from tests.support import waiting
 

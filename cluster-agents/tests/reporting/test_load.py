@@ -13,11 +13,11 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
 from gtm.model.report import LoadReport, ServiceLoad
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from gtm_agent.reporting.load import (

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from gtm.checks.settings import CheckSettings
 from gtm.control.drills.admission import DrillAssessment
 from gtm.control.manager_protocol import Manager
 from gtm.dns.geo.client_map import compile_client_map
@@ -14,6 +13,7 @@ from gtm.dns.geo.ranges import ClientLocalities
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.clients.planning import plan_clients
 from gtm.model.document import DrillPlanSpec
+from gtm.monitor.checks.settings import CheckSettings
 
 
 @runtime_checkable

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from gtm.checks.secret_files import read_secret
 from gtm.identity.key_files import require_private
 from gtm.model.errors import ConfigError
+from gtm.monitor.checks.secret_files import read_secret
 
 _T = TypeVar("_T")
 

@@ -19,17 +19,17 @@ from typing import NamedTuple
 import aiohttp
 from yarl import URL
 
-from gtm.checks.allow_list import why_outside_allow_list
-from gtm.checks.content_encoding import BodyDecoder
-from gtm.checks.http import find_in_body
-from gtm.checks.http_client import describe_client_error
-from gtm.checks.resolver import RESOLVE_TIMEOUT_S, Resolver
-from gtm.checks.secret_files import SecretFiles
-from gtm.checks.target import CheckFailedError, LocalCheckError
-from gtm.checks.tls import browser_context
 from gtm.drill.clients.plan import MAX_REQUESTS_PER_S
 from gtm.model.document.drill_plan import HttpProvider, ProbePart
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.monitor.checks.allow_list import why_outside_allow_list
+from gtm.monitor.checks.content_encoding import BodyDecoder
+from gtm.monitor.checks.http import find_in_body
+from gtm.monitor.checks.http_client import describe_client_error
+from gtm.monitor.checks.resolver import RESOLVE_TIMEOUT_S, Resolver
+from gtm.monitor.checks.secret_files import SecretFiles
+from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
+from gtm.monitor.checks.tls import browser_context
 from gtm.xds.resources.names import CLUSTER_HEADER
 
 _MAX_BODY_BYTES = 1024 * 1024

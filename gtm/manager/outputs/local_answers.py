@@ -28,16 +28,16 @@ from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import AddressVote, DroppedDnsAddresses, TargetVotes
 from gtm.model.world import World
-from gtm.routing.answered_addresses import gateway_addresses
-from gtm.routing.local_plan import OverlaidFleet, ServiceLocalCheckResults, overlay_fleet, plan_with_overlay
-from gtm.waiting import until_tick_s, wait_for_event
-from gtm.witness.local_gateways import (
+from gtm.monitor.witness.local_gateways import (
     LocalGatewayProbes,
     clusters_with_load_balancers_at_site,
     clusters_without_quorum,
 )
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.settings import WitnessTiming
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.settings import WitnessTiming
+from gtm.routing.answered_addresses import gateway_addresses
+from gtm.routing.local_plan import OverlaidFleet, ServiceLocalCheckResults, overlay_fleet, plan_with_overlay
+from gtm.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 

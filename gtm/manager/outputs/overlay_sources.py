@@ -10,11 +10,11 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from gtm.checks.resolver import HostResolution, Resolver
 from gtm.health.overlay import NO_OVERLAY, Overlay, SiteReport, load_balancer_hosts, next_overlay
 from gtm.model.ids import ClusterName, MonotonicTime, UnixTime
 from gtm.model.world import World
-from gtm.witness.site_reports import SILENT_AFTER_S, SentReport, decode_report
+from gtm.monitor.checks.resolver import HostResolution, Resolver
+from gtm.monitor.witness.site_reports import SILENT_AFTER_S, SentReport, decode_report
 
 _log = structlog.get_logger()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The health check specification that witnesses and agents share. `gtm.checks` runs it."""
+"""The health check specification that witnesses and agents share. `gtm.monitor.checks` runs it."""
 
 import base64
 import re

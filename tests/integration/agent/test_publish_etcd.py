@@ -9,9 +9,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
-from gtm.witness.heartbeat_lease import HeartbeatLease
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from tests.support.envoy import eventually
 from tests.support.etcd import EtcdCluster

@@ -7,8 +7,8 @@ import aiohttp
 import pytest
 
 from gtm.identity.trust_bundle import render_bundle
-from gtm.witness.prober import Prober
-from gtm.witness.targets import gateway_listener_targets
+from gtm.monitor.witness.prober import Prober
+from gtm.monitor.witness.targets import gateway_listener_targets
 from tests.integration.gateways.mesh import Mesh, ask
 from tests.support.envoy import Envoy, eventually
 from tests.support.external_gateway import external_bootstrap

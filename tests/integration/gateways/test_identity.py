@@ -19,9 +19,9 @@ from gtm.identity.spiffe_id import SpiffeId
 from gtm.identity.svid import load_certificate, load_pem_chain
 from gtm.model.ids import Side
 from gtm.model.reason import Reason
-from gtm.witness.prober import Prober
-from gtm.witness.targets import gateway_listener_targets
-from gtm.witness.votes import WitnessProbeResult
+from gtm.monitor.witness.prober import Prober
+from gtm.monitor.witness.targets import gateway_listener_targets
+from gtm.monitor.witness.votes import WitnessProbeResult
 from gtm.xds.gateway.drill_faults import partition_settings
 from tests.integration.gateways.mesh import Mesh, Site, ask
 from tests.support.envoy import eventually

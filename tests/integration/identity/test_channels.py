@@ -23,12 +23,12 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.svid import load_certificate, load_pem_chain
 from gtm.manager.app import ManagerApp
 from gtm.manager.settings import ManagerSettings
+from gtm.monitor.witness.http_probe import ReadyConnection
 from gtm.settings.load import load_settings
 from gtm.store import codec, keys
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Compare, Put
-from gtm.witness.http_probe import ReadyConnection
 from gtm.xds.resource import XdsSnapshot
 from gtm_agent.gateways.config_merger import ReconnectingManagerClient
 from tests.integration.identity.conftest import TlsEtcd

@@ -16,12 +16,12 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.store import codec, keys
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.protocol import Delete, Put
-from gtm.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.xds.resources.tls.trust_bundles import read_gateway_trust_bundles
 from tests.integration.identity.conftest import TlsEtcd
 from tests.support.gateway_world import cluster_document

@@ -14,6 +14,8 @@ from gtm.manager import break_glass
 from gtm.model.document import Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
+from gtm.monitor.witness import peer_lineages
+from gtm.monitor.witness.registry import WitnessView
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch
 from gtm.store.epochs import takeover_write
@@ -24,8 +26,6 @@ from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Put
 from gtm.store.state_file import dump_world
 from gtm.waiting import cancel_and_wait
-from gtm.witness import peer_lineages
-from gtm.witness.registry import WitnessView
 from tests.integration.manager.stage import agent, running, stage_in
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.waiting import until

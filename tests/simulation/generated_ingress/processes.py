@@ -12,20 +12,20 @@ from types import SimpleNamespace, coroutine
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from gtm.checks.checker import HttpResult
-from gtm.checks.resolver import RESOLVE_EVERY_S, HostResolution
 from gtm.manager.outputs import local_answers, overlay_sources
 from gtm.manager.outputs.local_answers import LocalCheckTracker, narrow_plan
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
+from gtm.monitor.checks.checker import HttpResult
+from gtm.monitor.checks.resolver import RESOLVE_EVERY_S, HostResolution
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
+from gtm.monitor.witness.ingress_requests import TIMEOUT_S, outcome_of
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SentReport, is_site_record
+from gtm.monitor.witness.targets import LoadBalancerPort, PeerWitnessTarget
+from gtm.monitor.witness.votes import WitnessProbeResult
 from gtm.store import codec, keys
 from gtm.waiting import until_tick_s
-from gtm.witness.heartbeat_lease import HeartbeatLease
-from gtm.witness.ingress_requests import TIMEOUT_S, outcome_of
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.site_reports import REPORT_INTERVAL_S, SentReport, is_site_record
-from gtm.witness.targets import LoadBalancerPort, PeerWitnessTarget
-from gtm.witness.votes import WitnessProbeResult
 from tests.simulation import resources
 from tests.simulation.generated_ingress.cluster import ClusterAgent
 from tests.simulation.processes import EPOCH_S, TIMING

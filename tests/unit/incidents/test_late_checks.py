@@ -5,15 +5,15 @@ import asyncio
 
 from msgspec.structs import replace
 
-from gtm.checks import lateness, runner
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.vote import LateChecks
+from gtm.monitor.checks import lateness, runner
 from gtm.store import keys
 from gtm.store.codec import decode
 from tests.support.checked_servers import Site
 from tests.support.waiting import until_answered
 from tests.unit.incidents.test_compute import scripted, settled
-from tests.unit.witness.test_target_checker import store_with, stored, witness
+from tests.unit.monitor.witness.test_target_checker import store_with, stored, witness
 
 
 def test_late_checks_are_a_warning_that_names_an_interval_and_stops_no_upgrade():

@@ -4,7 +4,7 @@
 import pytest
 from prometheus_client import CollectorRegistry, Counter
 
-from gtm.checks.settings import CheckSettings
+from gtm.monitor.checks.settings import CheckSettings
 from gtm.notify.direct import DirectSender
 from gtm.notify.settings import DestinationSettings
 from gtm.notify.webhook import NotDelivered, WebhookClient

@@ -38,6 +38,9 @@ from gtm.model.document import Federation
 from gtm.model.errors import ConfigError, StoreUnavailable, WireError
 from gtm.model.ids import ServiceKey
 from gtm.model.world import World
+from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.monitor.witness.settings import WitnessTiming
 from gtm.retry import Backoff
 from gtm.store.etcd import channel
 from gtm.store.etcd import store as etcd
@@ -49,9 +52,6 @@ from gtm.store.memory import MemoryStore
 from gtm.supervision import TaskSupervisor
 from gtm.sync import controller
 from gtm.sync.kubernetes_client import ClusterObjects
-from gtm.witness.heartbeat_lease import HeartbeatLease
-from gtm.witness.loop import WitnessLoop
-from gtm.witness.settings import WitnessTiming
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.assignment.placement import ManagerConnection, Rebalancer
 from gtm_agent.kubernetes import import_controller as importer

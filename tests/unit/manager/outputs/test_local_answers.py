@@ -31,14 +31,14 @@ from gtm.model.vote import (
     Vantage,
     WitnessHeartbeat,
 )
-from gtm.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
-from gtm.witness.settings import WitnessTiming
-from gtm.witness.targets import gateway_listener_targets
-from gtm.witness.votes import WitnessProbeResult
+from gtm.monitor.witness.local_gateways import LocalGatewayProbes, clusters_without_quorum
+from gtm.monitor.witness.settings import WitnessTiming
+from gtm.monitor.witness.targets import gateway_listener_targets
+from gtm.monitor.witness.votes import WitnessProbeResult
 from gtm.xds.snapshot import _findings
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.simulation.scripted import ScriptedFleet
-from tests.unit.witness.worlds import cluster, gateway, witness, world
+from tests.unit.monitor.witness.worlds import cluster, gateway, witness, world
 
 FRA, NYC, SIN, FRA6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1"
 TARGETS = {FRA: "fra", FRA6: "fra", NYC: "nyc", SIN: "sin"}

@@ -5,7 +5,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from gtm.checks.resolver import HostResolution
 from gtm.dns.table import compile_table
 from gtm.dns.zone import zone_from_document
 from gtm.health.ingress_hosts import find_ingresses
@@ -37,10 +36,11 @@ from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, LocalityHealth, Served
 from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
+from gtm.monitor.checks.resolver import HostResolution
+from gtm.monitor.witness.site_reports import SentReport
 from gtm.store import codec, keys
-from gtm.witness.site_reports import SentReport
 from tests.support.ingress_records import balancer, ingress_report
-from tests.unit.witness.worlds import cluster, witness, world
+from tests.unit.monitor.witness.worlds import cluster, witness, world
 
 WEB, HOST = ServiceKey("shop", "web"), "www.example.com"
 EU, US, NEW, NEWER = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"

@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sends the requests that an `IngressMonitor` asks for, and passes their outcomes back to it."""
+
+import asyncio
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import structlog
+from pydantic import ValidationError
+
+from gtm.health.ingress_rule import RESPONSES, classify_response
+from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
+from gtm.model.document.health_check import HealthCheck, HealthCheckTls
+from gtm.model.vote import Reply
+from gtm.monitor.checks.checker import HttpRequester, HttpResult, SharedCheckResources
+from gtm.monitor.checks.scheduler import CheckOutcomeLabel
+from gtm.monitor.checks.target import CheckTarget, LocalCheckError
+from gtm.monitor.witness.ingress_monitor import IngressMonitor
+from gtm.monitor.witness.ingress_results import Outcome
+
+_log = structlog.get_logger()
+
+TIMEOUT_S = 10.0
+"""A slow page must not move traffic. The TCP check notices an unreachable address much sooner."""
+_PASSES_PER_INTERVAL = 100
+"""Requests start in batches, because a process that wakes for each one runs with cold CPU caches."""
+_STARTS_PER_ITERATION = 16
+"""A process that is short of CPU starts its requests late, so that they do not stall its loop."""
+
+
+def outcome_of(result: HttpResult, elapsed_s: float) -> Outcome:
+    if result.status is None:
+        return Outcome(Reply.TIMEOUT if result.is_timeout else Reply.NO_RESPONSE, elapsed_s, result.failure)
+    reply = classify_response(result.status, has_age_header=b"age" in result.header_names)
+    return Outcome(reply, elapsed_s, f"HTTP {result.status}")
+
+
+class IngressRequests:
+    """Each request has its own connection. `evaluate` is called whenever the votes may need an update."""
+
+    def __init__(
+        self,
+        monitor: IngressMonitor,
+        resources: SharedCheckResources,
+        monotonic_s: Callable[[], float],
+        evaluate: Callable[[], None],
+        on_outcome: Callable[[CheckOutcomeLabel], None],
+    ) -> None:
+        self._monitor = monitor
+        self._resources = resources
+        self._monotonic_s = monotonic_s
+        self._evaluate = evaluate
+        self._on_outcome = on_outcome
+        self._has_work = asyncio.Event()
+        self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
+        self._requesters: dict[IngressRequest, HttpRequester] = {}
+        """They are kept for their TLS sessions."""
+        self._logged_errors: set[str] = set()
+
+    def on_update(self) -> None:
+        """Call this after a change to the monitor's addresses or silent clusters."""
+        for request in list(self._requesters):
+            ingress = self._monitor.ingresses.get(request.address)
+            host = ingress.hosts.get(request.host) if ingress else None
+            if not host or (host.path, host.uses_tls_by_port.get(request.port)) != (
+                request.path,
+                request.uses_tls,
+            ):
+                self._requesters.pop(request).close()
+        self._has_work.set()
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._evaluate()
+                for request in self._monitor.due(self._monotonic_s()):
+                    task = group.create_task(self._send(request), name=f"check {request.address}")
+                    task.add_done_callback(partial(self._finish, request))
+                await asyncio.sleep(self._monitor.interval_s / _PASSES_PER_INTERVAL)
+                self._has_work.clear()
+                wait_s = self._monitor.wake_at - self._monotonic_s()
+                if wait_s > 0:
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(None if math.isinf(wait_s) else wait_s):
+                            await self._has_work.wait()
+
+    def _finish(self, request: IngressRequest, task: "asyncio.Task[Outcome | None]") -> None:
+        outcome = None if task.cancelled() or task.exception() else task.result()
+        if self._monitor.record(request, outcome, self._monotonic_s()):
+            self._has_work.set()
+
+    async def _send(self, request: IngressRequest) -> Outcome | None:
+        async with self._start_slots:
+            await asyncio.sleep(0)
+        started_at = self._monotonic_s()
+        try:
+            result = await self._requester(request._replace(batch=0)).request()
+        except LocalCheckError as error:
+            self._on_outcome("local_error")
+            if str(error) not in self._logged_errors:
+                self._logged_errors.add(str(error))
+                _log.warning("health_check_not_run", error=str(error), target=request.address)
+            return None
+        outcome = outcome_of(result, self._monotonic_s() - started_at)
+        self._on_outcome("passed" if outcome.reply in RESPONSES else "failed")
+        return outcome
+
+    def _requester(self, request: IngressRequest) -> HttpRequester:
+        """Raises LocalCheckError."""
+        if request not in self._requesters:
+            try:
+                check = HealthCheck(
+                    protocol="HTTPS" if request.uses_tls else "HTTP",
+                    host=request.host_header,
+                    path=request.path,
+                    tls=HealthCheckTls(insecure_skip_verify=True) if request.uses_tls else None,
+                )
+            except ValidationError:
+                raise LocalCheckError("a reported host or path is not valid in a request") from None
+            ingress = self._monitor.ingresses.get(request.address)
+            turns = max(1.0, len(ingress.hosts if ingress else ()) / HOSTS_PER_TURN)
+            check = check.model_copy(
+                update={"interval": turns * self._monitor.interval_s, "timeout": TIMEOUT_S}
+            )
+            target = CheckTarget(check, request.address, request.port)
+            self._requesters[request] = HttpRequester(self._resources, target, request.address)
+        return self._requesters[request]

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keeps one probe and TLS context per target, and runs the probes concurrently."""
+
+import asyncio
+import ssl
+from collections.abc import Collection, Iterable, Mapping
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import structlog
+
+from gtm.identity.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
+from gtm.model.errors import ConfigError, WireError
+from gtm.model.ids import Side
+from gtm.monitor.checks.tls_expiry import SeenCertificates
+from gtm.monitor.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
+from gtm.monitor.witness.targets import ListenerTarget, PeerWitnessTarget
+from gtm.monitor.witness.votes import WitnessProbeResult
+
+if TYPE_CHECKING:
+    from gtm.identity.sources.svid_files import IdentityFiles
+
+_log = structlog.get_logger()
+
+ListenerOrWitnessTarget = ListenerTarget | PeerWitnessTarget
+WitnessProbeClient = ReadyConnection | PublicProbe | LoadBalancerTcpProbe
+
+PEER_SERVER_NAME = "witness.gtm.internal"
+PROBE_STAGGER_S = 0.002
+"""The delay between probe starts. Hundreds of simultaneous handshakes would queue up, which would inflate
+round-trip times, cause false failures and starve plans and assignments on the event loop.
+"""
+
+
+class Prober:
+    """Probes targets with this process's SVID.
+
+    A target that cannot be probed for a local reason, such as a missing trust bundle or a lack of file
+    descriptors, has no result, so that it does not count as a failure. `own_gateways` has no effect.
+    The overdue public certificates of `gateways_to_inspect` are recorded in `certificates`.
+    """
+
+    def __init__(
+        self,
+        identity: "IdentityFiles | None",
+        timeout_s: float,
+        *,
+        gap_between_probes_s: float = PROBE_STAGGER_S,
+        own_gateways: Collection[str] = (),
+        gateways_to_inspect: Collection[str] = (),
+    ) -> None:
+        del own_gateways
+        self._stagger_s = gap_between_probes_s
+        self._gateways_to_inspect = gateways_to_inspect
+        self.certificates = SeenCertificates()
+        self._identity = identity
+        self._timeout_s = timeout_s
+        self._probes: dict[ListenerOrWitnessTarget, WitnessProbeClient] = {}
+        self.local_errors: dict[ListenerOrWitnessTarget, str] = {}
+        """The probes of the last round that this process could not run, with the reason."""
+
+    async def probe(
+        self, targets: Iterable[ListenerOrWitnessTarget]
+    ) -> Mapping[ListenerOrWitnessTarget, WitnessProbeResult]:
+        """Probe each verifiable target once. Each probe's timeout runs from its own start."""
+        self._sync_probes(targets)
+        tasks: dict[ListenerOrWitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
+        async with asyncio.TaskGroup() as group:
+            for target, probe in list(self._probes.items()):
+                if tasks:
+                    await asyncio.sleep(self._stagger_s)
+                tasks[target] = group.create_task(probe.probe(self._timeout_s))
+        results = {target: task.result() for target, task in tasks.items()}
+        errors = {
+            target: result.failure_reason for target, result in results.items() if result.is_local_error
+        }
+        if self._identity and not self._identity.current().is_valid(datetime.now(UTC)):
+            # Healthy peers reject this process too, so these failures must not become votes.
+            errors |= {
+                target: "this process's certificate has expired or is not valid yet"
+                for target, result in results.items()
+                if not result.ok and isinstance(self._probes.get(target), ReadyConnection)
+            }
+        for error in set(errors.values()) - set(self.local_errors.values()):
+            _log.warning("probe_not_run", error=error, kept="the last result")
+        self.local_errors = errors
+        return {target: result for target, result in results.items() if target not in errors}
+
+    def close(self) -> None:
+        for probe in self._probes.values():
+            probe.close()
+        self._probes.clear()
+
+    def _sync_probes(self, targets: Iterable[ListenerOrWitnessTarget]) -> None:
+        desired = dict.fromkeys(targets)
+        for target in self._probes.keys() - desired.keys():
+            self._probes.pop(target).close()
+            self.certificates.forget(target)
+        for target in desired:
+            if target not in self._probes and (probe := self._create_probe(target)):
+                self._probes[target] = probe
+
+    def _create_probe(self, target: ListenerOrWitnessTarget) -> WitnessProbeClient | None:
+        try:
+            if isinstance(target, PeerWitnessTarget):
+                return ReadyConnection(target.address, target.port, PEER_SERVER_NAME, self._peer_context())
+            if target.is_tcp_check_only:
+                return LoadBalancerTcpProbe(target.address, target.port)
+            if target.listener is Side.PUBLIC:
+                return self._public_probe(target)
+            context = self._gateway_context(target)
+            return ReadyConnection(target.address, target.port, target.server_name, context)
+        except (ConfigError, WireError) as error:
+            _log.debug("target_not_probed", target=str(target), reason=str(error))
+            return None
+
+    def _public_probe(self, target: ListenerTarget) -> PublicProbe:
+        probe = PublicProbe(target.address, target.port)
+        if target.gateway in self._gateways_to_inspect:
+            place = f"gateway {target.gateway} of {target.cluster}"
+            probe.on_chain = lambda chain: self.certificates.record(target, chain, place, "")
+        return probe
+
+    def _required_identity(self) -> "IdentityFiles":
+        if self._identity is None:
+            raise WireError("this process has no identity for mutual TLS")
+        return self._identity
+
+    def _peer_context(self) -> ssl.SSLContext:
+        from gtm.identity.mtls.ssl_context import client_ssl_context
+
+        identity = self._required_identity()
+        spiffe_id = identity.current().spiffe_id
+        return client_ssl_context(identity, authorizer=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
+
+    def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
+        from gtm.federation.bundle import parse_bundle
+        from gtm.identity.mtls.ssl_context import gateway_probe_context
+
+        trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
+        if not target.spiffe_bundle_json:
+            raise WireError(f"no bundle of {trust_domain} is known")
+        return gateway_probe_context(
+            self._required_identity(), parse_bundle(target.spiffe_bundle_json, trust_domain), target.cluster
+        )

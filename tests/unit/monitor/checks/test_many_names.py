@@ -1,0 +1,198 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Many names at three sites, in virtual time: shared failures, overload, and the load on the sites."""
+
+import errno
+import math
+from collections import Counter
+from functools import wraps
+
+import pytest
+
+from gtm.monitor.checks.lateness import WINDOW_S
+from tests.support.simulated_sites import FRA, NYC, SITES, SimulatedSites, names, now
+from tests.support.virtual_time import pass_virtual_time, run_in_virtual_time
+
+HTTPS = {"protocol": "HTTPS", "tls": {"insecureSkipVerify": True}}
+
+
+@pytest.fixture
+def sites(monkeypatch):
+    return SimulatedSites(monkeypatch)
+
+
+def in_virtual_time(test):
+    return wraps(test)(lambda **arguments: run_in_virtual_time(test(**arguments)))
+
+
+def at(site, targets):
+    return {key for key in targets if key[1] == site}
+
+
+def lose(sites, site, how):
+    if how == "refused":
+        sites.errors[site] = errno.ECONNREFUSED
+    else:
+        sites.dropped_share[site] = 1
+    return now()
+
+
+@pytest.mark.parametrize("handshake_s", [0, 0.015], ids=["on time", "overloaded"])
+@pytest.mark.parametrize(
+    ("how", "expected_s", "reason"), [("refused", 10, "connect refused"), ("dropped", 12, "timeout after 2s")]
+)
+@in_virtual_time
+async def test_all_names_leave_a_lost_site_at_once_after_fall_intervals(
+    sites, handshake_s, how, expected_s, reason
+):
+    targets, sites.client_handshake_s = names(400 if handshake_s else 100, **HTTPS), handshake_s
+    async with sites.checked(targets) as scheduler:
+        await pass_virtual_time(40)
+        assert sites.outcomes.keys() == {"passed"}
+        assert bool(scheduler.late_checks()) == bool(handshake_s)
+        lost_at = lose(sites, FRA, how)
+        await pass_virtual_time(30)
+        assert {scheduler.results(key)[FRA].last_failure_reason for key in at(FRA, targets)} == {reason}
+    assert sites.ever_failed == at(FRA, targets)
+    assert expected_s - 0.2 < min(sites.failed_at.values()) - lost_at
+    assert max(sites.failed_at.values()) - lost_at < expected_s + 1
+
+
+@pytest.mark.parametrize("handshake_s", [0, 0.015], ids=["on time", "overloaded"])
+@in_virtual_time
+async def test_a_checker_that_loses_its_network_fails_all_sites_of_a_name_together(sites, handshake_s):
+    targets, sites.client_handshake_s = names(300, **HTTPS), handshake_s
+    async with sites.checked(targets):
+        await pass_virtual_time(30)
+        for site in SITES:
+            lose(sites, site, "dropped")
+        await pass_virtual_time(20)
+    assert sites.failed_at.keys() == targets.keys()
+    assert all(len({sites.failed_at[name, site] for site in SITES}) == 1 for name, _ in targets)
+
+
+@in_virtual_time
+async def test_a_names_own_failure_moves_only_that_name(sites):
+    async with sites.checked(names(100)):
+        await pass_virtual_time(10)
+        sites.failing_hosts.add(("app7.test", FRA))
+        await pass_virtual_time(60)
+    assert sites.ever_failed == {("app7", FRA)}
+
+
+@in_virtual_time
+async def test_an_outage_shorter_than_fall_intervals_moves_nothing(sites):
+    async with sites.checked(names(100)):
+        for _ in range(3):
+            await pass_virtual_time(10)
+            lose(sites, FRA, "refused")
+            await pass_virtual_time(9.8)
+            sites.errors.clear()
+    assert sites.outcomes["failed"] > 500
+    assert not sites.ever_failed
+
+
+@in_virtual_time
+async def test_each_service_keeps_its_own_timeout_interval_and_fall(sites):
+    patient = names(1, prefix="patient", timeout="60s")
+    rare = names(1, prefix="rare", interval="20s")
+    tolerant = names(1, prefix="tolerant", fall=6)
+    async with sites.checked(names(100) | patient | rare | tolerant):
+        await pass_virtual_time(30)
+        lost_at = lose(sites, FRA, "dropped")
+        await pass_virtual_time(200)
+    took_s = {name: failed_at - lost_at for (name, _), failed_at in sites.failed_at.items()}
+    assert [round(took_s[name]) for name in ("app0", "tolerant0", "rare0")] == pytest.approx(
+        [12, 27, 42], abs=1
+    )
+    assert took_s["patient0"] >= 180
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EADDRNOTAVAIL, errno.ENOBUFS])
+@in_virtual_time
+async def test_a_local_error_is_not_the_sites_failure(sites, code):
+    async with sites.checked(names(50)):
+        await pass_virtual_time(10)
+        sites.errors[FRA] = code
+        await pass_virtual_time(60)
+    assert sites.outcomes.keys() == {"passed", "local_error"}
+    assert not sites.ever_failed
+
+
+@in_virtual_time
+async def test_a_check_that_cannot_run_takes_no_shared_failure_that_it_could_never_undo(sites):
+    without_secret = names(1, prefix="secret", headers=[{"name": "X", "valueFile": "missing"}])
+    async with sites.checked(names(20) | without_secret):
+        await pass_virtual_time(10)
+        lose(sites, FRA, "refused")
+        await pass_virtual_time(30)
+    assert sites.ever_failed == at(FRA, names(20))
+
+
+@pytest.mark.parametrize("how", ["refused", "dropped"])
+@in_virtual_time
+async def test_a_site_that_returns_gets_its_usual_rate_of_checks(sites, how):
+    async with sites.checked(names(300, [FRA], **HTTPS) | names(1, [NYC])):
+        await pass_virtual_time(15)
+        lose(sites, FRA, how)
+        await pass_virtual_time(30)
+        sites.errors, sites.dropped_share[FRA], returned_at = {}, 0, now()
+        await pass_virtual_time(13)
+    assert sites.ever_failed
+    assert not sites.failed_at
+    per_second = Counter(int(start) for start in sites.attempts[FRA] if start > returned_at)
+    assert max(per_second.values()) < 2 * 300 / 5
+
+
+@in_virtual_time
+async def test_the_interval_that_the_report_names_fits(sites):
+    sites.client_handshake_s = 0.015
+    async with sites.checked(names(300, **HTTPS)) as scheduler:
+        await pass_virtual_time(50)
+        late = scheduler.late_checks()
+        assert late.interval_s == 5
+        assert 900 * 0.015 < late.fitting_interval_s <= 3 * 900 * 0.015
+        scheduler.update(names(300, interval=late.fitting_interval_s, **HTTPS))
+        await pass_virtual_time(WINDOW_S + 1)
+        for _ in range(20):
+            assert scheduler.late_checks() is None
+            await pass_virtual_time(5)
+
+
+@in_virtual_time
+async def test_one_stall_is_not_reported_as_late_checks(sites):
+    async with sites.checked(names(50)) as scheduler:
+        await pass_virtual_time(10)
+        scheduler._runner._loop.advance_to(now() + 600)
+        for _ in range(30):
+            await pass_virtual_time(1)
+            assert scheduler.late_checks() is None
+
+
+@in_virtual_time
+async def test_checks_wait_for_a_site_with_slow_handshakes_instead_of_timing_out(sites):
+    sites.server_handshake_s[FRA] = 0.02  # 50 each second, and 120 are due
+    async with sites.checked(names(600, [FRA], **HTTPS)) as scheduler:
+        await pass_virtual_time(60)
+        assert sites.outcomes.keys() == {"passed"}
+        assert sites.outcomes["passed"] > 0.9 * 50 * 60
+        assert scheduler.late_checks()
+
+
+@in_virtual_time
+async def test_a_distant_site_gets_all_its_checks(sites):
+    sites.round_trip_s = 0.4
+    async with sites.checked(names(600, [FRA], **HTTPS)):
+        await pass_virtual_time(15)
+        sites.outcomes.clear()
+        await pass_virtual_time(10)
+    assert sites.outcomes["passed"] == pytest.approx(1200, rel=0.02)
+
+
+@in_virtual_time
+async def test_a_site_whose_handshakes_hang_fails_by_each_names_own_checks_on_time(sites):
+    targets = names(300, **HTTPS)
+    async with sites.checked(targets):
+        await pass_virtual_time(15)
+        sites.server_handshake_s[FRA] = math.inf
+        await pass_virtual_time(3 * 5 + 2 + 0.5)
+    assert sites.ever_failed == at(FRA, targets)
