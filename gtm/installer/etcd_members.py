@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 import grpc.aio
 
 from gtm.installer.addresses import host_port
-from gtm.recovery.membership import EtcdMembershipClient
 from gtm.store.etcd.channel import EtcdClientConfig
+from gtm.takeover.membership import EtcdMembershipClient
 
 __all__ = [
     "PEER_PORT",

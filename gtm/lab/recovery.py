@@ -9,9 +9,9 @@ from pathlib import Path
 from gtm.lab.context import LabContext, LabMember
 from gtm.lab.control import ControlRequest, send_request
 from gtm.lab.topology import Topology
-from gtm.recovery.host import RecoverySite
-from gtm.recovery.local_member import DirectMember, LocalMember, read_overrides
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
+from gtm.takeover.host import RecoverySite
+from gtm.takeover.local_member import DirectMember, LocalMember, read_overrides
 
 _STATE_DIR = "recovery"
 """It is inside the member's data directory, so that deleting that directory imitates a lost disk."""

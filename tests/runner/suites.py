@@ -119,7 +119,7 @@ if os.environ.get("TRACE_COVERAGE") == "true":
 # These tests mostly wait for timers, so they run side by side.
 _WAITING_FAULTS = {
     "drill-faults": ["tests/integration/drills"],
-    "manager-faults": ["tests/integration/manager", "tests/integration/recovery"],
+    "manager-faults": ["tests/integration/manager", "tests/integration/takeover"],
     "agent-faults": ["tests/integration/agent", "tests/integration/identity"],
     "dns-faults": ["tests/integration/standalone", "tests/integration/dns_guides"],
 }

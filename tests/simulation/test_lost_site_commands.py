@@ -12,14 +12,14 @@ from gtm.manager.outage import _evaluate
 from gtm.manager.outputs.local_answers import LocalCheckResults
 from gtm.model.outage import MemberHealth
 from gtm.model.vote import AddressVote
-from gtm.recovery.record import Decision
-from gtm.recovery.takeover import Stage, TakeoverPlan
 from gtm.recovery_plans.readiness.evidence import Observer
 from gtm.recovery_plans.readiness.sites import recovery_status
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import Cause
 from gtm.routing.simulation.site_loss import assess_loss
 from gtm.store import keys
+from gtm.takeover.record import Decision
+from gtm.takeover.takeover import Stage, TakeoverPlan
 from tests.simulation.ingress_fleet import NO_RESPONSE, IngressFleet, Response
 from tests.simulation.test_two_cluster_tutorial import SERVICE, WITHOUT_THE_SETTING, ZONE, tutorial_fleet
 

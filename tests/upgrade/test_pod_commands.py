@@ -12,6 +12,6 @@ async def test_the_marker_and_data_commands_run_on_the_previous_release(tmp_path
     assert (data / "proxy").exists()
 
     (data / "member").mkdir()
-    _, *tool = _python_command("gtm.recovery", "data_dir.py")
+    _, *tool = _python_command("gtm.takeover", "data_dir.py")
     await old.python(*tool, "set-aside", data, "lost")
     assert not (data / "member").exists()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Implements gtm.recovery.host for the chart's etcd member. Each object contacts only its own cluster."""
+"""Implements gtm.takeover.host for the chart's etcd member. Each object contacts only its own cluster."""
 
 import asyncio
 import json
@@ -39,10 +39,10 @@ from gtm.installer.releases import MANAGER, create_for_helm, install_release
 from gtm.installer.tunnel import port_forward
 from gtm.installer.values import ETCD_CLIENT_PORT, with_initial_cluster
 from gtm.installer.workloads import pod_problems
-from gtm.recovery.data_dir import database_path
-from gtm.recovery.local_member import DirectMember
-from gtm.recovery.member_state import probe
 from gtm.store.etcd.channel import EtcdClientConfig
+from gtm.takeover.data_dir import database_path
+from gtm.takeover.local_member import DirectMember
+from gtm.takeover.member_state import probe
 
 _JOURNAL = f"{STATEFUL_SET}-recovery"
 """The ConfigMap of the journal. It remains, empty, until all members are in one etcd again."""

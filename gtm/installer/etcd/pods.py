@@ -115,7 +115,7 @@ class MemberTemplate:
         }
 
     def data_command(self, action: str, *arguments: str) -> list[str]:
-        return [*_python_command("gtm.recovery", "data_dir.py"), action, self.flags["--data-dir"], *arguments]
+        return [*_python_command("gtm.takeover", "data_dir.py"), action, self.flags["--data-dir"], *arguments]
 
     def marker_command(self, action: str) -> list[str]:
         return [*_python_command("gtm.installer.etcd", "marker.py"), action, self.flags["--data-dir"]]

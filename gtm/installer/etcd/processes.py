@@ -8,7 +8,7 @@ from gtm.installer.etcd.host import KubernetesHost
 from gtm.installer.etcd.pod_control import PodControl
 from gtm.installer.etcd.pods import node_of
 from gtm.installer.tunnel import port_forward
-from gtm.recovery.host import SiteProcess
+from gtm.takeover.host import SiteProcess
 
 
 async def list_processes(host: KubernetesHost) -> list[SiteProcess]:

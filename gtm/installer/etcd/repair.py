@@ -16,8 +16,8 @@ from gtm.installer.installation import Installation
 from gtm.installer.polling import wait_until_clear
 from gtm.installer.releases import MANAGER, read_release
 from gtm.model.errors import GuardRefused
-from gtm.recovery.journal import read_journal
-from gtm.recovery.rejoin import plan_rejoin, rejoin
+from gtm.takeover.journal import read_journal
+from gtm.takeover.rejoin import plan_rejoin, rejoin
 
 _ELECTION_S = 6.0
 """The chart's members start an election within twice their election timeout."""

@@ -27,9 +27,9 @@ from gtm.installer.saved_fleet import saved_fleet_path
 from gtm.installer.state import RecordedMachine, list_stateful_sets
 from gtm.installer.values import ETCD_CLIENT_PORT, ROOT_SECRET_NAME
 from gtm.model.errors import ConfigError
-from gtm.recovery.host import RecoverySite, SiteMember
-from gtm.recovery.local_member import DirectMember
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
+from gtm.takeover.host import RecoverySite, SiteMember
+from gtm.takeover.local_member import DirectMember
 
 _MANAGER_NAME = f"{MANAGER.name}-manager"
 _PROBE_TIMEOUT_S = 10.0

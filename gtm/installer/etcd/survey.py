@@ -14,8 +14,8 @@ from gtm.installer.etcd.sites import root_config
 from gtm.installer.etcd_members import member_channel, root_credentials
 from gtm.installer.workloads import component_selector
 from gtm.model.lineage import Lineage
-from gtm.recovery.member_state import probe
-from gtm.recovery.membership import EtcdMembershipClient
+from gtm.takeover.member_state import probe
+from gtm.takeover.membership import EtcdMembershipClient
 
 _STATUS_TIMEOUT_S = 10.0
 

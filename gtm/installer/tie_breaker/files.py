@@ -20,10 +20,10 @@ from gtm.installer.releases import MANAGER, merge_values
 from gtm.installer.state import RecordedMachine
 from gtm.installer.values import ETCD_CLIENT_PORT, MANAGER_API_PORT, manager_values
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.recovery.local_member import read_environment_file
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.renewal.tie_breaker_request import IDENTITY_DIRS, witness_name
+from gtm.takeover.local_member import read_environment_file
 
 STOP_COMMAND = "sudo systemctl disable --now gtm-etcd gtm-witness gtm-renewal.timer"
 _EXAMPLES = bundled.bundled_file_path(bundled.EXAMPLES["systemd"])

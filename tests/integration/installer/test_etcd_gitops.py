@@ -11,7 +11,7 @@ from gtm.installer.cluster import InstallError, cluster_clients
 from gtm.installer.discovery.contexts import discover_fleet
 from gtm.installer.etcd.sites import open_site
 from gtm.installer.fleet_file import load_fleet_file
-from gtm.recovery.rejoin import plan_rejoin, rejoin
+from gtm.takeover.rejoin import plan_rejoin, rejoin
 from tests.integration.installer.test_etcd_recovery import _Fleet
 from tests.support.etcd_pods import etcd_pods
 from tests.support.kubernetes import needs

@@ -20,11 +20,11 @@ from gtm.installer.resources import cluster_resource
 from gtm.installer.stages import run_stages
 from gtm.model.errors import StoreUnavailable
 from gtm.policy.load import load_documents
-from gtm.recovery.member_state import open_client, world_of
-from gtm.recovery.seed import read_snapshot
-from gtm.recovery.takeover import plan_takeover, take_over
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Put
+from gtm.takeover.member_state import open_client, world_of
+from gtm.takeover.seed import read_snapshot
+from gtm.takeover.takeover import plan_takeover, take_over
 from tests.support.etcd_pods import etcd_pods
 from tests.support.kubernetes import needs
 from tests.support.waiting import until_answered

@@ -36,11 +36,11 @@ from gtm.installer.tie_breaker.machine import (
 from gtm.lab.process import ProcessSpec, ProcessTable
 from gtm.model.errors import GuardRefused
 from gtm.policy.load import load_documents
-from gtm.recovery.local_member import read_environment_file
-from gtm.recovery.member_state import MemberClient, probe_others, world_of
-from gtm.recovery.rejoin import plan_rejoin, rejoin
 from gtm.renewal.ca_secret import CaSecret
 from gtm.store.etcd.rbac import bootstrap_etcd
+from gtm.takeover.local_member import read_environment_file
+from gtm.takeover.member_state import MemberClient, probe_others, world_of
+from gtm.takeover.rejoin import plan_rejoin, rejoin
 from tests.integration.installer.test_etcd_recovery import _installed
 from tests.support.etcd_pods import _is_older_etcd
 from tests.support.expiry import DAY_S, with_dates

@@ -10,11 +10,11 @@ from gtm.api.client import ApiUnreachable
 from gtm.identity.sources.expiry import etcd_dates
 from gtm.manager.break_glass import BreakGlassClient
 from gtm.model.errors import ConfigError, StoreUnavailable
-from gtm.recovery.local_member import DirectMember
-from gtm.recovery.member_state import probe
 from gtm.store import codec, keys
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.protocol import Put
+from gtm.takeover.local_member import DirectMember
+from gtm.takeover.member_state import probe
 from tests.integration.manager.stage import ADDRESSES, Stage, addresses, documents, reports, running
 from tests.support.etcd import EtcdCluster, EtcdTls, patient_store
 from tests.support.expiry import DAY_S, redate

@@ -15,11 +15,11 @@ from gtm.model.calendar import Calendar
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
-from gtm.recovery.member_state import world_of
-from gtm.recovery.record import Decision, override_changes
-from gtm.recovery.seed import read_backup
 from gtm.routing.compute import compute_plan
 from gtm.routing.simulation.scenarios import with_override_changes
+from gtm.takeover.member_state import world_of
+from gtm.takeover.record import Decision, override_changes
+from gtm.takeover.seed import read_backup
 from tests.support.single_active_fleet import fleet
 
 TAKEN_AT, WEEK_S = 1.7e9, 7 * 86400

@@ -12,7 +12,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.expiry import CertificateDates
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
-from gtm.recovery.local_member import require_valid_certificates
+from gtm.takeover.local_member import require_valid_certificates
 from tests.support.expiry import DAY_S, redate, with_dates
 from tests.support.pki import CONTROL, make_pki
 

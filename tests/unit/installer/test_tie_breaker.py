@@ -19,7 +19,7 @@ from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
-from gtm.recovery.member_state import world_of
+from gtm.takeover.member_state import world_of
 from tests.support.fleet_api import fleet_api
 from tests.support.kubernetes import needs, tool
 from tests.unit.installer.test_plan import ADDRESSES, fleet_of, states_of

@@ -12,12 +12,12 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
-from gtm.recovery.record import Decision, override_changes
 from gtm.store import codec, keys
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.memory import MemoryStore
 from gtm.store.plan_time import mark_plan_time
 from gtm.store.protocol import Entry, Listing, Put, StoreKeyChange
+from gtm.takeover.record import Decision, override_changes
 from tests.support.records import examples
 from tests.support.single_active_fleet import fleet, silent
 from tests.unit.switchover.test_machine import Operator

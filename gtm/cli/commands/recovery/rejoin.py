@@ -10,11 +10,11 @@ from gtm.cli.commands.recovery.sites import RootIdentityOption, find_site
 from gtm.cli.commands.recovery.unmanaged import rejoin_steps
 from gtm.cli.output import EXIT_FAILED, command, emit, fail
 from gtm.model.override import Action
-from gtm.recovery import rejoin as procedure
-from gtm.recovery.host import RecoverySite
-from gtm.recovery.lost_sites import clusters_at
-from gtm.recovery.member_state import open_client, world_of
 from gtm.store import keys
+from gtm.takeover import rejoin as procedure
+from gtm.takeover.host import RecoverySite
+from gtm.takeover.lost_sites import clusters_at
+from gtm.takeover.member_state import open_client, world_of
 from gtm.telemetry.log import configure_logging
 
 

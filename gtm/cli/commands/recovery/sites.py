@@ -16,9 +16,9 @@ from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.lab import recovery as lab_recovery
 from gtm.lab.context import default_lab_dir, read_context
 from gtm.model.errors import ConfigError
-from gtm.recovery import systemd
-from gtm.recovery.host import RecoverySite
 from gtm.store.etcd.channel import TlsFiles
+from gtm.takeover import systemd
+from gtm.takeover.host import RecoverySite
 
 _SIGNER_CA = Path("/var/lib/gtm-signer/control")
 

@@ -24,25 +24,6 @@ from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.world import World
-from gtm.recovery.host import RecoverySite
-from gtm.recovery.local_member import DirectMember
-from gtm.recovery.lost_sites import clusters_at
-from gtm.recovery.member_state import MemberState, with_derived_services
-from gtm.recovery.record import Decision, override_changes
-from gtm.recovery.seed import read_backup, read_snapshot
-from gtm.recovery.takeover import (
-    Stage,
-    TakeoverPlan,
-    plan_keep,
-    plan_takeover,
-    record_takeover,
-    require_force,
-    save_newer_backup,
-    take_over,
-    verify_takeover,
-)
-from gtm.recovery.unmanaged import plan_unmanaged
-from gtm.recovery.verification import wait_for_processes
 from gtm.recovery_plans.readiness.sites import without_outages_of
 from gtm.recovery_plans.readiness.standbys import active_cluster
 from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
@@ -53,6 +34,25 @@ from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.routing.single_active.commands import run_command
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.keys import DEFAULT_PREFIX
+from gtm.takeover.host import RecoverySite
+from gtm.takeover.local_member import DirectMember
+from gtm.takeover.lost_sites import clusters_at
+from gtm.takeover.member_state import MemberState, with_derived_services
+from gtm.takeover.record import Decision, override_changes
+from gtm.takeover.seed import read_backup, read_snapshot
+from gtm.takeover.takeover import (
+    Stage,
+    TakeoverPlan,
+    plan_keep,
+    plan_takeover,
+    record_takeover,
+    require_force,
+    save_newer_backup,
+    take_over,
+    verify_takeover,
+)
+from gtm.takeover.unmanaged import plan_unmanaged
+from gtm.takeover.verification import wait_for_processes
 from gtm.telemetry.log import configure_logging
 
 _Force = Annotated[bool, typer.Option("--force", help="Take over although a lost site still responds.")]

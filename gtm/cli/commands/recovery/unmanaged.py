@@ -18,7 +18,7 @@ promote a standby. Continue only if `etcdctl endpoint health --cluster` finds no
 
 1. Stop the etcd member at {site}, and copy its data directory to a safe place.
 2. Keep the last writes, which step 3 would discard. Run this with gtm's Python:
-     python -m gtm.recovery.data_dir commit-log DATA_DIR
+     python -m gtm.takeover.data_dir commit-log DATA_DIR
 3. Start the member with --force-new-cluster. When it is healthy, restart it without that flag.
    If no member has data, restore a snapshot as a cluster of one with `etcdutl snapshot restore`. Or start an
    empty member, and run `gtm bootstrap etcd` and `gtm restore`.

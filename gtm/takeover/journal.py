@@ -6,7 +6,7 @@ from typing import Literal
 import msgspec
 
 from gtm.model.lineage import Lineage
-from gtm.recovery.host import MemberHost, RecoveryError
+from gtm.takeover.host import MemberHost, RecoveryError
 
 
 class Journal(msgspec.Struct, frozen=True, kw_only=True):

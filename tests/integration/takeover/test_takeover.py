@@ -14,20 +14,20 @@ import pytest
 
 from gtm.api.handlers.backup import take_backup
 from gtm.model.errors import ConfigError, GtmError, GuardRefused
-from gtm.recovery import systemd
-from gtm.recovery.data_dir import commit_log, database_path, log_files
-from gtm.recovery.local_member import DirectMember, LocalMember, read_environment_file
-from gtm.recovery.lost_sites import signs_of_life
-from gtm.recovery.member_state import open_client, probe, wait_for_quorum
-from gtm.recovery.seed import read_backup, read_snapshot
-from gtm.recovery.takeover import plan_keep, record_takeover
-from gtm.recovery.unmanaged import plan_unmanaged
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.protocol import Delete, Put
-from tests.integration.recovery.machines import ALICE, Interrupted, Machines
+from gtm.takeover import systemd
+from gtm.takeover.data_dir import commit_log, database_path, log_files
+from gtm.takeover.local_member import DirectMember, LocalMember, read_environment_file
+from gtm.takeover.lost_sites import signs_of_life
+from gtm.takeover.member_state import open_client, probe, wait_for_quorum
+from gtm.takeover.seed import read_backup, read_snapshot
+from gtm.takeover.takeover import plan_keep, record_takeover
+from gtm.takeover.unmanaged import plan_unmanaged
+from tests.integration.takeover.machines import ALICE, Interrupted, Machines
 from tests.support.waiting import until, until_answered
 
 pytestmark = pytest.mark.integration

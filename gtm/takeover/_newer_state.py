@@ -11,8 +11,8 @@ from gtm.model.errors import RecordError
 from gtm.model.override import TAKEOVER_PREFIX, Override
 from gtm.model.single_active import ActiveCluster
 from gtm.model.world import World
-from gtm.recovery._processes import NoResponse, ProcessState, get, open_api
 from gtm.store import codec
+from gtm.takeover._processes import NoResponse, ProcessState, get, open_api
 
 
 class _ServicePlan(msgspec.Struct):

@@ -7,10 +7,11 @@ from dataclasses import dataclass
 
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
-from gtm.recovery._processes import ProcessState, lineages_known_at, processes_at, read_states
-from gtm.recovery.host import RecoverySite
-from gtm.recovery.lost_sites import signs_of_life
-from gtm.recovery.member_state import (
+from gtm.store.protocol import Listing
+from gtm.takeover._processes import ProcessState, lineages_known_at, processes_at, read_states
+from gtm.takeover.host import RecoverySite
+from gtm.takeover.lost_sites import signs_of_life
+from gtm.takeover.member_state import (
     MemberState,
     own_state,
     probe_others,
@@ -18,7 +19,6 @@ from gtm.recovery.member_state import (
     with_derived_services,
     world_of,
 )
-from gtm.store.protocol import Listing
 from gtm.waiting import cancel_and_wait
 
 

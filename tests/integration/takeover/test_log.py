@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 
 from gtm.model.errors import GtmError, GuardRefused
-from gtm.recovery.data_dir import commit_log, database_path, inspect_log, log_files
-from gtm.recovery.member_state import probe
-from gtm.recovery.seed import read_snapshot
-from gtm.recovery.takeover import Stage, plan_takeover
 from gtm.store import keys
 from gtm.store.protocol import Put
-from tests.integration.recovery.machines import Machines
+from gtm.takeover.data_dir import commit_log, database_path, inspect_log, log_files
+from gtm.takeover.member_state import probe
+from gtm.takeover.seed import read_snapshot
+from gtm.takeover.takeover import Stage, plan_takeover
+from tests.integration.takeover.machines import Machines
 
 pytestmark = pytest.mark.integration
 

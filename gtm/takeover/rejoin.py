@@ -17,9 +17,12 @@ from gtm.control.timeline.operations import AuditRecord
 from gtm.control.writes.audit_log import sequence_of
 from gtm.model.errors import GtmError, GuardRefused, StoreUnavailable
 from gtm.model.lineage import Lineage
-from gtm.recovery.host import RecoverySite, SiteMember
-from gtm.recovery.journal import Journal, read_journal, write_journal
-from gtm.recovery.member_state import (
+from gtm.store import keys
+from gtm.store.epochs import listed_lineage
+from gtm.store.protocol import Entry, Listing
+from gtm.takeover.host import RecoverySite, SiteMember
+from gtm.takeover.journal import Journal, read_journal, write_journal
+from gtm.takeover.member_state import (
     MemberClient,
     MemberState,
     open_client,
@@ -29,9 +32,6 @@ from gtm.recovery.member_state import (
     retry,
     wait_for_quorum,
 )
-from gtm.store import keys
-from gtm.store.epochs import listed_lineage
-from gtm.store.protocol import Entry, Listing
 
 _T = TypeVar("_T")
 _MAX_LISTED_CHANGES = 500

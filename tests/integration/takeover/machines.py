@@ -12,12 +12,12 @@ from gtm.identity.ca.authority import Authority, write_identity
 from gtm.identity.spiffe_id import ETCD_MEMBER_NAME, SpiffeId
 from gtm.lab.process import ProcessSpec, ProcessTable
 from gtm.policy.load import load_documents
-from gtm.recovery import systemd
-from gtm.recovery.local_member import LocalMember, read_environment_file, read_overrides
-from gtm.recovery.member_state import open_client, wait_for_quorum, world_of
-from gtm.recovery.rejoin import plan_rejoin, rejoin
-from gtm.recovery.takeover import plan_takeover, take_over
 from gtm.store.etcd.rbac import bootstrap_etcd
+from gtm.takeover import systemd
+from gtm.takeover.local_member import LocalMember, read_environment_file, read_overrides
+from gtm.takeover.member_state import open_client, wait_for_quorum, world_of
+from gtm.takeover.rejoin import plan_rejoin, rejoin
+from gtm.takeover.takeover import plan_takeover, take_over
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
 

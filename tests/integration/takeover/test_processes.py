@@ -9,15 +9,15 @@ import yaml
 
 from gtm.manager.settings import ManagerSettings
 from gtm.model.document import Witness
-from gtm.recovery.host import RecoveryError
-from gtm.recovery.member_state import wait_for_quorum
-from gtm.recovery.takeover import plan_keep, plan_takeover, record_takeover, verify_takeover
 from gtm.settings.load import load_settings
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
+from gtm.takeover.host import RecoveryError
+from gtm.takeover.member_state import wait_for_quorum
+from gtm.takeover.takeover import plan_keep, plan_takeover, record_takeover, verify_takeover
 from tests.integration.manager.stage import running
-from tests.integration.recovery.machines import ALICE, Machines
-from tests.integration.recovery.test_takeover import answers, services
+from tests.integration.takeover.machines import ALICE, Machines
+from tests.integration.takeover.test_takeover import answers, services
 from tests.support.ports import free_port
 from tests.support.waiting import until
 

@@ -6,12 +6,12 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from gtm.model.lineage import Lineage
-from gtm.recovery._processes import ExpiredIdentity, NoResponse, NotRunning, declared_processes, read_state
-from gtm.recovery.host import FOLLOW_TIMEOUT_S, RecoveryError, SiteMember, SiteProcess
-from gtm.recovery.member_state import MemberClient, open_client, world_of
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.epochs import listed_lineage
+from gtm.takeover._processes import ExpiredIdentity, NoResponse, NotRunning, declared_processes, read_state
+from gtm.takeover.host import FOLLOW_TIMEOUT_S, RecoveryError, SiteMember, SiteProcess
+from gtm.takeover.member_state import MemberClient, open_client, world_of
 
 _RESTART_ADVICE = "`systemctl try-restart gtm-manager gtm-dns gtm-witness` on its machine"
 

@@ -9,13 +9,13 @@ from gtm.model.errors import StaleWrite
 from gtm.model.lineage import Lineage
 from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
-from gtm.recovery.lost_sites import clusters_at
-from gtm.recovery.member_state import world_of
 from gtm.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.epochs import listed_lineage, takeover_write
 from gtm.store.plan_time import MARK_S
 from gtm.store.protocol import Delete, Put, Store
+from gtm.takeover.lost_sites import clusters_at
+from gtm.takeover.member_state import world_of
 
 _ATTEMPTS = 10
 

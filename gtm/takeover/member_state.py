@@ -21,9 +21,6 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.recovery.database import entry_of, read_database
-from gtm.recovery.host import LogInspector, RecoveryError, RecoverySite, SiteMember
-from gtm.recovery.membership import EtcdMembershipClient
 from gtm.retry import Backoff
 from gtm.store import keys
 from gtm.store.bulk.view import BulkView
@@ -32,6 +29,9 @@ from gtm.store.etcd.pagination import prefix_range, subtract_ranges
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.fold import fold_listing
 from gtm.store.protocol import Entry, Listing
+from gtm.takeover.database import entry_of, read_database
+from gtm.takeover.host import LogInspector, RecoveryError, RecoverySite, SiteMember
+from gtm.takeover.membership import EtcdMembershipClient
 
 _T = TypeVar("_T")
 _PAGE_KEYS = 500
@@ -195,7 +195,7 @@ async def own_state(site: RecoverySite) -> MemberState | None:
 
 
 class LogState(msgspec.Struct, frozen=True):
-    """The result of gtm.recovery.data_dir.inspect_log."""
+    """The result of gtm.takeover.data_dir.inspect_log."""
 
     damage: str = ""
     has_vote: bool = False

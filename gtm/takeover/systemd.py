@@ -8,15 +8,15 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gtm.model.errors import ConfigError
-from gtm.recovery.host import RecoveryError, RecoverySite
-from gtm.recovery.local_member import (
+from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
+from gtm.store.keys import DEFAULT_PREFIX
+from gtm.takeover.host import RecoveryError, RecoverySite
+from gtm.takeover.local_member import (
     DirectMember,
     LocalMember,
     read_environment_file,
     require_valid_certificates,
 )
-from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
-from gtm.store.keys import DEFAULT_PREFIX
 
 UNIT = "gtm-etcd.service"
 SETTINGS = Path("/etc/gtm/etcd.env")

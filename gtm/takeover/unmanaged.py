@@ -5,13 +5,13 @@ import secrets
 from collections.abc import Sequence
 
 from gtm.model.errors import ConfigError, GuardRefused
-from gtm.recovery._processes import declared_processes, read_states
-from gtm.recovery.host import SiteMember
-from gtm.recovery.lost_sites import signs_of_life
-from gtm.recovery.member_state import MemberState, open_client, world_of
-from gtm.recovery.record import Decision
-from gtm.recovery.takeover import Stage, TakeoverPlan, with_lost_changes
 from gtm.store import keys
+from gtm.takeover._processes import declared_processes, read_states
+from gtm.takeover.host import SiteMember
+from gtm.takeover.lost_sites import signs_of_life
+from gtm.takeover.member_state import MemberState, open_client, world_of
+from gtm.takeover.record import Decision
+from gtm.takeover.takeover import Stage, TakeoverPlan, with_lost_changes
 
 _PROBE_TIMEOUT_S = 5.0
 

@@ -6,12 +6,12 @@ from dataclasses import replace
 import pytest
 
 from gtm.model.errors import ConfigError, StoreUnavailable
-from gtm.recovery.member_state import wait_for_quorum
-from gtm.recovery.rejoin import plan_rejoin
-from gtm.recovery.takeover import plan_takeover
+from gtm.takeover.member_state import wait_for_quorum
+from gtm.takeover.rejoin import plan_rejoin
+from gtm.takeover.takeover import plan_takeover
 from tests.integration.manager.stage import running
-from tests.integration.recovery.machines import Machines
-from tests.integration.recovery.test_processes import manager_at_us
+from tests.integration.takeover.machines import Machines
+from tests.integration.takeover.test_processes import manager_at_us
 from tests.support.expiry import DAY_S, with_dates
 
 pytestmark = pytest.mark.integration

@@ -20,9 +20,9 @@ from gtm.model.ids import Position
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
 from gtm.monitor.witness.peer_lineages import LINEAGES_PATH
-from gtm.recovery.host import RecoverySite, SiteMember, SiteProcess
-from gtm.recovery.local_member import DirectMember
 from gtm.store.known_lineages import KnownLineages
+from gtm.takeover.host import RecoverySite, SiteMember, SiteProcess
+from gtm.takeover.local_member import DirectMember
 
 _T = TypeVar("_T")
 _TIMEOUT_S = 10.0

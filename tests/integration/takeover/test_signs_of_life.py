@@ -7,9 +7,9 @@ from aiohttp.test_utils import RawTestServer
 
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile
-from gtm.recovery.lost_sites import signs_of_life
 from gtm.store import keys
 from gtm.store.fold import restore_world
+from gtm.takeover.lost_sites import signs_of_life
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.targets import cluster, fleet, service
 

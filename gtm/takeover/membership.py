@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import grpc.aio
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
 
-from gtm.recovery._cluster_messages import MemberAddRequest, MemberListResponse, MemberPromoteRequest
+from gtm.takeover._cluster_messages import MemberAddRequest, MemberListResponse, MemberPromoteRequest
 
 _REQUEST_TIMEOUT_S = 20.0
 _SERVICE = "/etcdserverpb.Cluster"

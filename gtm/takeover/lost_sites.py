@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from itertools import compress, islice
 
 from gtm.model.world import World
-from gtm.recovery._dead_balancers import dead_ports
+from gtm.takeover._dead_balancers import dead_ports
 
 _MAX_ADDRESSES = 32
 """The most addresses to check in one cluster."""

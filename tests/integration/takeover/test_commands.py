@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.recovery import systemd
+from gtm.takeover import systemd
 from tests.support.command import Command
 
 

@@ -10,14 +10,14 @@ import pytest
 
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.lineage import Lineage, Takeover, latest_lineages
-from gtm.recovery import takeover
-from gtm.recovery._survey import Survey
-from gtm.recovery.host import RecoverySite
-from gtm.recovery.journal import Journal
-from gtm.recovery.member_state import MemberState, world_of
-from gtm.recovery.takeover import Stage, plan_keep, plan_takeover, require_force
 from gtm.store import codec, keys
 from gtm.store.protocol import Entry, Listing
+from gtm.takeover import takeover
+from gtm.takeover._survey import Survey
+from gtm.takeover.host import RecoverySite
+from gtm.takeover.journal import Journal
+from gtm.takeover.member_state import MemberState, world_of
+from gtm.takeover.takeover import Stage, plan_keep, plan_takeover, require_force
 from tests.support.fleet_records import cluster_document
 
 ORIGINAL = Lineage()

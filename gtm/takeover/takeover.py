@@ -20,21 +20,21 @@ from gtm.files.atomic import replace_file, replacing
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
-from gtm.recovery._processes import ProcessState
-from gtm.recovery._survey import Survey, survey_site
-from gtm.recovery.host import RecoveryError, RecoverySite, SiteMember
-from gtm.recovery.journal import Journal, read_journal, write_journal
-from gtm.recovery.member_state import (
+from gtm.store.protocol import Listing
+from gtm.takeover._processes import ProcessState
+from gtm.takeover._survey import Survey, survey_site
+from gtm.takeover.host import RecoveryError, RecoverySite, SiteMember
+from gtm.takeover.journal import Journal, read_journal, write_journal
+from gtm.takeover.member_state import (
     MemberState,
     has_resources,
     open_client,
     wait_for_quorum,
     world_of,
 )
-from gtm.recovery.record import Decision, commit_takeover
-from gtm.recovery.seed import write_seed
-from gtm.recovery.verification import wait_for_processes
-from gtm.store.protocol import Listing
+from gtm.takeover.record import Decision, commit_takeover
+from gtm.takeover.seed import write_seed
+from gtm.takeover.verification import wait_for_processes
 
 _SEED_ADVICE = "take over at a site that has its data, or pass --snapshot FILE or --backup FILE"
 
@@ -132,7 +132,7 @@ async def with_lost_changes(plan: TakeoverPlan, processes: Sequence[ProcessState
     }
     plan = replace(plan, replaced_sites=sorted(replaced))
     if plan.world and (replaced or plan.seed):
-        from gtm.recovery._newer_state import read_lost_changes  # lazy: it loads the API's handlers
+        from gtm.takeover._newer_state import read_lost_changes  # lazy: it loads the API's handlers
 
         # A connected process uses this store, and is ahead only by its latest heartbeats.
         cut_off = [

@@ -62,7 +62,7 @@ class MemberHost(SiteMember, Protocol):
     async def isolate(self, *, empty: bool = False) -> None:
         """Restart the member as a cluster of one, on client and peer addresses that the fleet does not use.
 
-        Run gtm.recovery.data_dir.commit_log on the stopped member, and start it with `--force-new-cluster`.
+        Run gtm.takeover.data_dir.commit_log on the stopped member, and start it with `--force-new-cluster`.
         It must not reach its old peers.
         With `empty`, set its data aside instead, and start a new cluster with a random token.
         """
@@ -90,7 +90,7 @@ class LogInspector(Protocol):
     """A MemberHost that can read the write-ahead log without stopping the member."""
 
     async def inspect_log(self) -> str:
-        """Return the output of gtm.recovery.data_dir.inspect_log. May raise GtmError."""
+        """Return the output of gtm.takeover.data_dir.inspect_log. May raise GtmError."""
         ...
 
 

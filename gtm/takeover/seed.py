@@ -14,14 +14,14 @@ from gtm.model.calendar import Calendar
 from gtm.model.errors import ConfigError
 from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
-from gtm.recovery.database import read_database
-from gtm.recovery.lost_sites import clusters_at
-from gtm.recovery.member_state import MemberClient, has_resources, world_of
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS, CHUNK_BYTES
 from gtm.store.etcd.rbac import bootstrap_etcd
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Entry, Listing, Put
+from gtm.takeover.database import read_database
+from gtm.takeover.lost_sites import clusters_at
+from gtm.takeover.member_state import MemberClient, has_resources, world_of
 
 _REVISION_BOUND_KEYS = (keys.CONFIRM, keys.NOTIFICATIONS + "head")
 """Their values name revisions, which mean nothing in the new store."""
